@@ -350,4 +350,17 @@ static inline int64_t intrinsic_transmit_pieces(PyObject *sock, int64_t descript
     return sent < 0 ? CPY_LL_INT_ERROR : sent;
 }
 
+static inline char intrinsic_echo(PyObject *sock, int64_t descriptor) {
+    char buffer[64];
+    ssize_t size;
+    (void)sock;
+    Py_BEGIN_ALLOW_THREADS
+    do {
+        size = recv(descriptor, buffer, sizeof buffer, 0);
+        if (size > 0) size = send(descriptor, buffer, size, 0);
+    } while (size > 0 || (size < 0 && errno == EINTR));
+    Py_END_ALLOW_THREADS
+    return 1;
+}
+
 #endif

@@ -228,3 +228,15 @@ def transmit_pieces(sock: Any, descriptor: i64, pieces: list[bytes]) -> i64:
     """transmit() of the first 1,024 pieces in one call; the socket is a real one."""
     sent: i64 = sock.sendmsg(pieces[:1024])
     return sent
+
+
+# -- blocking sockets -------------------------------------------------------------------------------------
+
+
+def echo(sock: Any, descriptor: i64) -> None:
+    """Send back what a real socket receives, until it ends or fails. Compiled, this does not need the GIL."""
+    try:
+        while data := sock.recv(64):
+            sock.sendall(data)
+    except OSError:
+        return

@@ -272,14 +272,16 @@ def saveconfig(client: Caller, argv: list[bytes]) -> None:
 
 
 def readonly(client: Caller, argv: list[bytes]) -> None:
-    if not client.limits.compat.standalone_redirects:
+    if client.engine.forwarding.send_back(client, argv):
+        return
+    if not (client.limits.compat.standalone_redirects or client.engine.forwarding.is_on):
         core_of(client)
     client.reads_replica = True
     client.reply.ok()
 
 
 def readwrite(client: Caller, argv: list[bytes]) -> None:
-    if not client.limits.compat.standalone_redirects:
+    if not (client.limits.compat.standalone_redirects or client.engine.forwarding.is_on):
         core_of(client)
     client.reads_replica = False
     client.reply.ok()

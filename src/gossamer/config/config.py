@@ -116,6 +116,10 @@ class Config:
         self.backend: ConfigBackend = backend if backend is not None else ConfigBackend()
         self.config_file: bytes = b""
         self.saved_durability: bytes = b""  # `durability` at startup or at the last CONFIG REWRITE
+        self.omits_primary: bool = (
+            False  # the group elects the primary, so CONFIG REWRITE writes no `replicaof`
+        )
+        self.overridden: list[bytes] = []  # lines that `group-members` has overruled at startup
         self.directives: list[Directive] = directives_of(compat)
         self.names: dict[str, Directive] = {}
         self.values: dict[str, object] = {}

@@ -26,6 +26,7 @@ from gossamer.config.checks import (
     check_title_template,
     check_voters,
 )
+from gossamer.config.group import check_group_name, check_members
 from gossamer.config.kinds import (
     DENY_LOADING,
     HIDDEN,
@@ -275,6 +276,10 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     yes_no("replica-announced", True),
     limited(choice("durability", 0, numbered("async quorum")), "durability"),
     integer("quorum-timeout", 10, 1, INT_MAX),
+    text("group-members", b"", 0, check_members),
+    text("group-name", b"mymaster", 0, check_group_name),
+    integer("group-election-timeout", 1000, 500, INT_MAX),
+    integer("group-busy-timeout", 30000, 0, INT_MAX),
     text("allowed-peers", b"", 0, check_peers),
     yes_no("safe-start-guard", False),
     integer("safe-start-delay", 3, 0, INT_MAX),

@@ -107,6 +107,10 @@ class Settings:
         self.propagation_error_behavior: bytes = b""
         self.protected_mode: bool = False
         self.quorum_timeout: int = 0
+        self.group_members: bytes = b""
+        self.group_name: bytes = b""
+        self.group_election_timeout: int = 0
+        self.group_busy_timeout: int = 0
         self.rdb_del_sync_files: bool = False
         self.rdb_save_incremental_fsync: bool = False
         self.rdb_version: int = 0

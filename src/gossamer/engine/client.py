@@ -183,6 +183,9 @@ class Client(Session):
         self.transport: ClientTransport = ClientTransport()
         self.flags: i64 = 0
         self.authenticated: bool = True
+        self.has_logged_in: bool = (
+            False  # by a password or a certificate, not as the default user without one
+        )
         self.is_replay_source: bool = False  # its commands come from an AOF, the primary or a slot migration
         self.user: User = user
         self.name: bytes = b""
@@ -192,6 +195,8 @@ class Client(Session):
         self.local_address: bytes = b""
         self.descriptor: i64 = -1
         self.over_unix_socket: bool = False
+        self.is_forwarded: bool = False  # it is connected to another member of the group
+        self.is_on_other_host: bool = False  # and so is that member, whatever `address` says
         self.created_us: i64 = self.loop_state.now_us
         self.last_interaction_us: i64 = self.loop_state.now_us
         self.last_command: Command | None = None
@@ -290,6 +295,10 @@ class Client(Session):
         self.set_flag(CLIENT_NEEDS_AUTH, not authenticated)
         self.set_flag(CLIENT_ACL_RESTRICTED, not user.unrestricted)
 
+    def log_in_as(self, user: User) -> None:
+        self.act_as(user, True)
+        self.has_logged_in = True
+
     def set_tracking_flag(self, on: bool) -> None:
         self.set_flag(CLIENT_TRACKING, on)
 
@@ -323,7 +332,9 @@ class Client(Session):
 
     def is_local(self) -> bool:
         """Whether the client is on this machine, as the `local` value of the enable-* directives requires."""
-        return self.over_unix_socket or self.address.startswith((b"127.", b"[::1]"))
+        return not self.is_on_other_host and (
+            self.over_unix_socket or self.address.startswith((b"127.", b"[::1]"))
+        )
 
     def is_subscribed(self) -> bool:
         return self.flags & CLIENT_PUBSUB != 0

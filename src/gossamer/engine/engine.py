@@ -51,6 +51,7 @@ from gossamer.engine.clients.tracking import Tracking
 from gossamer.engine.clients.watches import Watches
 from gossamer.engine.debug.settings import DebugSettings
 from gossamer.engine.dispatch.admission import (
+    FORWARDED,
     IGNORED,
     PAUSED,
     QUEUED,
@@ -60,6 +61,7 @@ from gossamer.engine.dispatch.admission import (
 )
 from gossamer.engine.dispatch.calls import Calls
 from gossamer.engine.dispatch.effects import Effects
+from gossamer.engine.dispatch.forwarding import Forwarding
 from gossamer.engine.dispatch.lookup import CommandTable
 from gossamer.engine.dispatch.replica_clients import drop_reply
 from gossamer.engine.dispatch.request_flags import request_flags
@@ -169,6 +171,7 @@ class Engine:
         )
         self.blocking: Blocking = Blocking(self.keyspace, blocked_keys, self.calls, self.acl)
         self.pausing: Pausing = Pausing(self.loop_state, self.server_flags, self.state)
+        self.forwarding: Forwarding = Forwarding(self.pausing)
         self.scripts: Scripts = Scripts(
             self.calls, self.commands, self.acl, self.config.settings, self.debug, self.new_hidden_client()
         )
@@ -182,6 +185,7 @@ class Engine:
             self.functions,
             self.pausing,
             self.reply_hold,
+            self.forwarding,
         )
 
     def use_config(self, config: Config) -> None:
@@ -220,6 +224,7 @@ class Engine:
         if client.blocked_command is not None:
             self.blocking.blocked_keys.release(client)
             self.pausing.clients.pop(client, None)
+            self.forwarding.waiting.pop(client, None)
         self.watches.forget(client)
         self.pubsub.forget(client)
         self.calls.monitors.end(client)
@@ -482,6 +487,8 @@ class Engine:
             self.queue(client, command, argv)
         elif answer == PAUSED:
             self.pausing.hold(client, command, argv)
+        elif answer == FORWARDED:
+            self.forwarding.hold(client, command, argv)
         elif answer != IGNORED:
             self.refuse(client, command, answer)
 

@@ -11,9 +11,11 @@ from gossamer.commands.arguments import integer_argument
 from gossamer.commands.table import Command
 from gossamer.datatypes.back_lengths import form_of_release
 from gossamer.engine.clients.listing import client_line
+from gossamer.engine.dispatch.forwarding import ROLE_IS_ELECTED
 from gossamer.engine.engine import Caller
 from gossamer.engine.interfaces import NO_REPLICATION
 from gossamer.replication.failover import NOTHING
+from gossamer.replication.group.hooks import GroupHooks
 from gossamer.replication.history import COPY_OPTION
 from gossamer.replication.key_count import KEYS_MAX
 from gossamer.replication.primary_link import CONNECTED, STATE_NAMES
@@ -41,6 +43,11 @@ def replicas_of(client: Caller) -> Replicas:
     if not isinstance(replicas, Replicas):
         raise CommandError(NO_REPLICATION)
     return replicas
+
+
+def group_of(client: Caller) -> GroupHooks:
+    quorum = replicas_of(client).quorum
+    return quorum.group if isinstance(quorum, QuorumService) else GroupHooks()
 
 
 def role_of(client: Caller) -> Role:
@@ -95,10 +102,13 @@ def replicaof(client: Caller, argv: list[bytes]) -> None:
     engine = client.engine
     if engine.backends.cluster is not None:
         raise CommandError(b"ERR REPLICAOF not allowed in cluster mode.")
+    if engine.forwarding.is_role_elected:
+        raise CommandError(ROLE_IS_ELECTED)
     if role_of(client).failover.state != NOTHING:
         raise CommandError(b"ERR REPLICAOF not allowed while failing over.")
     if argv[1].lower() == b"no" and argv[2].lower() == b"one":
         replicas_of(client).safe_start.confirm()
+        group_of(client).confirm_data()
         if not changing.is_primary():
             changing.promote()
             link.log.notice(f"MASTER MODE enabled (user request from '{describe(client)}')")
@@ -166,6 +176,10 @@ def replconf(client: Caller, argv: list[bytes]) -> None:
     quorum = replicas.quorum
     if n > 2 and argv[1].lower() == b"quorum" and isinstance(quorum, QuorumService):
         quorum_command(quorum, client, argv)
+        return
+    if n == 3 and client.engine.forwarding.is_on and argv[1].lower() == b"group":
+        require_member(client)
+        group_of(client).on_request(client, argv[2].upper())
         return
     if n % 2 == 0:
         raise CommandError(SYNTAX)

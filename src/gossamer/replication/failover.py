@@ -123,7 +123,7 @@ class Failover:
             return
         offset: i64 = replicas.offset()
         for replica in replicas.attached():
-            if not replica.is_online() or replica.acknowledged != offset:
+            if not replica.is_online() or not replicas.quorum.may_take_over(replica, offset):
                 continue
             if replicas.quorum.has_group() and not replica.quorum_log:
                 continue

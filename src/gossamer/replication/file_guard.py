@@ -86,7 +86,8 @@ class FileGuard:
         A primary refuses to start rather than choose, because an operator may have truncated the AOF on purpose.
         Raises LoadingFailed, OSError.
         """
-        snapshot = self.read_snapshot() if self.is_on() else None
+        implies_aof: bool = loading is None and self.persistence.config.settings.group_members != b""
+        snapshot = self.read_snapshot() if self.is_on() or implies_aof else None
         if snapshot is None or loading is None:
             return snapshot is not None
         persistence = self.persistence

@@ -16,6 +16,7 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import ProtocolError
 from gossamer.base.event_log import EventLog
+from gossamer.engine.access.users import DEFAULT_USER
 from gossamer.engine.client import ClientTransport
 from gossamer.engine.engine import Engine
 from gossamer.engine.observation.info_values import InfoFields
@@ -95,6 +96,7 @@ class PrimaryLink:
         self.state: i64 = NO_PRIMARY
         self.host: bytes = b""
         self.port: i64 = 0
+        self.listed_address: bytes = b""  # this server's own entry in `group-members`
         self.is_fetching: bool = (
             False  # an unelected quorum primary fetches missing writes from one of its replicas
         )
@@ -342,13 +344,12 @@ class PrimaryLink:
 
     def introduce(self) -> None:
         """Send our credentials, address and capabilities to the primary."""
-        config = self.engine.config
         login = self.login_request()
         if login:
             self.send_request(ASKED_AUTH, login)
         port: i64 = self.announced_port()
         self.send_request(ASKED_PORT, [b"REPLCONF", b"listening-port", b"%d" % port])
-        address = config.settings.replica_announce_ip
+        address = self.announced_host()
         if address:
             self.send_request(ASKED_ADDRESS, [b"REPLCONF", b"ip-address", address])
         self.send_request(
@@ -386,14 +387,23 @@ class PrimaryLink:
         config = self.engine.config
         password = config.text(self.directive("auth"))
         user = config.text(self.directive("user"))
+        if not password and not user and config.settings.group_members:
+            password = config.settings.requirepass
         if not password:
             return []
         return [b"AUTH", user, password] if user else [b"AUTH", password]
 
+    def login_user(self) -> bytes:
+        return self.engine.config.text(self.directive("user")) or DEFAULT_USER
+
+    def announced_host(self) -> bytes:
+        return self.engine.config.settings.replica_announce_ip or self.listed_address.rpartition(b":")[0]
+
     def announced_port(self) -> i64:
         config = self.engine.config
         own = "tls-port" if config.settings.tls_replication else "port"
-        return config.settings.replica_announce_port or config.number(own)
+        listed = self.listed_address.rpartition(b":")[2]
+        return config.settings.replica_announce_port or (int(listed) if listed else config.number(own))
 
     def directive(self, what: str) -> str:
         return ("primary" if self.engine.limits.compat.primary_directives else "master") + what

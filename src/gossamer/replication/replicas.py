@@ -41,6 +41,8 @@ from gossamer.replication.snapshot_versions import NONE_OLDER, OLDER_NEXT, Snaps
 from gossamer.replication.stream import ReplicationStream
 
 WITHHELD_MAX_S: Final = 2
+NOT_RETAINED: Final = i64(0x7FFFFFFFFFFFFFFF)
+RETAINED_MAX_BYTES: Final = 64 << 20
 RECONNECT_US: Final = 10_000_000  # how long a disconnected replica is expected to return
 
 
@@ -83,6 +85,7 @@ class Replicas(ReplicationBackend):
         self.seconds: i64 = 0
         self.safe_start: SafeStart = SafeStart(engine, self.stream, self.disconnect_replicas)
         self.quorum: QuorumHooks = QuorumHooks()
+        self.retained_from: i64 = NOT_RETAINED  # the offset from which an absent member of the group will ask
         self.serves: bool = True  # false on a replica whose own link is down
 
     def new_id(self) -> bytes:
@@ -253,7 +256,8 @@ class Replicas(ReplicationBackend):
         """Start a partial resync if the backlog covers the offset."""
         stream = self.stream
         backlog = stream.backlog
-        if backlog is None or not stream.shares_history(replication_id, offset):
+        is_of_group: bool = replica.quorum_log != b"" and self.engine.forwarding.is_on
+        if backlog is None or not stream.shares_history(replication_id, offset, is_of_group):
             return False
         stream.seal()
         if not backlog.holds(offset):
@@ -504,6 +508,7 @@ class Replicas(ReplicationBackend):
     def needed(self) -> i64:
         """The oldest byte of the stream that a replica has yet to be sent."""
         oldest: i64 = self.stream.offset() + 1
+        oldest = min(oldest, max(self.retained_from, oldest - RETAINED_MAX_BYTES))
         for replica in self.by_client.values():
             if replica.state in (WAIT_END, BULK, ONLINE) and replica.position < oldest:
                 oldest = replica.position

@@ -145,6 +145,7 @@ class Replication:
         quorum.receive()
         quorum.release_replies()
         self.feed_replicas()  # first, so that the other members fsync while this server does
+        quorum.group.flush()
         self.persistence.before_flush()
         quorum.after_sync()
 

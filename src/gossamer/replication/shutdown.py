@@ -40,9 +40,12 @@ class Shutdown:
         self.log: EventLog = engine.backends.log
         self.end: Callable[[], None] = nothing
         self.when_cancelled: list[Callable[[], None]] = []
-        self.hand_over: Callable[[], bool] = no_replica  # in cluster mode: asks a replica to take over
+        self.hand_over: Callable[[], bool] = (
+            no_replica  # in a cluster or a group: asks a replica to take over
+        )
         self.has_handed_over: Callable[[], bool] = no_replica
         self.hands_over_until_ms: i64 = 0
+        self.before_finish: Callable[[], None] = nothing
         self.before_save: Callable[[], None] = nothing
         self.is_scheduled: bool = False  # requested by a signal, not started yet
         self.waits: bool = False
@@ -97,6 +100,7 @@ class Shutdown:
     def finish(self) -> bool:
         """Save as requested and stop the server; False if the save failed and the server keeps running."""
         self.log_lagging_replicas()
+        self.before_finish()
         self.before_save()
         if not self.persistence.before_shutdown(self.save, self.force):
             self.log.warning("Errors trying to shut down the server. Check the logs for more information.")

@@ -25,6 +25,7 @@ _PING: Final = b"*1\r\n$4\r\nPING\r\n"
 _GETACK: Final = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n"
 _SELECT: Final = b"SELECT"
 _SPELLINGS_MAX: Final = 4096
+_EARLIER_IDS_MAX: Final = 32
 
 
 @final
@@ -35,6 +36,9 @@ class ReplicationStream(WriteFeed):
         self.replication_id: bytes = replication_id
         self.second_id: bytes = NO_ID  # the previous replication ID (replid2)
         self.second_offset: i64 = -1  # the first offset for which `second_id` is not valid
+        self.earlier_ids: dict[
+            bytes, int
+        ] = {}  # `second_id` and those before it, each with its `second_offset`
         self.past: Copy = Copy(0)  # all known earlier histories, for history.py; replaced at each change
         self.backlog: Backlog | None = None
         self.writer: ReplyWriter = ReplyWriter()
@@ -79,6 +83,7 @@ class ReplicationStream(WriteFeed):
         self.replication_id = replication_id
         self.second_id = NO_ID
         self.second_offset = -1
+        self.earlier_ids = {}
         self.past = Copy(0)
 
     def promote(self, replication_id: bytes) -> None:
@@ -86,6 +91,9 @@ class ReplicationStream(WriteFeed):
         self.past = self.as_ancestor()
         self.second_id = self.replication_id
         self.second_offset = self.offset() + 1
+        self.earlier_ids[self.second_id] = self.second_offset
+        if len(self.earlier_ids) > _EARLIER_IDS_MAX:
+            del self.earlier_ids[next(iter(self.earlier_ids))]
         self.replication_id = replication_id
         self.database = -1
 
@@ -95,10 +103,12 @@ class ReplicationStream(WriteFeed):
         past.add_ancestor(self.replication_id.decode(), self.offset(), False)
         return past
 
-    def shares_history(self, replication_id: bytes, offset: i64) -> bool:
-        """Whether a replica at this ID and offset has a prefix of our history."""
+    def shares_history(self, replication_id: bytes, offset: i64, across_failovers: bool = False) -> bool:
+        """Whether a replica at this ID and offset has a prefix of our history. Redis remembers only one failover."""
         if replication_id == self.replication_id:
             return True
+        if across_failovers and replication_id in self.earlier_ids:
+            return offset <= self.earlier_ids[replication_id]
         return replication_id == self.second_id and offset <= self.second_offset
 
     def seal(self) -> None:

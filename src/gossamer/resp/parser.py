@@ -140,6 +140,17 @@ class RequestParser:
         self.waiting = []
         self.waiting_bytes = 0
 
+    def unparsed(self) -> bytes:
+        """The input that next() has not returned, in a form from which another parser can continue."""
+        parts: list[bytes | memoryview] = []
+        if self.remaining > 0 or self.argv:
+            parts.append(b"*%d\r\n" % (i64(len(self.argv)) + self.remaining))
+            for argument in self.argv:
+                parts += [b"$%d\r\n" % len(argument), argument, b"\r\n"]
+            if self.bulk_bytes >= 0:
+                parts.append(b"$%d\r\n" % self.bulk_bytes)
+        return b"".join([*parts, *self.pieces, self.buffer[self.position :], *self.waiting])
+
     def announced_bytes(self) -> i64:
         """The bytes of a large argument that have not arrived yet, or 0."""
         return self.missing if self.bulk_bytes > LARGE_ARGUMENT_BYTES else i64(0)

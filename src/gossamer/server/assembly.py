@@ -21,6 +21,10 @@ def add_all_commands(engine: Engine) -> None:
     if engine.limits.builtin_modules:
         commands += catalog.COMMANDS
         engine.module_versions = catalog.VERSIONS
+    if engine.config.settings.group_members:
+        from gossamer.server.group import sentinel_queries
+
+        commands += sentinel_queries.COMMANDS
     engine.add_commands(commands)
 
 

@@ -70,6 +70,10 @@ class Host:
         """Exit the process immediately, without cleanup."""
         os._exit(status)
 
+    def has_real_sockets(self) -> bool:
+        """Whether a thread can use this host's sockets."""
+        return True
+
     # -- files and children -------------------------------------------------------------------------------
 
     def path_of(self, name: str) -> str:

@@ -74,6 +74,7 @@ class Loop:
         ] = []  # clients whose input was read; the first `served` of them have run
         self.served: i64 = 0
         self.group_requests: list[list[bytes]] = []  # requests whose keys are not prefetched yet
+        self.after_replies: Callable[[], None] | None = None  # sends what the replies have left in buffers
         self.resolver: Resolver = Resolver()
         engine.backends.waits_for_names = NameWaits(engine, self.resolver, self.add_timer).hold
 
@@ -179,6 +180,12 @@ class Loop:
         self.serve_group()
         self.dispatch(ready)
         self.engine.flush_replies()
+        self.finish_replies()
+
+    def finish_replies(self) -> None:
+        after_replies = self.after_replies
+        if after_replies is not None:
+            after_replies()
 
     def after_events(self) -> None:
         """The part of an iteration that follows the reading."""
@@ -186,6 +193,7 @@ class Loop:
         self.engine.end_iteration()
         try:
             self.hooks.before_wait()
+            self.finish_replies()
         except Exception as error:
             self.survive("the work between two iterations", error, None)
 

@@ -219,6 +219,8 @@ def announce(config: Config, log: Log) -> None:
             "use gossamer serve /path/to/redis.conf"
         )
     warn_of_ignored(config, log)
+    for line in config.overridden:
+        log.warning(f"'{line.decode()}' has no effect, because group-members is set")
 
 
 def log_start(log: Log, config: Config) -> None:

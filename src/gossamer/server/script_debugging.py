@@ -38,6 +38,8 @@ class SocketDebuggerBackend(DebuggerBackend):
     def refusal(self, client: Client) -> bytes | None:
         if client.transport.is_encrypted():
             return b"ERR the Lua debugger needs a connection without TLS"
+        if client.is_forwarded:
+            return b"ERR the Lua debugger needs a connection to the primary itself"
         if len(client.reply.out) > 0 or client.transport.unsent_bytes() > 0:
             return b"ERR SCRIPT DEBUG must be called outside a pipeline"
         return None

@@ -31,6 +31,7 @@ from gossamer.replication.replication import Replication
 from gossamer.replication.shutdown import Shutdown
 from gossamer.server.assembly import assemble_engine
 from gossamer.server.clock import SystemClock, SystemDelay
+from gossamer.server.group_switch import GroupSwitch
 from gossamer.server.host import Host
 from gossamer.server.info import ProcessInfo
 from gossamer.server.log import Log
@@ -189,10 +190,10 @@ class Server:
         self.cron.tasks.append(self.persistence.on_cron)
         self.allocator: Allocator = Allocator(self.memory, config.settings)
         self.cron.tasks.append(self.allocator.on_cron)
-        self.replication: Replication = Replication(
-            self.engine,
-            self.persistence,
-            ServerEnvironment(self.engine, self.loop, log, self.oom_score),
+        environment = ServerEnvironment(self.engine, self.loop, log, self.oom_score)
+        self.replication: Replication = Replication(self.engine, self.persistence, environment)
+        self.group: GroupSwitch = GroupSwitch(
+            self.replication.quorum, environment, self.acceptor, self.listening
         )
         self.cron.tasks.append(self.replication.on_cron)
         member_places = MemberPlaces(self.replication.quorum)
@@ -208,6 +209,8 @@ class Server:
         if self.cluster is not None:
             self.shutdown.hand_over = self.cluster.hand_over
             self.shutdown.has_handed_over = self.cluster.is_replica
+        else:
+            self.group.connect(self.shutdown)
         self.cron.tasks.append(self.shutdown.on_cron)
         self.debugger: SocketDebuggerBackend = SocketDebuggerBackend(self.engine, log)
         self.engine.backends.debugger = self.debugger
@@ -299,6 +302,7 @@ class Server:
             self.persistence.when_loaded.append(self.cluster.data_loaded)
             self.persistence.starts_as_replica = self.cluster.is_replica()
         self.persistence.when_loaded.append(when_loaded)
+        self.group.start()
         self.persistence.begin_loading()
         if self.persistence.loading is not None:
             self.persistence.step()
@@ -369,6 +373,7 @@ class Server:
         for client in list(self.engine.clients.values()):
             client.transport.flush()
             client.transport.close()
+        self.group.close()
         if self.cluster is not None:
             self.cluster.close()
         self.replication.close()

@@ -145,7 +145,7 @@ def log_in(acl: Acl, client: Client, argv: list[bytes], name: bytes, password: b
     """Authenticate the client as a user, logging a failure. `argv` is the AUTH or HELLO request."""
     user = acl.login(name, password)
     if user is not None:
-        client.act_as(user, True)
+        client.log_in_as(user)
         return True
     context = TOPLEVEL if client.queued is None and client.loop_state.depth == 0 else IN_MULTI
     log_denial(acl, client, DENIED_AUTHENTICATION, context, argv[0], name)
@@ -157,7 +157,7 @@ def log_in_by_certificate(acl: Acl, client: Client, names: list[bytes]) -> None:
     for name in names:
         user = acl.users.get(name)
         if user is not None and user.enabled:
-            client.act_as(user, True)
+            client.log_in_as(user)
             return
     if names:
         log_denial(acl, client, DENIED_CERTIFICATE, TOPLEVEL, b"", names[0])
@@ -166,6 +166,7 @@ def log_in_by_certificate(acl: Acl, client: Client, names: list[bytes]) -> None:
 def act_as_default(acl: Acl, client: Client) -> None:
     """Assign the default user to a client that has not authenticated."""
     client.act_as(acl.default, not acl.default_needs_login())
+    client.has_logged_in = False
 
 
 def without_secrets(command: Command, argv: list[bytes], compat: Compat) -> list[bytes]:

@@ -19,7 +19,7 @@ from gossamer.engine.access.users import Acl
 from gossamer.engine.client import CLIENT_ACL_RESTRICTED, CLIENT_CAPA_REDIRECT, Client, LoopState
 from gossamer.engine.clients.acknowledgements import Acknowledgements
 from gossamer.engine.dispatch.calls import Calls
-from gossamer.engine.server_flags import SERVER_LOADING
+from gossamer.engine.server_flags import SERVER_FORWARDING, SERVER_LOADING
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.resp.errors import FORCED_UNBLOCK
 
@@ -440,8 +440,11 @@ class Blocking:
 
         If `primary` is given, READONLY readers stay blocked, and clients with CLIENT CAPA redirect get -REDIRECT.
         """
+        is_in_group: bool = self.calls.server_flags.bits & SERVER_FORWARDING != 0
         for client in list(self.blocked_keys.clients.values()):
             command = client.blocked_command
+            if command is not None and command.name == b"shutdown" and is_in_group:
+                continue  # it has caused the change
             if primary is not None and command is not None and len(command.keys) > 0:
                 if client.reads_replica and not command.flags & WRITE:
                     continue

@@ -62,6 +62,10 @@ def shutdown(client: Caller, argv: list[bytes]) -> None:
             raise CommandError(SYNTAX)
     if abort and len(argv) > 2:
         raise CommandError(SYNTAX)
+    if client.engine.forwarding.send_back(client, argv):
+        return
+    if client.is_forwarded:
+        raise CommandError(b"ERR This connection is forwarded to the primary: send SHUTDOWN on a new one")
     hooks = client.engine.backends.hooks
     if abort:
         if not hooks.abort_shutdown():

@@ -30,6 +30,7 @@ from gossamer.engine.client import (
     Client,
 )
 from gossamer.engine.clients.pausing import BY_FAILOVER, BY_SAFE_START, Pausing
+from gossamer.engine.dispatch.forwarding import ROLE_IS_ELECTED, SETTING_ROLE, Forwarding, needs_primary
 from gossamer.engine.dispatch.lookup import CommandTable
 from gossamer.engine.dispatch.protected import disabled_reason
 from gossamer.engine.dispatch.replica_clients import NO_KEYSPACE, is_allowed_for_replica
@@ -41,6 +42,7 @@ from gossamer.engine.server_flags import (
     SERVER_ASYNC_LOADING,
     SERVER_BUSY,
     SERVER_DISK_ERROR,
+    SERVER_FORWARDING,
     SERVER_GUARDED,
     SERVER_LOADING,
     SERVER_MAXMEMORY,
@@ -67,6 +69,7 @@ from gossamer.resp.errors import NO_AUTH as NO_AUTH_ERROR
 # Verdicts that are not errors.
 QUEUED: Final = b"QUEUED"  # queue it in the transaction
 PAUSED: Final = b"PAUSED"  # hold it until the pause ends
+FORWARDED: Final = b"FORWARDED"  # hold it for the primary of the group
 IGNORED: Final = b""  # drop it: the client is closing
 
 PUBSUB_CONTEXT: Final = frozenset(
@@ -113,6 +116,7 @@ class Admission:
         functions: Functions,
         pausing: Pausing,
         reply_hold: ReplyHold,
+        forwarding: Forwarding,
     ) -> None:
         self.server_flags: ServerFlags = server_flags
         self.backends: Backends = backends
@@ -122,12 +126,17 @@ class Admission:
         self.functions: Functions = functions
         self.pausing: Pausing = pausing
         self.reply_hold: ReplyHold = reply_hold
+        self.forwarding: Forwarding = forwarding
 
     def answer(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
-        """None if the command may run now; otherwise QUEUED, PAUSED, IGNORED or the error for the client."""
+        """None if the command may run now; otherwise QUEUED, PAUSED, FORWARDED, IGNORED or the error for the client."""
         if client.flags & CLIENT_CLOSING:
             return IGNORED
         if not client.is_replay_source:
+            if self.forwarding.is_on:
+                group_verdict = self.group_verdict(client, command)
+                if group_verdict is not None:
+                    return group_verdict
             flags: i64 = request_flags(self.functions, client, command, argv)
             refusal = self.refusal_of_client(client, command, argv, flags)
             if refusal is None and self.reply_hold.is_on:
@@ -164,6 +173,18 @@ class Admission:
         if client.queued is not None and command.name not in MULTI_CONTEXT:
             return QUEUED
         return None
+
+    def group_verdict(self, client: Client, command: Command) -> bytes | None:
+        """FORWARDED or an error, if `group-members` does not let the request run here. The primary checks its ACL."""
+        if client.flags & CLIENT_NEEDS_AUTH and self.acl.default_needs_login():
+            return None
+        if client.queued is not None and command.name in SETTING_ROLE and self.forwarding.is_role_elected:
+            return ROLE_IS_ELECTED  # before EXEC, because a Sentinel queues CLIENT KILL behind it
+        if not self.server_flags.bits & SERVER_FORWARDING or client in self.reply_hold.surplus:
+            return None
+        if needs_primary(client, command):
+            return FORWARDED
+        return self.forwarding.ping_error if command.name == b"ping" else None
 
     def quorum_verdict(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
         """PAUSED or an error, if `durability quorum` does not let the request run now."""

@@ -322,7 +322,15 @@ SECTIONS: Final = {
         quorum_failures_tolerated -
         quorum_damaged_files -
         quorum_twin* -
-        quorum_member* -""",
+        quorum_member* -
+        group_name -
+        group_state -
+        group_address -
+        group_primary -
+        group_clients_sent -
+        group_clients_received -
+        group_clients_waiting -
+        group_node* -""",
     b"cpu": """
         used_cpu_sys -
         used_cpu_user -

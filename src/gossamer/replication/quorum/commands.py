@@ -68,6 +68,7 @@ def force(service: QuorumService) -> bytes:
         if membership is None
         else [each.address for each in membership.members if each.member_id not in known]
     )
+    service.group.before_force()
     machine.force()
     text = (
         b"A new quorum group begins with this server's data at term %d, offset %d. Writes that only these members had "

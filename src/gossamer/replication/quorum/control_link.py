@@ -37,7 +37,7 @@ RECENT_TICKS: Final = 20
 
 def own_address(link: PrimaryLink, local_host: bytes) -> bytes:
     """This server's host:port. If the host is empty, the primary fills in the one that it sees."""
-    host = link.engine.config.settings.replica_announce_ip or local_host
+    host = link.announced_host() or local_host
     return as_word(host) + b":%d" % link.announced_port()
 
 
@@ -193,6 +193,7 @@ class ControlLink:
             and mine.group
             and mine.group == status.position.group
             and self.engine.backends.cluster is None
+            and not self.engine.forwarding.is_on
         ):
             if offset_of(port) != NO_OFFSET and not self.engine.server_flags.bits & SERVER_LOADING:
                 link.log.notice("The primary has become a replica: following its primary, where votes count")

@@ -41,6 +41,10 @@ class QuorumHooks:
         """Why the replica may not receive a snapshot or the stream now; empty if it may."""
         return ""
 
+    def may_take_over(self, replica: Replica, offset: i64) -> bool:
+        """Whether a replica has the stream up to its end at `offset`, so that FAILOVER can promote it."""
+        return replica.acknowledged == offset
+
     def visible_offset(self) -> i64:
         """The committed offset. Backup tools and replicas without `durability quorum` get the stream only up to it."""
         return EVERYTHING

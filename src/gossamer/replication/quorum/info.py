@@ -60,6 +60,7 @@ def add_quorum_info_fields(info_fields: InfoFields, service: QuorumService) -> N
         problem = service.problem()
     elif service.awaits_repair() and not problem:
         problem = service.problem()
+    problem = service.group.problem() or problem
     if problem:
         info_fields[b"quorum_problem"] = problem.replace(b",", b";").replace(b"=", b" ")
     info_fields[b"quorum_id"] = machine.vote.member_id

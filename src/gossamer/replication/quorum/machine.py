@@ -93,6 +93,10 @@ class QuorumBackend:
         """Whether the cluster has forgotten the member, or has moved it to another shard."""
         return False
 
+    def may_join(self, member: Member) -> bool:
+        """Whether a replica may become a member, also as a founder."""
+        return True
+
     def append(self, membership: Membership | None) -> None:
         """Add an entry to the log; None ends the group."""
         raise NotImplementedError
@@ -507,7 +511,8 @@ class Quorum:
                 self.fetch_from([each for each in grouped if each.is_intact])
             return
         self.stop_fetching()
-        founders = [each for each in reports if each.is_linked][: MEMBERS_MAX - 1]
+        linked = [each for each in reports if each.is_linked]
+        founders = [each for each in linked if self.backend.may_join(each.sender)][: MEMBERS_MAX - 1]
         if len(founders) < MEMBERS_MIN - 1 or not self.backend.is_intact() or self.backend.awaits_repair():
             return
         # The founders vote first. An older report may come from a node that has founded a group of its own since.
@@ -900,7 +905,7 @@ class Quorum:
             if report.is_linked and not self.is_member(report.sender.member_id) and self.is_of_group(report):
                 # A member that is far behind would hold up commits as soon as another one fails.
                 if report.acknowledged >= max(self.membership_offset, self.committed_at_tick):
-                    if not self.may_be_restart(peer):
+                    if not self.may_be_restart(peer) and self.backend.may_join(report.sender):
                         return report.sender
         return None
 

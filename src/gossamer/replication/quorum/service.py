@@ -18,6 +18,7 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.server_flags import SERVER_LOADING, SERVER_NO_QUORUM
 from gossamer.persistence.aof_batches import MEMBERSHIP_FIELD
 from gossamer.persistence.persistence import LoadingFailed, Persistence
+from gossamer.replication.group.hooks import GroupHooks
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
 from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.position import offset_of, position_of
@@ -111,6 +112,7 @@ class QuorumService(QuorumHooks):
         self.is_congested: bool = False  # it serves, but is stalled or has too many uncommitted bytes
         self.ticked_us: i64 = 0  # the time and the end of the stream at the last tick
         self.ticked_offset: i64 = 0
+        self.group: GroupHooks = GroupHooks()  # replaced while `group-members` is set
         # In cluster mode, these callbacks are replaced.
         self.has_left: Callable[[Member], bool] = never_left
         # Whether a primary without a group may take over the group and the data of the replica that sent a report.
@@ -214,7 +216,10 @@ class QuorumService(QuorumHooks):
             self.switch_on(None, FOLLOWER)
             # Reconnect, because a quorum member's handshake differs.
             self.link.abort_link("durability quorum was switched on")
-        elif self.replicas.count_possible_members() >= MEMBERS_MIN - 1:
+        elif (
+            self.replicas.count_possible_members() >= MEMBERS_MIN - 1
+            or self.engine.config.settings.group_members
+        ):
             self.events.notice("Writes are acknowledged as before until two replicas have durability quorum")
             self.switch_on(None, PENDING)
         else:
@@ -273,15 +278,18 @@ class QuorumService(QuorumHooks):
         return self.machine.membership is not None
 
     def before_follow(self) -> None:
-        self.close_waiting_clients()
+        if not self.group.is_on():
+            self.close_waiting_clients()
         self.machine.become_follower()
         self.control.reset()
 
     def after_follow(self) -> None:
+        self.group.on_followed()
         self.control.connect()
 
     def on_promoted(self) -> None:
         self.control.close()
+        self.group.on_promoted()
         self.machine.address = own_address(self.link, self.local_host)  # replicas may be attached already
         self.machine.become_primary(self.control.primary_had_no_group())
 
@@ -306,6 +314,20 @@ class QuorumService(QuorumHooks):
         if machine.state == CANDIDATE or (machine.state == LEADER and not machine.is_serving):
             return "this primary is not confirmed by a majority of its quorum group"
         return ""
+
+    def may_take_over(self, replica: Replica, offset: i64) -> bool:
+        """With `group-members`, a member may at once when it has synced the log, and no reply is held any more."""
+        machine = self.machine
+        if not self.group.is_on() or not self.has_group():
+            return replica.acknowledged == offset
+        if machine.committed < offset or self.engine.reply_hold.queue or self.engine.loop_state.pending:
+            return False
+        return any(
+            [
+                each.sender.address == replica.endpoint() and each.acknowledged == offset
+                for each in machine.attached_members()
+            ]
+        )
 
     def visible_offset(self) -> i64:
         return EVERYTHING if self.machine.membership is None else self.machine.committed
@@ -448,7 +470,7 @@ class QuorumService(QuorumHooks):
             closed: i64 = hold.stop_serving(list(engine.clients.values()))
             if closed:
                 self.events.notice(f"Closed {int(closed)} clients whose replies no majority has confirmed")
-            if machine.state != FOLLOWER and engine.backends.cluster is None:
+            if machine.state != FOLLOWER and engine.backends.cluster is None and not self.group.is_on():
                 self.close_data_clients(list(engine.blocking.blocked_keys.clients.values()))
         if not engine.server_flags.bits & SERVER_NO_QUORUM or self.is_congested:
             self.waiting_ticks = 0
@@ -460,6 +482,7 @@ class QuorumService(QuorumHooks):
         if machine.is_serving:
             self.events.notice(f"A majority has confirmed term {int(machine.vote.term)}: serving")
             hold.start_serving()
+        self.group.service_changed()
         self.when_changed()
         self.update_admission()
 
@@ -640,6 +663,9 @@ class ServerQuorumBackend(QuorumBackend):
 
     def has_left(self, member: Member) -> bool:
         return self.service.has_left(member)
+
+    def may_join(self, member: Member) -> bool:
+        return self.service.group.may_join(member)
 
     def append(self, membership: Membership | None) -> None:
         self.service.log.append(membership)

@@ -73,6 +73,7 @@ class Acceptor:
         self.tls_context: object = None
         self.protected: bool = True
         self.make_room: Callable[[i64], bool] | None = None
+        self.is_member_host: Callable[[bytes], bool] | None = None  # set in a group
         self.output_limits: OutputLimits = OutputLimits(engine.loop_state, config)
 
     # -- configuration ------------------------------------------------------------------------------------
@@ -134,18 +135,9 @@ class Acceptor:
         statistics = self.engine.statistics
         is_unix = sock.family == UNIX_FAMILY
         is_surplus: bool = i64(len(self.engine.clients)) >= self.maxclients
-        if is_surplus and not self.has_surplus_place():
-            statistics.connections_rejected += 1
-            refuse(sock, b"-ERR max number of clients reached\r\n")
-            return
-        if (
-            self.protected
-            and self.engine.acl.default.needs_no_password
-            and not is_unix
-            and not is_loopback(peer)
-        ):
-            statistics.connections_rejected += 1
-            refuse(sock, DENIED_BY_VALKEY if self.engine.limits.compat.valkey_wording else DENIED)
+        refusal = self.refusal(peer, is_unix, is_surplus and not self.has_surplus_place())
+        if refusal:
+            refuse(sock, refusal)
             return
         transport: Transport | None = None
         if over_tls:
@@ -163,6 +155,22 @@ class Acceptor:
         connection.client.over_unix_socket = is_unix
         if is_surplus:
             self.engine.reply_hold.surplus[connection.client] = self.engine.loop_state.now_us
+
+    def refusal(self, peer: bytes, is_unix: bool, is_full: bool) -> bytes:
+        """The error line for a new client, if it is rejected."""
+        engine = self.engine
+        line = b""
+        if is_full:
+            line = b"-ERR max number of clients reached\r\n"
+        elif (
+            self.protected and engine.acl.default.needs_no_password and not is_unix and not is_loopback(peer)
+        ):
+            is_member_host = self.is_member_host
+            if is_member_host is None or not is_member_host(peer):
+                line = DENIED_BY_VALKEY if engine.limits.compat.valkey_wording else DENIED
+        if line:
+            engine.statistics.connections_rejected += 1
+        return line
 
     def has_surplus_place(self) -> bool:
         make_room = self.make_room

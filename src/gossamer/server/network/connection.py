@@ -77,6 +77,25 @@ class Transport:
         raise NotImplementedError
 
 
+class Relay:
+    """Takes a connection's input while its client is forwarded to another server."""
+
+    def accepts_input(self) -> bool:
+        """If not, the socket is not read until `Connection.read_again()`."""
+        raise NotImplementedError
+
+    def on_input(self, data: bytes) -> None:
+        """Plaintext from the client; empty at its end, possibly more than once."""
+        raise NotImplementedError
+
+    def on_drained(self) -> None:
+        """The socket has accepted all queued output."""
+        raise NotImplementedError
+
+    def on_closed(self) -> None:
+        raise NotImplementedError
+
+
 READ_BYTES: Final = 65536
 READ_MAX_BYTES: Final = 1 << 20  # read size for an argument longer than one read
 READS_PER_ITERATION: Final = 4
@@ -134,7 +153,7 @@ class ConnectionTransport(ClientTransport):
 
 @final
 class Connection(ClientEndpoint):
-    """A client's socket."""
+    """A client's socket. That of a forwarded client is a stream of a link (server/group/), without a descriptor."""
 
     def __init__(self, loop: Loop, engine: Engine, sock: socket.socket, client: Client) -> None:
         super().__init__(client)
@@ -152,6 +171,7 @@ class Connection(ClientEndpoint):
         self.gathered: list[bytes] = []  # replies with long strings; sent before the writer's buffer
         self.gathered_bytes: i64 = 0
         self.tls: Transport | None = None
+        self.relay: Relay | None = None
         self.closed: bool = False
         self.processing: bool = False
         self.read_was_full: bool = False
@@ -182,6 +202,10 @@ class Connection(ClientEndpoint):
         replies may be pending."""
         if is_closed(self):  # closed by on_writable() in this event; the descriptor may be reused
             return False
+        relay = self.relay
+        if relay is not None and not relay.accepts_input():
+            self.unwatch()
+            return False
         asked: i64 = max(i64(READ_BYTES), min(self.parser.missing, i64(READ_MAX_BYTES)))
         try:
             data = receive(self.socket, self.direct, asked)
@@ -191,7 +215,10 @@ class Connection(ClientEndpoint):
             self.close()
             return False
         if not data:
-            if is_first and self.client.uncommitted_bytes != 0:
+            if relay is not None:
+                relay.on_input(data)
+                self.unwatch()
+            elif is_first and self.client.uncommitted_bytes != 0:
                 self.client.close_soon()  # it may have closed only its sending side
                 self.unwatch()
             elif is_first:
@@ -202,6 +229,14 @@ class Connection(ClientEndpoint):
             data = self.receive_tls(self.tls, data)
             if not data:
                 return False
+        if relay is not None:
+            self.client.last_interaction_us = self.engine.loop_state.now_us
+            relay.on_input(data)
+            return False
+        return self.take_input(data)
+
+    def take_input(self, data: bytes) -> bool:
+        """Give received plaintext to the parser; False if that has closed the connection."""
         engine = self.engine
         client = self.client
         client.last_interaction_us = engine.loop_state.now_us
@@ -381,6 +416,20 @@ class Connection(ClientEndpoint):
             self.is_unwatched = False
             self.loop.poller.set(self.descriptor, READ, False)
 
+    def read_again(self) -> None:
+        """Undo unwatch()."""
+        self.watch_again()
+        if self.unsent.size > 0:
+            self.watch(READ | WRITE)
+
+    def watch(self, mask: int) -> None:
+        if self.descriptor >= 0:
+            self.loop.poller.set(self.descriptor, mask, True)
+
+    def send_relayed(self, replies: bytes) -> None:
+        self.watch_again()
+        self.send(replies if self.tls is None else self.tls.send(replies))
+
     def send_released(self, pieces: list[bytes]) -> None:
         client = self.client
         self.watch_again()
@@ -482,7 +531,7 @@ class Connection(ClientEndpoint):
         if sent >= len(data) or self.closed:
             return
         if self.unsent.size == 0:
-            self.loop.poller.set(self.descriptor, READ | WRITE, True)
+            self.watch(READ | WRITE)
         self.unsent.put(data, sent)
         self.check_output_limit()
 
@@ -504,7 +553,10 @@ class Connection(ClientEndpoint):
                 self.engine.client_memory.update(self.client)
         if self.unsent.size > 0:
             return
-        self.loop.poller.set(self.descriptor, READ, True)
+        self.watch(READ)
+        relay = self.relay
+        if relay is not None:
+            relay.on_drained()
         if self.client.close_after_reply and self.client.uncommitted_bytes == 0:
             self.close()
 
@@ -541,15 +593,28 @@ class Connection(ClientEndpoint):
                 self.socket.send(self.tls.close())
             except OSError:
                 pass  # the peer is gone or not reading, so close_notify does not matter
+        self.detach().close()
+
+    def detach(self) -> socket.socket:
+        """Free the client, and return its open socket."""
         self.closed = True
+        relay = self.relay
+        if relay is not None:
+            relay.on_closed()
         self.watch_again()
-        self.loop.remove(self.descriptor)
+        if self.descriptor >= 0:
+            self.loop.remove(self.descriptor)
         self.engine.free_client(self.client)
         self.unsent.clear()
         self.client.reply.set_limit(None)
         self.client.reply.start_discarding()
         self.client.transport = ClientTransport()  # break the cycle: the garbage collector is off
-        self.socket.close()
+        return self.socket
+
+
+def connection_of(client: Client) -> Connection | None:
+    transport = client.transport
+    return transport.connection if isinstance(transport, ConnectionTransport) else None
 
 
 def adopt(loop: Loop, sock: socket.socket, address: bytes, local_address: bytes) -> Connection:

@@ -85,6 +85,18 @@ class Listening:
             except FileNotFoundError:
                 return
 
+    def suspend(self) -> None:
+        """Close the TCP sockets until resume()."""
+        while self.by_bind_point:
+            for listener in self.by_bind_point.popitem()[1]:
+                self.drop(listener)
+
+    def resume(self) -> None:
+        try:
+            self.move()
+        except ListenError as error:
+            self.log.warning(str(error))
+
     def wanted(self) -> list[BindPoint]:
         """Every configured TCP address, including duplicates."""
         bind_points: list[BindPoint] = []

@@ -29,6 +29,8 @@ class MemberPlaces:
         machine = self.quorum.machine
         if machine.state == OFF:
             return False
+        if self.quorum.group.is_on():
+            return True  # every member connects to every other
         if machine.state == FOLLOWER:  # an unelected primary may come to fetch writes
             upstream = machine.upstream
             return upstream is not None and upstream.state != LEADER

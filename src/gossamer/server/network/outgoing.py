@@ -16,7 +16,7 @@ from mypy_extensions import i64
 from gossamer.base.outgoing import OutgoingHandler
 from gossamer.server.host import NotAnAddress
 from gossamer.server.loop import Loop
-from gossamer.server.network.connection import TlsError, Transport
+from gossamer.server.network.connection import Connection, TlsError, Transport
 from gossamer.server.network.endpoint import Endpoint
 from gossamer.server.network.listener import printable_address
 from gossamer.server.network.poller import READ, WRITE
@@ -41,6 +41,7 @@ class OutgoingConnection(Endpoint):
         self.unsent: SendQueue = SendQueue()
         self.watches_write: bool = False
         self.held: bool = False
+        self.reads_max: i64 = 1  # per loop iteration
         self.unresolved: tuple[bytes, int, bytes] | None = None  # host, port and source, during the look-up
 
     def connect(self, host: bytes, port: int, tls_context: object | None = None, source: bytes = b"") -> None:
@@ -97,6 +98,12 @@ class OutgoingConnection(Endpoint):
             self.tls = transport
             self.unsent.put(transport.start(), 0)
 
+    def take_over(self, connection: Connection) -> None:
+        """Continue on the socket of a client, which is freed."""
+        self.tls = connection.tls
+        self.connected = self.established = True
+        self.begin(connection.detach(), None)
+
     def local_host(self) -> bytes:
         """The local address, as the peer sees it, or empty."""
         try:
@@ -151,34 +158,42 @@ class OutgoingConnection(Endpoint):
             self.handler.on_connected()
 
     def on_readable(self) -> None:
+        reads: i64 = 1
+        while self.read() and reads < self.reads_max:
+            reads += 1
+
+    def read(self) -> bool:
+        """Read once; returns whether more may be waiting."""
         sock = self.socket
         if sock is None or (not self.connected and not self.complete_connect()):
-            return
+            return False
         try:
             data = sock.recv(OUTGOING_READ_BYTES)
         except (BlockingIOError, InterruptedError):
-            return
+            return False
         except OSError as error:
             self.lose(error.strerror or str(error))
-            return
+            return False
         if not data:
             self.lose("the connection was closed by the other side")
-            return
+            return False
+        is_full: bool = len(data) == OUTGOING_READ_BYTES
         transport = self.tls
         if transport is not None:
             try:
                 data = transport.receive(data)
             except TlsError as refusal:
                 self.lose(f"TLS error: {refusal}")
-                return
+                return False
             self.put(transport.output())
             if not self.established and transport.is_established():
                 self.establish()
             if transport.ended and not data:
                 self.lose("the connection was closed by the other side")
-                return
+                return False
         if data and self.handler is not None:
             self.handler.on_data(data)
+        return is_full
 
     # -- sending ------------------------------------------------------------------------------------------
 

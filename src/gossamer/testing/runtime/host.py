@@ -351,6 +351,9 @@ class InProcessHost(Host):
         while (left_s := until_s - monotonic_s()) > 0 and not self.is_interrupted():
             time.sleep(min(left_s, SLEEP_S))
 
+    def has_real_sockets(self) -> bool:
+        return False
+
     def grant_descriptors(self, wanted: int) -> int:
         return wanted
 

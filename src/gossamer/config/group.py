@@ -1,0 +1,50 @@
+"""The directive `group-members`: its syntax, and what it implies for other directives."""
+
+from typing import Final
+
+from gossamer.base.compat import Compat
+from gossamer.base.errors import ConfigError
+from gossamer.base.peers import is_host
+
+MEMBERS_MIN: Final = 3
+MEMBERS_MAX: Final = 9
+HOST_MAX_BYTES: Final = 255
+IMPLIED: Final = ((b"appendonly", b"yes"), (b"durability", b"quorum"))
+NOT_IN_CLUSTER: Final = "group-members cannot be used in cluster mode, where the cluster elects the primaries"
+NOT_IN_SENTINEL: Final = "group-members cannot be used in a Sentinel"
+
+
+def split_address(address: bytes) -> tuple[bytes, int]:
+    """The host and the port of `host:port`; the port is 0 if it is missing or invalid."""
+    host, _, port = address.rpartition(b":")
+    is_valid = port.isdigit() and len(port) <= 5 and int(port) <= 65535
+    return host.strip(b"[]"), int(port) if is_valid else 0
+
+
+def member_addresses(text: bytes) -> list[bytes]:
+    """The addresses in a value of `group-members`, each as `host:port` without brackets. Raises ConfigError."""
+    addresses: list[bytes] = []
+    for entry in text.replace(b",", b" ").split():
+        shown = ascii(entry.decode("latin-1"))
+        host, port = split_address(entry.lower())
+        is_ambiguous = b":" in host and not entry.startswith(b"[")
+        if not host or not port or not is_host(host) or len(host) > HOST_MAX_BYTES or is_ambiguous:
+            raise ConfigError(f"{shown} is not HOST:PORT or [IPV6]:PORT")
+        if host in (b"0.0.0.0", b"::"):
+            raise ConfigError(f"{shown} is not the address of one server")
+        address = b"%b:%d" % (host, port)
+        if address in addresses:
+            raise ConfigError(f"{shown} is listed twice")
+        addresses.append(address)
+    if text and not MEMBERS_MIN <= len(addresses) <= MEMBERS_MAX:
+        raise ConfigError(f"a group has {MEMBERS_MIN} to {MEMBERS_MAX} members, not {len(addresses)}")
+    return addresses
+
+
+def check_members(word: bytes, compat: Compat) -> None:
+    member_addresses(word)
+
+
+def check_group_name(word: bytes, compat: Compat) -> None:
+    if not word or not all([32 < code < 127 and code not in (44, 61) for code in word]):
+        raise ConfigError("the name must be printable ASCII without spaces, commas or equals signs")

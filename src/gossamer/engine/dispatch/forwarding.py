@@ -1,0 +1,84 @@
+"""With `group-members`: which requests belong on the primary, and the clients that wait to be forwarded there.
+
+A member answers for itself until a connection's first such request, and after READONLY. server/group/ moves the
+connections.
+
+Invariant: a client in `waiting` is paused, and its request in `blocked_argv` has not run.
+"""
+
+from typing import Final, final
+
+from gossamer.commands.table import Command
+from gossamer.engine.client import Client
+from gossamer.engine.clients.pausing import Pausing
+from gossamer.engine.reply_hold import accesses_data
+
+# These access no keys, but use or create state that must be where the keys are.
+ON_PRIMARY: Final = frozenset(
+    b"""multi watch wait waitaof failover publish spublish subscribe psubscribe ssubscribe
+    client|id client|tracking client|unblock""".split()
+)
+CONTAINERS_ON_PRIMARY: Final = (b"script|", b"function|", b"pubsub|")
+SETTING_ROLE: Final = frozenset((b"replicaof", b"slaveof"))
+ROLE_IS_ELECTED: Final = (
+    b"ERR The members of this group elect their primary: use FAILOVER, or unset group-members"
+)
+
+
+def is_sentinel(client: Client) -> bool:
+    return client.name.startswith(b"sentinel-") and client.name.endswith((b"-cmd", b"-pubsub"))
+
+
+def stays_local(client: Client) -> bool:
+    """Whether none of a client's requests is forwarded. A Sentinel would take each member for the primary."""
+    if client.reads_replica or client.is_replica or client.is_replay_source or client.monitor:
+        return True
+    return client.quorum_member != b"" or is_sentinel(client)
+
+
+def needs_primary(client: Client, command: Command) -> bool:
+    if stays_local(client):
+        return False
+    if client.queued is not None or accesses_data(command) or command.module:
+        return True
+    return command.full_name in ON_PRIMARY or command.full_name.startswith(CONTAINERS_ON_PRIMARY)
+
+
+def is_movable(client: Client) -> bool:
+    """Whether a connection can continue on another server. A listener must reconnect, to learn of the gap."""
+    return not (client.is_subscribed() or client.tracking is not None or client.monitor or client.is_replica)
+
+
+@final
+class Forwarding:
+    def __init__(self, pausing: Pausing) -> None:
+        self.pausing: Pausing = pausing
+        self.is_on: bool = False  # `group-members` is set
+        self.is_role_elected: bool = False  # and the group is founded, so REPLICAOF is refused
+        self.ping_error: bytes | None = None  # while this member has long been without a primary
+        self.waiting: dict[Client, int] = {}  # with the time since which they wait
+
+    def hold(self, client: Client, command: Command, argv: list[bytes]) -> None:
+        """Hold a request until it is forwarded, or this server is the primary."""
+        self.pausing.hold(client, command, argv)
+        del self.pausing.clients[client]
+        self.waiting[client] = self.pausing.loop_state.now_us
+
+    def send_back(self, client: Client, argv: list[bytes]) -> bool:
+        """From a command: have it run on the member that forwarded the client. If so, it must return without effect."""
+        command = client.last_command
+        if (
+            not client.is_forwarded
+            or command is None
+            or client.loop_state.depth > 0
+            or not is_movable(client)
+        ):
+            return False
+        self.hold(client, command, argv)
+        return True
+
+    def run_here(self) -> None:
+        """Release the waiting requests of this server's own clients."""
+        for client in [each for each in self.waiting if not each.is_forwarded]:
+            del self.waiting[client]
+            self.pausing.released.append(client)

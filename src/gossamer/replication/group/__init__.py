@@ -1,0 +1,1 @@
+"""`group-members`: the members of a quorum group elect their own primary."""

@@ -1,0 +1,69 @@
+"""What a member of a group tells the others about itself, and its text form.
+
+The form is that of quorum/messages.py: a line of words, to which later releases may append more.
+"""
+
+from __future__ import annotations
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.replication.quorum.messages import LogPosition, Words, no_position, read_position
+
+# The states of an elector.
+STARTING: Final = 0  # it is loading its data, or has not found itself among the members
+SEEKING: Final = 1  # it has no working primary, and would follow a candidate: its pre-vote
+FOLLOWING: Final = 2
+STANDING: Final = 3  # it is a primary that waits for a majority
+LEADING: Final = 4
+STATE_NAMES: Final = (b"starting", b"seeking", b"following", b"standing", b"leading")
+
+# What a node without the log of a group holds.
+NO_DATA: Final = 0
+COPIED_DATA: Final = 1  # the original is elsewhere
+OWN_DATA: Final = 2
+
+
+@final
+class Heartbeat:
+    def __init__(self, process: bytes, state: i64, position: LogPosition) -> None:
+        self.process: bytes = process  # differs for each run of a server
+        self.state: i64 = state
+        self.position: LogPosition = position
+        self.origin: LogPosition = no_position()  # as in its Membership
+        self.data: i64 = NO_DATA
+        # 0 if it will not stand for election. It falls with a candidacy and then rises, so that others get a turn.
+        self.priority: i64 = 0
+
+    def outranks(self, other: Heartbeat) -> bool:
+        """Whether it is the better primary: it has the longer log, so that it need not fetch writes."""
+        if other.position.exceeds(self.position):
+            return False
+        return self.position.exceeds(other.position) or self.process > other.process
+
+    def precedes(self, other: Heartbeat) -> bool:
+        """Whether it stands for election before the other."""
+        return self.priority > other.priority or (self.priority == other.priority and self.outranks(other))
+
+    def encode(self) -> bytes:
+        return b"%b %d %b %b %d %d" % (
+            self.process,
+            self.state,
+            self.position.encode(),
+            self.origin.encode(),
+            self.data,
+            self.priority,
+        )
+
+
+def decode_heartbeat(text: bytes) -> Heartbeat:
+    """Raises MalformedMessage."""
+    words = Words(text)
+    process = words.text()
+    state: i64 = words.number()
+    heartbeat = Heartbeat(process, state if state <= LEADING else STARTING, read_position(words))
+    heartbeat.origin = read_position(words)
+    heartbeat.data = words.number()
+    heartbeat.priority = words.number()
+    return heartbeat

@@ -1,0 +1,38 @@
+"""The hooks through which the quorum and replication call the elector. The defaults describe a server without one."""
+
+from gossamer.engine.client import Client
+from gossamer.replication.quorum.messages import Member
+
+
+class GroupHooks:
+    def is_on(self) -> bool:
+        """Whether `group-members` is set."""
+        return False
+
+    def may_join(self, member: Member) -> bool:
+        return True
+
+    def on_followed(self) -> None:
+        """Called when this server begins to follow another one."""
+
+    def on_promoted(self) -> None:
+        """Called when this server stops following a primary."""
+
+    def confirm_data(self) -> None:
+        """REPLICAOF NO ONE: the data of this server is no mere copy."""
+
+    def before_force(self) -> None:
+        """Make this server the primary for REPLCONF QUORUM FORCE. Raises CommandError."""
+
+    def service_changed(self) -> None:
+        """Called when the quorum's state or `is_serving` has changed."""
+
+    def problem(self) -> bytes:
+        """Why clients of this member reach no primary; empty if they do, or if the quorum knows the reason."""
+        return b""
+
+    def on_request(self, client: Client, action: bytes) -> None:
+        """REPLCONF GROUP action. Raises CommandError."""
+
+    def flush(self) -> None:
+        """Send what is buffered for other members."""

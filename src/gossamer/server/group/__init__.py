@@ -1,0 +1,1 @@
+"""Drives replication/group/, and forwards clients to the primary."""

@@ -1,0 +1,211 @@
+"""The primary's side of a forwarding link (frames.py): each stream is the socket of an ordinary Connection.
+
+So forwarded clients get the limits, the ACL rules and the held replies of any other client.
+"""
+
+from __future__ import annotations
+
+import socket
+from typing import cast, final
+
+from mypy_extensions import i64
+
+from gossamer.base.errors import CommandError, ProtocolError, ServerEnds
+from gossamer.base.numbers import is_int64, to_int64
+from gossamer.base.outgoing import OutgoingHandler
+from gossamer.engine.access.users import User
+from gossamer.engine.client import Client, is_blocked
+from gossamer.engine.dispatch.forwarding import is_movable
+from gossamer.engine.engine import Engine
+from gossamer.server.group.frames import (
+    ALL,
+    CLOSE,
+    CREDIT,
+    DATA,
+    END,
+    LINK_READS,
+    OPEN,
+    RECALL,
+    RELEASE,
+    RETURN,
+    WINDOW_BYTES,
+    Frame,
+    FrameReader,
+    FrameWriter,
+)
+from gossamer.server.group.sessions import read_fields, restore_session, take_session
+from gossamer.server.loop import Loop
+from gossamer.server.network.acceptor import Acceptor
+from gossamer.server.network.connection import Connection
+from gossamer.server.network.outgoing import OutgoingConnection
+
+
+@final
+class Stream:
+    """What a Connection uses of a socket, except reading: the link gives it its input."""
+
+    def __init__(self, downlink: Downlink, stream_id: i64) -> None:
+        self.downlink: Downlink = downlink
+        self.stream_id: i64 = stream_id
+        self.room_bytes: i64 = WINDOW_BYTES
+        self.is_recalled: bool = False
+
+    def fileno(self) -> int:
+        return -1
+
+    def send(self, data: bytes | memoryview) -> int:
+        size: i64 = min(i64(len(data)), self.room_bytes)
+        if size == 0:
+            raise BlockingIOError
+        self.room_bytes -= size
+        self.downlink.writer.put(DATA, self.stream_id, bytes(data[: int(size)]))
+        return size
+
+    def close(self) -> None:
+        if self.downlink.forget(self.stream_id):
+            self.downlink.writer.put(CLOSE, self.stream_id, b"")
+
+
+def stream_of(connection: Connection) -> Stream:
+    sock: object = connection.socket
+    assert isinstance(sock, Stream)
+    return sock
+
+
+@final
+class Downlink(OutgoingHandler):
+    def __init__(self, acceptor: Acceptor, member: Connection) -> None:
+        """Take over the connection of a member that has sent REPLCONF GROUP FORWARD."""
+        self.acceptor: Acceptor = acceptor
+        self.engine: Engine = acceptor.engine
+        self.loop: Loop = acceptor.loop
+        self.user: User = member.client.user
+        self.is_from_this_host: bool = member.client.is_local()
+        self.reader: FrameReader = FrameReader()
+        self.connections: dict[i64, Connection] = {}
+        self.released: dict[i64, Connection] = {}  # to be returned when their replies are sent
+        self.is_retired: bool = False
+        self.connection: OutgoingConnection = OutgoingConnection(self.loop, self)
+        self.connection.reads_max = LINK_READS
+        self.connection.take_over(member)
+        self.writer: FrameWriter = FrameWriter(self.connection)
+
+    def forget(self, stream_id: i64) -> bool:
+        self.released.pop(stream_id, None)
+        return self.connections.pop(stream_id, None) is not None
+
+    def retire(self) -> None:
+        """Have the entry take all its clients back, because this server no longer serves."""
+        if not self.is_retired:
+            self.is_retired = True
+            self.writer.put(RECALL, ALL, b"")
+
+    def flush(self) -> None:
+        if self.released and not self.engine.loop_state.runs_command():
+            for stream_id, connection in list(self.released.items()):
+                if is_settled(connection):
+                    self.give_back(stream_id, connection)
+        self.writer.flush()
+
+    def give_back(self, stream_id: i64, connection: Connection) -> None:
+        if is_movable(connection.client) and not connection.client.close_after_reply:
+            self.forget(stream_id)
+            self.writer.put(RETURN, stream_id, take_session(connection))
+        connection.close()
+
+    def close(self) -> None:
+        self.connection.close()
+        self.reader.frames.clear()
+        for connection in list(self.connections.values()):
+            connection.close()
+
+    def on_lost(self, reason: str) -> None:
+        self.close()
+
+    def on_data(self, data: bytes) -> None:
+        """A slow script runs the event loop, and so this method, from inside: both calls share the queue."""
+        try:
+            self.reader.feed(data, self.engine.limits.client_query_buffer_limit_bytes)
+        except ProtocolError as error:
+            self.engine.backends.log.warning(f"Closing a member's forwarding link: {error.reason.decode()}")
+            self.close()
+            return
+        frames = self.reader.frames
+        while frames:
+            frame: Frame = frames.popleft()
+            try:
+                self.handle(frame)
+            except ServerEnds:
+                raise
+            except Exception as bug:
+                self.loop.survive("a connection", bug, self.connections.get(frame.stream_id))
+
+    def handle(self, frame: Frame) -> None:
+        connection = self.connections.get(frame.stream_id)
+        if connection is None:
+            if frame.kind == OPEN:
+                self.open(frame.stream_id, frame.payload)
+        elif frame.kind == DATA:
+            if connection.take_input(frame.payload):
+                connection.resume()
+        elif frame.kind == CREDIT and is_int64(frame.payload):
+            stream = stream_of(connection)
+            stream.room_bytes = min(stream.room_bytes + max(to_int64(frame.payload), 0), WINDOW_BYTES)
+            while connection.unsent.size > 0 and stream.room_bytes > 0:
+                connection.on_writable()
+        elif frame.kind == RELEASE:
+            self.released[frame.stream_id] = connection
+        elif frame.kind == END and not (is_blocked(connection.client) and is_settled(connection)):
+            connection.client.close_soon()
+        else:
+            connection.close()
+
+    def open(self, stream_id: i64, session: bytes) -> None:
+        engine = self.engine
+        if engine.acl.users.get(self.user.name) is not self.user:
+            self.close()  # like any connection of a deleted user
+            return
+        is_full: bool = i64(len(engine.clients)) >= self.acceptor.maxclients
+        client = engine.new_client()
+        client.is_forwarded = True
+        client.is_on_other_host = not self.is_from_this_host
+        connection = Connection(self.loop, engine, cast(socket.socket, Stream(self, stream_id)), client)
+        client.descriptor = self.connection.descriptor
+        self.connections[stream_id] = connection
+        try:
+            fields = read_fields(connection, session)
+            client.address = fields.get(b"addr", b"")
+            client.local_address = fields.get(b"laddr", b"")
+            client.over_unix_socket = fields.get(b"unix") == b"1"
+            refusal = self.acceptor.refusal(client.address, client.over_unix_socket, is_full)
+            if refusal:
+                refuse(client, refusal)
+                return
+            restore_session(connection, fields)
+        except CommandError as denial:
+            refuse(client, b"-" + denial.message + b"\r\n")
+            return
+        except ProtocolError as error:
+            refuse(client, b"-ERR Protocol error: " + error.reason + b"\r\n")
+            return
+        engine.statistics.connections_received += 1
+        connection.resume()
+
+
+def refuse(client: Client, line: bytes) -> None:
+    client.reply.raw(line)
+    client.close_soon()
+
+
+def recall(connection: Connection) -> None:
+    """Have the entry take one client back."""
+    stream = stream_of(connection)
+    if not stream.is_recalled:
+        stream.is_recalled = True
+        stream.downlink.writer.put(RECALL, stream.stream_id, b"")
+
+
+def is_settled(connection: Connection) -> bool:
+    """Whether every reply to the requests that have run is on the link."""
+    client = connection.client
+    return not connection.processing and len(client.reply.out) == 0 and client.transport.unsent_bytes() == 0

@@ -1,0 +1,146 @@
+"""A member's forwarding: its link to the primary, the links from other members, and the clients that wait for one.
+
+engine/dispatch/forwarding.py decides which clients wait. Must not know how the primary is chosen.
+"""
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.engine.client import Client
+from gossamer.engine.dispatch.forwarding import Forwarding, is_movable, stays_local
+from gossamer.engine.engine import Engine
+from gossamer.replication.group.elector import Elector
+from gossamer.replication.primary_link import PrimaryLink
+from gossamer.server.group.downlink import Downlink, recall
+from gossamer.server.group.uplink import Uplink
+from gossamer.server.network.connection import connection_of
+from gossamer.server.replication import ServerEnvironment
+
+DEPOSED_TICKS: Final = 5  # how long a former primary has to say that it returns the clients
+
+
+@final
+class Forwarder:
+    def __init__(self, environment: ServerEnvironment, link: PrimaryLink, elector: Elector) -> None:
+        self.environment: ServerEnvironment = environment
+        self.link: PrimaryLink = link
+        self.elector: Elector = elector
+        self.engine: Engine = environment.engine
+        self.forwarding: Forwarding = environment.engine.forwarding
+        self.uplinks: list[Uplink] = []  # the last is the newest
+        self.downlinks: list[Downlink] = []
+
+    def uplink(self) -> Uplink | None:
+        """The link that takes clients, if any."""
+        return self.uplinks[-1] if self.uplinks and self.uplinks[-1].takes_clients() else None
+
+    def outgoing_clients(self) -> int:
+        return sum([len(each.clients) for each in self.uplinks])
+
+    def incoming_clients(self) -> int:
+        return sum([len(each.connections) for each in self.downlinks])
+
+    def connect(self, address: bytes) -> None:
+        """Open a link to the primary, unless there is one. One that was refused is replaced after the next tick."""
+        if not self.uplinks or self.uplinks[-1].address != address or self.uplinks[-1].is_retired:
+            for uplink in self.uplinks:
+                if not uplink.clients:
+                    uplink.close()
+            self.uplinks.append(Uplink(self.environment, self.link, address))
+
+    def tick(self, primary: bytes) -> None:
+        """`primary` is the address of the member that leads, which may be this one; empty if none is known."""
+        for uplink in self.uplinks:
+            uplink.silent_ticks += 1
+            is_deposed: bool = primary != b"" and primary != uplink.address and not uplink.is_retired
+            uplink.deposed_ticks = uplink.deposed_ticks + 1 if is_deposed else i64(0)
+            if self.is_useless(uplink):
+                uplink.close()
+        self.uplinks = [each for each in self.uplinks if not each.is_closed()]
+        self.downlinks = [each for each in self.downlinks if not each.connection.is_closed()]
+        oldest_us = self.engine.loop_state.now_us - self.engine.config.settings.quorum_timeout * 1_000_000
+        for client, since_us in list(self.forwarding.waiting.items()):
+            if since_us <= oldest_us:
+                client.transport.close()  # clients take an error as final, but reconnect
+
+    def is_useless(self, uplink: Uplink) -> bool:
+        view = self.elector.views.get(uplink.address)
+        if view is None or not self.elector.is_reachable(view) or uplink.deposed_ticks > DEPOSED_TICKS:
+            return True
+        if not uplink.is_ready:
+            return uplink.silent_ticks > self.elector.timeout_ticks
+        return uplink.is_retired and not uplink.clients
+
+    def flush(self) -> None:
+        if self.forwarding.waiting and not self.engine.loop_state.runs_command():
+            self.move_waiting()
+        for uplink in self.uplinks:
+            uplink.flush()
+        for downlink in self.downlinks:
+            downlink.flush()
+
+    def move_waiting(self) -> None:
+        uplink = self.uplink()
+        if uplink is None and not self.downlinks:
+            return
+        for client in list(self.forwarding.waiting):
+            connection = connection_of(client)
+            if connection is None or connection.processing:
+                continue
+            if client.is_forwarded:
+                recall(connection)  # never forwarded twice, so that links form no loop
+            elif uplink is not None and is_movable(client):
+                uplink.forward(connection)
+            elif uplink is not None:
+                connection.close()
+
+    def start_serving(self) -> None:
+        self.forwarding.run_here()
+
+    def stop_serving(self) -> None:
+        """Prepare the clients of a former primary for the next one. Those with unconfirmed replies are gone."""
+        engine = self.engine
+        for client in list(engine.blocking.blocked_keys.clients.values()):
+            self.suspend_blocked(client)
+        for client in list(engine.clients.values()):
+            if not is_movable(client) and not stays_local(client):
+                client.transport.close()
+        for downlink in self.downlinks:
+            downlink.retire()
+
+    def suspend_blocked(self, client: Client) -> None:
+        """A blocked command has had no effect, so it can wait for the next primary. Its timeout starts again there."""
+        command, argv = client.blocked_command, client.blocked_argv
+        if command is None or argv is None or stays_local(client) or command.name == b"shutdown":
+            return
+        self.engine.blocking.blocked_keys.release(client)
+        if client in self.engine.acknowledgements.waiting:
+            self.engine.acknowledgements.waiting.remove(client)
+        self.forwarding.hold(client, command, argv)
+
+    def take_clients_back(self) -> None:
+        """Before this server stops: get the replies to all that its clients have sent."""
+        for uplink in self.uplinks:
+            uplink.retire()
+
+    def close_clients(self) -> None:
+        """Close the clients that would wait for this server, which is about to stop."""
+        for client in list(self.engine.clients.values()):
+            command = client.blocked_command
+            if not stays_local(client) and (command is None or command.name != b"shutdown"):
+                if client is not self.engine.loop_state.running:
+                    client.transport.flush()
+                    client.transport.close()
+        self.flush()
+
+    def close(self) -> None:
+        for client in list(self.forwarding.waiting):
+            client.close_soon()
+        for uplink in self.uplinks:
+            uplink.close()
+        for downlink in self.downlinks:
+            downlink.writer.flush()
+            downlink.close()
+        self.uplinks = []
+        self.downlinks = []

@@ -1,0 +1,111 @@
+"""The protocol of a forwarding link: the connections of many clients on one connection between two members.
+
+A frame is a kind (1 byte), the ID of a stream and the length of the payload (8 bytes each, little-endian), and the
+payload. A stream is one client's connection; the entry is the member that the client has connected to.
+
+    from the entry        OPEN     the client's session (sessions.py)
+                          DATA     requests
+                          CREDIT   the number of reply bytes that the client has taken
+                          END      the client sends no more
+                          RELEASE  no more DATA follows: return the session
+    from the primary      DATA     replies; at most WINDOW_BYTES beyond the last CREDIT
+                          RECALL   send RELEASE; for the stream ALL, also open no more streams on this link
+                          RETURN   the session with the requests that have not run; it ends the stream
+    from either           CLOSE    the connection is closed
+"""
+
+from collections import deque
+from typing import Final, final
+
+from librt.strings import BytesWriter, read_i64_le, write_i64_le
+from mypy_extensions import i64, u8
+
+from gossamer.base.errors import ProtocolError
+from gossamer.server.network.outgoing import OutgoingConnection
+
+OPEN: Final = 1
+DATA: Final = 2
+CREDIT: Final = 3
+END: Final = 4
+RELEASE: Final = 5
+RECALL: Final = 6
+RETURN: Final = 7
+CLOSE: Final = 8
+ALL: Final = 0
+
+HEADER_BYTES: Final = 17
+WINDOW_BYTES: Final = 1 << 20
+SESSION_MARGIN_BYTES: Final = 1 << 20
+LINK_READS: Final = 16  # per loop iteration, since a link carries many clients
+
+
+@final
+class Frame:
+    def __init__(self, kind: i64, stream_id: i64, payload: bytes) -> None:
+        self.kind: i64 = kind
+        self.stream_id: i64 = stream_id
+        self.payload: bytes = payload
+
+
+@final
+class FrameReader:
+    """Splits the bytes of a link into `frames`. A declared length allocates nothing."""
+
+    def __init__(self) -> None:
+        self.frames: deque[Frame] = deque()
+        self.pieces: list[bytes] = []
+        self.held: i64 = 0
+        self.needed: i64 = HEADER_BYTES
+
+    def feed(self, data: bytes, query_buffer_limit_bytes: i64) -> None:
+        """Raises ProtocolError. A session is at most one running request and one query buffer."""
+        if self.held != 0 or i64(len(data)) < self.needed:
+            self.pieces.append(data)
+            self.held += len(data)
+            if self.held < self.needed:
+                return
+            data = b"".join(self.pieces)
+        size: i64 = len(data)
+        position: i64 = 0
+        self.needed = HEADER_BYTES
+        while size - position >= HEADER_BYTES:
+            length: i64 = read_i64_le(data, position + 9)
+            if length < 0 or (length - SESSION_MARGIN_BYTES) // 2 > query_buffer_limit_bytes:
+                raise ProtocolError(b"invalid frame length")
+            start: i64 = position + HEADER_BYTES
+            if length > size - start:
+                self.needed = HEADER_BYTES + length
+                break
+            stream_id: i64 = read_i64_le(data, position + 1)
+            self.frames.append(Frame(i64(data[position]), stream_id, data[start : start + length]))
+            position = start + length
+        self.held = size - position
+        self.pieces = [data[position:]] if position < size else []
+
+
+@final
+class FrameWriter:
+    """Collects the frames of one loop iteration, so that they are sent in one system call."""
+
+    def __init__(self, connection: OutgoingConnection) -> None:
+        self.connection: OutgoingConnection = connection
+        self.out: BytesWriter = BytesWriter()
+
+    def put(self, kind: i64, stream_id: i64, payload: bytes) -> None:
+        out = self.out
+        out.append(u8(kind & 0xFF))
+        write_i64_le(out, stream_id)
+        write_i64_le(out, len(payload))
+        out.write(payload)
+
+    def unsent_bytes(self) -> i64:
+        return i64(len(self.out)) + self.connection.unsent.size
+
+    def flush(self) -> None:
+        size: i64 = len(self.out)
+        if size > 0:
+            self.connection.send(self.out.getvalue())
+            if size > WINDOW_BYTES:
+                self.out = BytesWriter()
+            else:
+                self.out.truncate(0)

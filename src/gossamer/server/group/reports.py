@@ -1,0 +1,62 @@
+"""What a member reports of its group: the `group_*` fields of INFO replication, and why it reaches no primary."""
+
+from gossamer.engine.observation.info_values import InfoFields
+from gossamer.replication.group.elector import Elector, View
+from gossamer.replication.group.heartbeat import OWN_DATA, SEEKING, STATE_NAMES
+from gossamer.replication.quorum.messages import as_word
+from gossamer.server.group.peers import Peer
+
+
+def view_state(elector: Elector, view: View) -> bytes:
+    if view.heartbeat.process == elector.process:
+        return STATE_NAMES[elector.state]
+    if not elector.is_reachable(view):
+        return b"unreachable"
+    return b"busy" if view.silent_ticks >= elector.timeout_ticks else STATE_NAMES[view.heartbeat.state]
+
+
+def unreachable(elector: Elector, peers: dict[bytes, Peer]) -> bytes:
+    """The addresses that do not answer, each with the reason."""
+    reasons: list[bytes] = []
+    for address, view in elector.views.items():
+        peer = peers.get(address)
+        if peer is not None and not elector.is_reachable(view):
+            reasons.append(b"%b (%b)" % (address, peer.problem or b"connecting"))
+    return b" and ".join(reasons)
+
+
+def election_problem(elector: Elector, peers: dict[bytes, Peer]) -> bytes:
+    """Why this member has no primary; empty if an election is under way."""
+    missing = unreachable(elector, peers)
+    if not elector.own_address:
+        text = b"this server is at none of the addresses in group-members"
+        return text + b"; no answer from " + missing if missing else text
+    membership = elector.machine.membership
+    mine = elector.machine.position().group
+    groups = [each for each in elector.peers() if each.heartbeat.position.group not in (b"", mine)]
+    if membership is None and groups and elector.data() == OWN_DATA:
+        advice = b": remove its files, or discard the data with REPLICAOF "
+        address = b" ".join(groups[0].address.rsplit(b":", 1))
+        return b"the group exists and this server has other data" + advice + address
+    if membership is None:
+        return b"the group needs an answer from " + missing if missing else elector.founding_problem()
+    if elector.state != SEEKING:
+        return b""
+    if groups:
+        return groups[0].address + b" belongs to another group"
+    if len(elector.peers()) + 1 < membership.majority():
+        return b"no majority of the members is reachable: no answer from " + missing
+    return b"no primary is reachable: no answer from " + missing if missing else b""
+
+
+def add_member_fields(info_fields: InfoFields, elector: Elector) -> None:
+    info_fields[b"group_state"] = STATE_NAMES[elector.state]
+    info_fields[b"group_address"] = elector.own_address
+    for number, view in enumerate(elector.views.values()):
+        is_listed = int(view.address in elector.listed)
+        line = b"address=%b,state=%b,listed=%d" % (
+            as_word(view.address),
+            view_state(elector, view),
+            is_listed,
+        )
+        info_fields[b"group_node%d" % number] = line

@@ -1,0 +1,185 @@
+"""SENTINEL on a member: the queries by which Sentinel clients find the primary and the replicas.
+
+Each member reports the others as replicas and as Sentinels. Without a primary it names itself, since a client can wait
+on any member for the next one.
+"""
+
+from typing import Final
+
+from gossamer.base.errors import CommandError
+from gossamer.commands.table import Command
+from gossamer.config.group import split_address
+from gossamer.engine.dispatch.admission import unknown_command
+from gossamer.engine.dispatch.lookup import CommandTable
+from gossamer.engine.engine import Caller
+from gossamer.replication.commands import replicas_of
+from gossamer.replication.group.elector import View
+from gossamer.replication.group.heartbeat import FOLLOWING
+from gossamer.replication.quorum.service import QuorumService
+from gossamer.server.group.node import GroupNode
+
+Fields = list[tuple[bytes, bytes]]
+
+
+def node_of(client: Caller, argv: list[bytes]) -> GroupNode:
+    quorum = replicas_of(client).quorum
+    node = quorum.group if isinstance(quorum, QuorumService) else None
+    if not isinstance(node, GroupNode):
+        raise CommandError(unknown_command(CommandTable(), argv, client.limits.compat))
+    return node
+
+
+def named_node(client: Caller, argv: list[bytes]) -> GroupNode:
+    node = node_of(client, argv)
+    if argv[2] != node.config.settings.group_name:
+        raise CommandError(b"ERR No such master with that name")
+    return node
+
+
+def primary_of(node: GroupNode, client: Caller) -> bytes:
+    return node.primary_address() or node.elector.own_address or client.local_address
+
+
+def others_than(node: GroupNode, address: bytes) -> list[View]:
+    """The members but one, each once."""
+    views = node.elector.views
+    seen = {views[address].heartbeat.process} if address in views else set()
+    others = []
+    for view in views.values():
+        process = view.heartbeat.process
+        if view.address != address and not (process and process in seen):
+            seen.add(process)
+            others.append(view)
+    return others
+
+
+def is_up(node: GroupNode, view: View) -> bool:
+    return view.heartbeat.process == node.elector.process or node.elector.is_reachable(view)
+
+
+def common_fields(node: GroupNode, name: bytes, address: bytes, flags: bytes) -> Fields:
+    host, port = split_address(address)
+    view = node.elector.views.get(address)
+    return [
+        (b"name", name),
+        (b"ip", host),
+        (b"port", b"%d" % port),
+        (b"runid", b"" if view is None else view.heartbeat.process),
+        (b"flags", flags if view is None or is_up(node, view) else b"s_down," + flags + b",disconnected"),
+        (b"down-after-milliseconds", b"%d" % node.config.settings.group_election_timeout),
+    ]
+
+
+def primary_fields(node: GroupNode, client: Caller) -> Fields:
+    address = primary_of(node, client)
+    others = len(others_than(node, address))
+    return [
+        *common_fields(node, node.config.settings.group_name, address, b"master"),
+        (b"role-reported", b"master"),
+        (b"config-epoch", b"%d" % node.machine.vote.term),
+        (b"num-slaves", b"%d" % others),
+        (b"num-other-sentinels", b"%d" % others),
+        (b"quorum", b"%d" % ((others + 1) // 2 + 1)),
+    ]
+
+
+def replica_fields(node: GroupNode, view: View, primary: bytes) -> Fields:
+    host, port = split_address(primary)
+    is_own = view.heartbeat.process == node.elector.process
+    heartbeat = node.elector.heartbeat() if is_own else view.heartbeat
+    return [
+        *common_fields(node, view.address, view.address, b"slave"),
+        (b"role-reported", b"slave"),
+        (b"master-link-status", b"ok" if heartbeat.state == FOLLOWING and is_up(node, view) else b"err"),
+        (b"master-host", host),
+        (b"master-port", b"%d" % port),
+        (b"slave-priority", b"100"),
+        (b"slave-repl-offset", b"%d" % heartbeat.position.offset),
+    ]
+
+
+def write_fields(client: Caller, fields: Fields) -> None:
+    client.reply.map(len(fields))
+    for name, value in fields:
+        client.reply.bulk(name)
+        client.reply.bulk(value)
+
+
+def write_list(client: Caller, instances: list[Fields]) -> None:
+    client.reply.array(len(instances))
+    for fields in instances:
+        write_fields(client, fields)
+
+
+def address_by_name(client: Caller, argv: list[bytes]) -> None:
+    node = node_of(client, argv)
+    if argv[2] != node.config.settings.group_name:
+        client.reply.null_array()
+        return
+    host, port = split_address(primary_of(node, client))
+    client.reply.bulk_array([host, b"%d" % port])
+
+
+def primaries(client: Caller, argv: list[bytes]) -> None:
+    write_list(client, [primary_fields(node_of(client, argv), client)])
+
+
+def primary(client: Caller, argv: list[bytes]) -> None:
+    write_fields(client, primary_fields(named_node(client, argv), client))
+
+
+def replicas(client: Caller, argv: list[bytes]) -> None:
+    node = named_node(client, argv)
+    address = primary_of(node, client)
+    write_list(client, [replica_fields(node, view, address) for view in others_than(node, address)])
+
+
+def sentinels(client: Caller, argv: list[bytes]) -> None:
+    node = named_node(client, argv)
+    others = others_than(node, node.elector.own_address)
+    write_list(client, [common_fields(node, each.address, each.address, b"sentinel") for each in others])
+
+
+def check_quorum(client: Caller, argv: list[bytes]) -> None:
+    node = named_node(client, argv)
+    members = len(others_than(node, node.elector.own_address)) + 1
+    usable = len(node.elector.peers()) + 1
+    if usable <= members // 2:
+        raise CommandError(
+            b"NOQUORUM %d usable Sentinels. A majority of the members is not reachable" % usable
+        )
+    client.reply.simple(b"OK %d usable Sentinels. Quorum and failover authorization can be reached" % usable)
+
+
+def own_id(client: Caller, argv: list[bytes]) -> None:
+    client.reply.bulk(node_of(client, argv).elector.process)
+
+
+def show_help(client: Caller, argv: list[bytes]) -> None:
+    node_of(client, argv)
+    lines = [
+        b"SENTINEL <subcommand> [<arg> ...]. A member of a group answers these queries; use FAILOVER for a failover:",
+        b"GET-MASTER-ADDR-BY-NAME <name> | MASTER <name> | MASTERS",
+        b"REPLICAS <name> | SENTINELS <name> | CKQUORUM <name> | MYID",
+    ]
+    client.reply.array(len(lines))
+    for line in lines:
+        client.reply.simple(line)
+
+
+QUERIES: Final = (
+    (b"get-master-addr-by-name get-primary-addr-by-name", address_by_name, 3),
+    (b"masters primaries", primaries, 2),
+    (b"master primary", primary, 3),
+    (b"replicas slaves", replicas, 3),
+    (b"sentinels", sentinels, 3),
+    (b"ckquorum", check_quorum, 3),
+    (b"myid", own_id, 2),
+    (b"help", show_help, 2),
+)
+SUBCOMMANDS: Final = tuple(
+    Command(name, function, arity, "noscript loading stale allow_busy", "connection")
+    for names, function, arity in QUERIES
+    for name in names.split()
+)
+COMMANDS: Final = (Command(b"sentinel", None, -2, "", "", subcommands=SUBCOMMANDS),)

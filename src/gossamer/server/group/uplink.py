@@ -1,0 +1,172 @@
+"""The entry's side of a forwarding link (frames.py): relays its clients' bytes to the primary, and back.
+
+Invariant: no request is sent twice. A session comes back only from a primary that has not run the requests in it. If
+the link is lost, the outcome of any request is unknown, and its clients are closed.
+"""
+
+from __future__ import annotations
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.errors import CommandError, ProtocolError
+from gossamer.engine.engine import Engine
+from gossamer.replication.primary_link import PrimaryLink
+from gossamer.server.group.frames import (
+    ALL,
+    CLOSE,
+    CREDIT,
+    DATA,
+    END,
+    LINK_READS,
+    OPEN,
+    RECALL,
+    RELEASE,
+    RETURN,
+    WINDOW_BYTES,
+    Frame,
+    FrameReader,
+    FrameWriter,
+)
+from gossamer.server.group.logins import MemberConnection
+from gossamer.server.group.sessions import read_fields, restore_session, take_session
+from gossamer.server.network.connection import Connection, Relay
+from gossamer.server.replication import ServerEnvironment
+
+UNSENT_MAX_BYTES: Final = 4 << 20  # beyond this, clients are not read
+
+
+@final
+class ForwardedClient(Relay):
+    """A client whose session is on the primary. Here it counts as paused."""
+
+    def __init__(self, uplink: Uplink, connection: Connection) -> None:
+        self.uplink: Uplink = uplink
+        self.writer: FrameWriter = uplink.writer
+        self.connection: Connection = connection
+        self.stream_id: i64 = connection.client.client_id
+        self.uncredited_bytes: i64 = 0
+        self.is_released: bool = False
+
+    def accepts_input(self) -> bool:
+        if self.is_released:
+            return False
+        if self.writer.unsent_bytes() > UNSENT_MAX_BYTES:
+            self.uplink.throttled[self] = None
+            return False
+        return True
+
+    def on_input(self, data: bytes) -> None:
+        self.writer.put(DATA if data else END, self.stream_id, data)
+
+    def on_drained(self) -> None:
+        if self.uncredited_bytes >= WINDOW_BYTES // 2 and self.connection.unsent.size == 0:
+            self.writer.put(CREDIT, self.stream_id, b"%d" % self.uncredited_bytes)
+            self.uncredited_bytes = 0
+
+    def on_closed(self) -> None:
+        self.detach()
+        self.writer.put(CLOSE, self.stream_id, b"")
+
+    def deliver(self, replies: bytes) -> None:
+        self.uncredited_bytes += len(replies)
+        self.connection.send_relayed(replies)
+        self.on_drained()
+
+    def release(self) -> None:
+        if not self.is_released:
+            self.is_released = True
+            self.writer.put(RELEASE, self.stream_id, b"")
+
+    def detach(self) -> None:
+        self.connection.relay = None
+        self.uplink.clients.pop(self.stream_id, None)
+        self.uplink.throttled.pop(self, None)
+
+    def end(self) -> None:
+        """Close the connection once it has the replies that have arrived."""
+        self.detach()
+        self.connection.client.close_soon()
+
+    def take_back(self, session: bytes) -> None:
+        """Continue with the requests that the primary has not run."""
+        self.detach()
+        connection = self.connection
+        client = connection.client
+        try:
+            restore_session(connection, read_fields(connection, session))
+        except (CommandError, ProtocolError):
+            client.close_soon()  # no reply may be due, so an error could be mistaken for a later one
+            return
+        client.paused = False
+        client.blocked_command = None
+        client.last_interaction_us = client.loop_state.now_us
+        client.loop_state.resumed.append(client)
+        connection.read_again()
+
+
+@final
+class Uplink(MemberConnection):
+    def __init__(self, environment: ServerEnvironment, link: PrimaryLink, address: bytes) -> None:
+        self.engine: Engine = environment.engine
+        self.reader: FrameReader = FrameReader()
+        self.clients: dict[i64, ForwardedClient] = {}
+        self.throttled: dict[ForwardedClient, None] = {}
+        self.is_retired: bool = False  # it takes no more clients, and those that it has are coming back
+        self.deposed_ticks: i64 = 0  # since another member became the primary
+        super().__init__(environment, link, address, b"FORWARD")
+        self.connection.reads_max = LINK_READS
+        self.writer: FrameWriter = FrameWriter(self.connection)
+
+    def takes_clients(self) -> bool:
+        return self.is_ready and not self.is_retired
+
+    def forward(self, connection: Connection) -> None:
+        """Move a waiting client's session to the primary."""
+        connection.flush()  # the replies to its earlier requests
+        if not connection.closed and not connection.client.close_after_reply:
+            client = ForwardedClient(self, connection)
+            self.clients[client.stream_id] = client
+            self.writer.put(OPEN, client.stream_id, take_session(connection))
+            connection.relay = client
+
+    def retire(self) -> None:
+        self.is_retired = True
+        for client in self.clients.values():
+            client.release()
+
+    def flush(self) -> None:
+        self.writer.flush()
+        if self.throttled and self.writer.unsent_bytes() <= UNSENT_MAX_BYTES // 2:
+            for client in self.throttled:
+                client.connection.read_again()
+            self.throttled = {}
+
+    def on_bytes(self, data: bytes) -> None:
+        try:
+            self.reader.feed(data, self.engine.limits.client_query_buffer_limit_bytes)
+        except ProtocolError as error:
+            self.on_lost(error.reason.decode())
+            return
+        frames = self.reader.frames
+        while frames:
+            self.handle(frames.popleft())
+
+    def handle(self, frame: Frame) -> None:
+        client = self.clients.get(frame.stream_id)
+        if client is None:
+            if frame.kind == RECALL and frame.stream_id == ALL:
+                self.retire()
+        elif frame.kind == DATA:
+            client.deliver(frame.payload)
+        elif frame.kind == RECALL:
+            client.release()
+        elif frame.kind == RETURN:
+            client.take_back(frame.payload)
+        else:
+            client.end()
+
+    def on_closed(self) -> None:
+        for client in list(self.clients.values()):
+            client.end()
