@@ -21,6 +21,7 @@ nav:
       - Configuration: configuration.md
       - Persistence: persistence.md
       - Replication: replication.md
+      - Groups: groups.md
       - Durability: durability.md
       - Sentinel: sentinel.md
       - Cluster: cluster.md
@@ -64,6 +65,7 @@ nav:
       - Persistence: design/persistence.md
       - Replication: design/replication.md
       - Quorum durability: design/quorum.md
+      - The self-electing group: design/group.md
       - Sentinel: design/sentinel.md
       - Cluster: design/cluster.md
       - Join agent: design/joining.md

@@ -32,8 +32,15 @@ class GroupOfProcesses:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if error is not None:
+            error.add_note(self.logs())
         self.stop()
+
+    def logs(self) -> str:
+        return "\n".join(
+            f"-- {each.port}\n{each.log_tail(1500)}" for each in self.members if each.log.exists()
+        )
 
     def add(self, port: int, listed: str) -> ServerProcess:
         """Another server with these arguments; it is not started."""
@@ -106,8 +113,7 @@ class GroupOfProcesses:
         try:
             return wait_until(find, what=what)
         except AssertionError as error:
-            logs = [f"-- {each.port}\n{each.log_tail(2500)}" for each in self.members if each.log.exists()]
-            raise AssertionError("\n".join([str(error), *logs])) from None
+            raise AssertionError(f"{error}\n{self.logs()}") from None
 
 
 def is_running(member: ServerProcess) -> bool:
