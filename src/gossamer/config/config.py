@@ -119,6 +119,7 @@ class Config:
         self.omits_primary: bool = (
             False  # the group elects the primary, so CONFIG REWRITE writes no `replicaof`
         )
+        self.is_aof_implied: bool = False  # only `group-members` has set `appendonly`
         self.overridden: list[bytes] = []  # lines that `group-members` has overruled at startup
         self.directives: list[Directive] = directives_of(compat)
         self.names: dict[str, Directive] = {}

@@ -227,6 +227,7 @@ class Loader:
         config = self.config
         if config.settings.cluster_enabled or config.sentinel_lines is not None:
             raise FileError(0, b"", NOT_IN_CLUSTER if config.settings.cluster_enabled else NOT_IN_SENTINEL)
+        config.is_aof_implied = not config.settings.appendonly
         for name, value in IMPLIED:
             directive = config.names[name.decode()]
             if directive.name in self.named and config.choice(directive.name) != value:

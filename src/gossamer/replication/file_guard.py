@@ -18,14 +18,25 @@ from gossamer.base.errors import CorruptError
 from gossamer.datatypes.value import Value
 from gossamer.persistence.aof_batches import MEMBERSHIP_FIELD
 from gossamer.persistence.aof_format import HISTORY_MARK, NEED_MORE, OFFSET_MARK, OTHER_ANNOTATION, AofScanner
-from gossamer.persistence.aof_loading import HISTORY_FIELD, HISTORY_OFFSET_FIELD, READ_BYTES, AofLoading
+from gossamer.persistence.aof_loading import (
+    HISTORY_FIELD,
+    HISTORY_OFFSET_FIELD,
+    READ_BYTES,
+    AofLoading,
+    has_file,
+)
 from gossamer.persistence.manifest import decode_name
 from gossamer.persistence.persistence import LoadingFailed, Persistence
 from gossamer.rdb.input import Input
 from gossamer.rdb.reader import KeyAttributes, Reader, Visitor
 from gossamer.replication.history import History, copy_in_file, sync_refusal
+from gossamer.replication.position import NO_OFFSET, offset_of
+from gossamer.replication.quorum.state_file import StateFile
 
 ID_PREFIX_LENGTH: Final = 8
+GROUP_FIELD: Final = (
+    b"group-member"  # marks a snapshot that was saved with `group-members`, and so beside an AOF
+)
 
 
 @final
@@ -49,6 +60,7 @@ class FileGuard:
     def __init__(self, persistence: Persistence, history: History) -> None:
         self.persistence: Persistence = persistence
         self.history: History = history
+        self.snapshot_aux: dict[bytes, bytes] = {}  # of the last snapshot read
         self.is_snapshot_of_group: bool = False  # the last snapshot read has a quorum membership
         persistence.prefers_snapshot = self.prefers_snapshot
         persistence.check_unused_aof = self.check_unused_aof
@@ -75,6 +87,7 @@ class FileGuard:
             return None
         finally:
             file.close()
+        self.snapshot_aux = header.aux
         self.is_snapshot_of_group = MEMBERSHIP_FIELD in header.aux
         copy = copy_in_file(header.aux) or Copy(0)
         copy.keys = max(copy.keys, header.keys)
@@ -86,6 +99,8 @@ class FileGuard:
         A primary refuses to start rather than choose, because an operator may have truncated the AOF on purpose.
         Raises LoadingFailed, OSError.
         """
+        if loading is not None and self.persistence.config.is_aof_implied:
+            self.check_implied_aof(loading)
         implies_aof: bool = loading is None and self.persistence.config.settings.group_members != b""
         snapshot = self.read_snapshot() if self.is_on() or implies_aof else None
         if snapshot is None or loading is None:
@@ -112,8 +127,37 @@ class FileGuard:
             )
         return reason != ""
 
+    def was_member(self) -> bool:
+        """Whether a server with `durability quorum` has used this directory. Raises OSError."""
+        return has_file(self.persistence.disk, StateFile(self.persistence).name())
+
+    def check_implied_aof(self, loading: AofLoading) -> None:
+        """Refuse an AOF that may have been off since: `group-members` would load it, and save over the snapshot."""
+        snapshot = self.read_snapshot()
+        if (
+            snapshot is None
+            or snapshot.keys == 0
+            or self.is_snapshot_of_group
+            or GROUP_FIELD in self.snapshot_aux
+        ):
+            return
+        rewritten_s: i64 = offset_of(loading.report.aux.get(b"ctime", b""))
+        if rewritten_s == NO_OFFSET and loading.batches.fields():
+            return  # the log of a group, in files that do not record their time
+        if offset_of(self.snapshot_aux.get(b"ctime", b"")) > rewritten_s:
+            name = self.persistence.snapshots.file_name()
+            raise LoadingFailed(
+                f"group-members: both {name} and {loading.directory} have data. To start from {name}, move "
+                f"{loading.directory} away; to start from the append only file, set appendonly yes."
+            )
+
     def check_unused_aof(self) -> None:
         """With `appendonly no`: refuse a snapshot that is behind the AOF. Raises LoadingFailed, OSError."""
+        if self.persistence.rewrites.manifest.increments and self.was_member():
+            self.persistence.log.warning(
+                "This directory is that of a group member, but appendonly is off: its append only file is NOT loaded. "
+                "Set group-members again, or appendonly yes."
+            )
         aof = self.read_aof() if self.is_on() else None
         if aof is None or aof.offset == 0:
             return

@@ -26,7 +26,7 @@ from gossamer.engine.observation.info_values import (
 from gossamer.engine.server_flags import SERVER_ASYNC_LOADING, SERVER_LOADING
 from gossamer.persistence.info import add_loading_info_fields
 from gossamer.persistence.persistence import Persistence
-from gossamer.replication.file_guard import FileGuard
+from gossamer.replication.file_guard import GROUP_FIELD, FileGuard
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
 from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.outgoing_snapshots import ITERATION_BYTES, PIECE_BYTES, OutgoingSnapshots, unsent
@@ -114,6 +114,8 @@ class Replication:
         """The aux fields that record the current replication ID, offset and selected database in a snapshot."""
         stream = self.replicas.stream
         fields = self.replicas.safe_start.history.aux()
+        if self.engine.config.settings.group_members:
+            fields.append((GROUP_FIELD, b"1"))
         if stream.backlog is None or (self.engine.is_replica and not self.link.can_partial_resync):
             return fields
         database = self.link.selected() if self.engine.is_replica else max(stream.database, 0)

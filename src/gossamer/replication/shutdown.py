@@ -45,7 +45,7 @@ class Shutdown:
         )
         self.has_handed_over: Callable[[], bool] = no_replica
         self.hands_over_until_ms: i64 = 0
-        self.before_finish: Callable[[], None] = nothing
+        self.turn_clients_away: Callable[[], None] = nothing  # in a group, whose other members can serve them
         self.before_save: Callable[[], None] = nothing
         self.is_scheduled: bool = False  # requested by a signal, not started yet
         self.waits: bool = False
@@ -89,6 +89,7 @@ class Shutdown:
             if not self.has_handed_over() and now_ms < self.hands_over_until_ms:
                 return  # the failover pauses writes for as long as needed
             self.hands_over_until_ms = 0
+            self.turn_clients_away()
             if self.has_handed_over():
                 # Release the paused clients, so that they are redirected before this server exits.
                 self.engine.pausing.release_writes(BY_SHUTDOWN)
@@ -100,7 +101,7 @@ class Shutdown:
     def finish(self) -> bool:
         """Save as requested and stop the server; False if the save failed and the server keeps running."""
         self.log_lagging_replicas()
-        self.before_finish()
+        self.turn_clients_away()
         self.before_save()
         if not self.persistence.before_shutdown(self.save, self.force):
             self.log.warning("Errors trying to shut down the server. Check the logs for more information.")

@@ -40,7 +40,7 @@ class GroupSwitch:
     def connect(self, shutdown: Shutdown) -> None:
         shutdown.hand_over = self.hand_over
         shutdown.has_handed_over = self.has_handed_over
-        shutdown.before_finish = self.turn_clients_away
+        shutdown.turn_clients_away = self.turn_clients_away
         shutdown.when_cancelled.append(self.cancel_stop)
 
     def start(self) -> None:
@@ -116,7 +116,7 @@ class GroupSwitch:
         return node is None or node.has_handed_over()
 
     def turn_clients_away(self) -> None:
-        """The save may take long, and other members can serve the clients meanwhile."""
+        """Waiting for replicas and saving may take long."""
         node = self.node
         if node is not None:
             self.listening.suspend()

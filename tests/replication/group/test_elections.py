@@ -173,3 +173,11 @@ def test_five_members_outlast_two_crashes():
         for count in (1, 2):
             group.primary().crash()
             assert group.value(group.followers()[0], "INCR", "n") == count
+
+
+def test_all_members_stop_at_once_and_start_again(group):
+    for member in group.members:
+        member.process.terminate()
+    assert [member.process.wait(60) for member in group.members] == [0, 0, 0]
+    group.start()
+    assert group.value(group.members[0], "INCR", "n") == 2

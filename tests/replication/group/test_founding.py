@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+import time
 
 import pytest
 
@@ -143,3 +144,23 @@ def test_a_running_server_becomes_a_group_and_leaves_it_while_it_serves(group):
     assert group.value(first, "SENTINEL", "MASTERS").startswith(b"-ERR unknown command")
     assert group.value(first, "CONFIG", "REWRITE") == b"OK"
     assert f"replicaof 127.0.0.1 {primary.port}" in file.read_text()
+
+
+def test_an_old_aof_does_not_silently_replace_the_snapshot(group):
+    member = group.members[0]
+    with ServerProcess("gossamer", ["--appendonly", "yes"], directory=member.directory) as former:
+        assert former.value("SET", "old", 1) == b"OK"
+    time.sleep(1.1)  # snapshots record their time in seconds
+    give_snapshot(member, "new")
+    with pytest.raises(RuntimeError, match=r"both dump\.rdb and appendonlydir have data"):
+        member.start()
+    shutil.rmtree(member.directory / "appendonlydir")
+    member.start()
+    time.sleep(1.1)
+    assert member.value("SAVE") == b"OK"  # before the founding, so it has both files again
+    assert member.terminate() == 0
+    group.start()
+    assert group.value(member, "KEYS", "*") == [b"new"]
+    member.crash()
+    with ServerProcess("gossamer", directory=member.directory) as alone:
+        alone.wait_for_log("its append only file is NOT loaded")

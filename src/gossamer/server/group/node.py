@@ -20,7 +20,7 @@ from gossamer.engine.server_flags import SERVER_FORWARDING
 from gossamer.persistence.aof_batches import MEMBERSHIP_FIELD
 from gossamer.replication.failover import NOTHING
 from gossamer.replication.group.elector import Elector, ElectorBackend
-from gossamer.replication.group.heartbeat import COPIED_DATA, LEADING, NO_DATA, OWN_DATA, SEEKING
+from gossamer.replication.group.heartbeat import COPIED_DATA, FOLLOWING, LEADING, NO_DATA, OWN_DATA, SEEKING
 from gossamer.replication.group.hooks import GroupHooks
 from gossamer.replication.primary_link import CONNECTED, HANDSHAKE
 from gossamer.replication.quorum.control_link import own_address
@@ -333,7 +333,7 @@ class GroupNode(GroupHooks):
         is_returning: bool = not self.machine.is_serving and self.forwarder.incoming_clients() > 0
         # The successor may need this member's vote.
         is_electing: bool = (
-            self.elector.state != SEEKING and self.is_forwarding() and not self.primary_address()
+            self.elector.state == FOLLOWING and self.is_forwarding() and not self.primary_address()
         )
         return not (is_returning or is_electing or self.forwarder.outgoing_clients() > 0)
 
