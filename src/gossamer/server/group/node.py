@@ -24,7 +24,7 @@ from gossamer.replication.group.heartbeat import COPIED_DATA, FOLLOWING, LEADING
 from gossamer.replication.group.hooks import GroupHooks
 from gossamer.replication.primary_link import CONNECTED, HANDSHAKE
 from gossamer.replication.quorum.control_link import own_address
-from gossamer.replication.quorum.machine import TICK_MS, Quorum
+from gossamer.replication.quorum.machine import GRACE_TICKS, TICK_MS, Quorum
 from gossamer.replication.quorum.messages import LEADER, OFF, PENDING, Member
 from gossamer.replication.quorum.service import QuorumService
 from gossamer.replication.replicas import NOT_RETAINED
@@ -81,6 +81,7 @@ class GroupNode(GroupHooks):
     def configure(self) -> None:
         settings = self.config.settings
         self.elector.timeout_ticks = bounded(settings.group_election_timeout) // TICK_MS
+        self.elector.patience = min(self.elector.patience, self.elector.timeout_ticks + GRACE_TICKS)
         self.elector.busy_ticks = bounded(settings.group_busy_timeout) // TICK_MS
         self.elector.set_members(member_addresses(settings.group_members))
 
