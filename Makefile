@@ -88,8 +88,11 @@ help: ## list the targets
 
 setup: $(STAMPS)/installed ## make .venv with the gossamer command in it, hot modules compiled
 
-up: setup ## start a server on port 6379 (PORT=...) that keeps its data in ./data (DATA=...); a cluster: CLUSTER=3 REPLICAS=2 DURABILITY=quorum
-ifdef CLUSTER
+up: setup ## start a server on port 6379 (PORT=...) that keeps its data in ./data (DATA=...); a group: GROUP=3; a cluster: CLUSTER=3 REPLICAS=2 DURABILITY=quorum
+ifeq ($(origin GROUP),command line) # some shells export the user's group under this name
+	$(if $(CLUSTER),$(error GROUP and CLUSTER cannot be combined))
+	@BIN=$(BIN) tools/up-group $(PORT) $(DATA) $(GROUP)
+else ifdef CLUSTER
 	@$(BIN)/gossamer cluster up --shards $(CLUSTER) --replicas $(or $(REPLICAS),0) --dir $(DATA)/cluster \
 		--port $(if $(filter file,$(origin PORT)),7000,$(PORT)) $(if $(DURABILITY),--durability $(DURABILITY))
 else ifdef DURABILITY
