@@ -14,7 +14,7 @@ from gossamer.ops.common.targets import Access, Target, Tls, parse_target, passw
 
 TARGET_HELP: Final = "HOST:PORT, redis://..., sentinel://HOST:PORT/NAME, or @NAME from the targets file"
 DEFAULT_TARGET: Final = "127.0.0.1:6379"
-DISCOVERY: Final = "info cluster|nodes"  # the commands that find all servers of a system
+DISCOVERY: Final = "info cluster|nodes readonly"  # the commands that find and reach each server of a system
 # A snapshot, without the rights of a replica. On Redis, any other REPLCONF rule would allow announcing an address,
 # and PSYNC with a replication ID can promote a replica.
 READ_SNAPSHOT: Final = "psync|? replconf|ack acl|dryrun"

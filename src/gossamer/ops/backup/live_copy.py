@@ -113,7 +113,7 @@ class LiveCopy(CopyJob):
         count = target.key_count(scope.db)
         if not count or not scope.patterns:
             return count
-        with live_side(self.target, scope, self.print_line) as side:
+        with live_side(self.target, scope, self.print_line, pins_replica=False) as side:
             return sum(map(len, DataReader(side.parts, scope, KeyTally(), self.progress).batches()))
 
     # -- following ------------------------------------------------------------------------------------------

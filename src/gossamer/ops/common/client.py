@@ -3,7 +3,8 @@
 Owns the socket, TLS and the login. Must not know the commands' meaning or other nodes: `discovery.py` finds them.
 
 Invariants: a connection that failed is closed, and stays closed. Every wait has a time limit. In a dry run
-and on a read-only target, no request that may change the server is sent (`guard.py`).
+and on a read-only target, no request that may change the server is sent (`guard.py`). A connection to a discovered
+member of a self-electing group is never forwarded to another member.
 """
 
 from __future__ import annotations
@@ -138,6 +139,18 @@ class Connection(AbstractContextManager["Connection"]):
         with cleanup_on_error(self.close):
             self.wait_for_tunnel(timeout_s)
             self.log_in()
+            if address in self.access.group_members:
+                self.stay_local()
+
+    def stay_local(self) -> None:
+        """Keep a server with `group-members` from forwarding this connection to its primary.
+
+        Other servers are spared READONLY: it would count as an error, or let a cluster replica serve stale reads.
+        """
+        with SuppressIf(
+            Refused, lambda error: "cluster support disabled" in error.text
+        ):  # it has left the group
+            self.exchange(["READONLY"])
 
     def connect(self, timeout_s: float) -> socket.socket:
         tls = self.access.tls

@@ -4,7 +4,7 @@ Owns the parsing of CLUSTER NODES, INFO and SENTINEL replies from all versions o
 Changes nothing. What a node reports about itself counts more than what others report about it.
 
     single        one server
-    replication   a primary and its replicas, found from any one of them
+    replication   a primary and its replicas, found from any one of them; with `group-members`, also those that are down
     sentinel      the same, as Sentinels know it; the Sentinels themselves are in `sentinels`
     cluster       one shard for each primary with its replicas, even if the primary has no slots
 
@@ -86,6 +86,7 @@ class System:
         default_factory=list
     )  # a quorum group without Sentinel or Cluster, including members that are down
     sentinel_epoch: int = 0  # of the last failover that the first Sentinel knows of
+    is_self_electing: bool = False  # the servers have `group-members`
 
     def seeds(self) -> list[Address]:
         """The addresses from which the system can be found again."""
@@ -244,7 +245,8 @@ def shards_of(nodes: Iterable[DiscoveredNode]) -> list[Shard]:
 
 def read_replication(connection: Connection, access: Access, connect: Connect) -> System:
     """The primary at the top of the chain, and all replicas below it."""
-    top, status = connection.address, status_of(connection, "replication")
+    own = status = status_of(connection, "replication")
+    seed = top = listed_address(connection.address, own.quorum, access, connect)
     for _ in range(CHAIN_MAX):
         if status.primary is None:
             break
@@ -260,10 +262,30 @@ def read_replication(connection: Connection, access: Access, connect: Connect) -
     top, status = elected_primary(status.quorum, access, connect) or (top, status)
     root = DiscoveredNode(top, "primary" if status.is_primary else "replica")
     shard = Shard(root, list(replicas_below(status, top, access, connect, CHAIN_MAX)))
-    if connection.address not in [node.address for node in shard.nodes()]:
-        shard.replicas.append(DiscoveredNode(connection.address, "replica", primary=str(top)))
+    if seed not in [node.address for node in shard.nodes()]:
+        shard.replicas.append(DiscoveredNode(seed, "replica", primary=str(top)))
+    known = [node.address for node in shard.nodes()]
+    for node in status.quorum.nodes:
+        if node.address not in known and node.address != own.quorum.own_address:
+            shard.replicas.append(
+                DiscoveredNode(node.address, "replica", primary=str(top), is_connected=False)
+            )
+    for reached, quorum in ((connection.address, own.quorum), (top, status.quorum)):
+        if quorum.is_self_electing:
+            access.group_members.update([reached, *(node.address for node in quorum.nodes)])
+    if seed != connection.address:
+        next(node for node in shard.nodes() if node.address == seed).flags = frozenset(("myself",))
     members = [address for each in status.quorum.members if (address := each.parsed_address())]
-    return System("replication" if shard.replicas else "single", [shard], quorum_members=members)
+    kind = "replication" if shard.replicas else "single"
+    return System(kind, [shard], quorum_members=members, is_self_electing=status.quorum.is_self_electing)
+
+
+def listed_address(seed: Address, own: QuorumStatus, access: Access, connect: Connect) -> Address:
+    """A member's entry in `group-members`, if that leads to it from here too. The seed may be a load balancer."""
+    if own.own_address is None or own.own_address == seed:
+        return seed
+    is_same = status_at(own.own_address, access, connect).quorum.member_id == own.member_id
+    return own.own_address if is_same else seed
 
 
 def elected_primary(

@@ -1,7 +1,8 @@
 """Parses the fields that a server with `durability quorum` reports in INFO replication.
 
 With that setting, a primary and its replicas are the members of a group that elects its primary, and acknowledges a
-write once a majority has it (docs/durability.md). Each election begins a new term, as in Raft.
+write once a majority has it (docs/durability.md). Each election begins a new term, as in Raft. With
+`group-members`, the group is self-electing: it needs no Sentinel or operator for that (docs/groups.md).
 """
 
 from __future__ import annotations
@@ -24,8 +25,16 @@ class QuorumMember:
     state: str  # "self", "online", "syncing" or "absent"; a replica reports "unknown" for the others
 
     def parsed_address(self) -> Address | None:
-        host, _, port = self.address.rpartition(":")
-        return Address(host.strip("[]"), number(port)) if host and 0 < number(port) <= PORT_MAX else None
+        return reported_address(self.address)
+
+
+@dataclass(frozen=True)
+class GroupNode:
+    """An address that a server with `group-members` knows."""
+
+    address: Address
+    state: str  # a `group_state`, "busy" or "unreachable"
+    is_listed: bool  # in `group-members`, and not only in the log
 
 
 @dataclass(frozen=True)
@@ -54,7 +63,7 @@ class QuorumStatus:
             return fields.get(f"quorum_{name}", "")
 
         def entries(name: str) -> Iterator[dict[str, str]]:
-            return map(subfields, takewhile(bool, (text(f"{name}{index}") for index in count())))
+            return map(subfields, takewhile(bool, (fields.get(f"{name}{index}", "") for index in count())))
 
         self.state = text("state")
         self.is_serving = self.state == "serving"
@@ -76,12 +85,26 @@ class QuorumStatus:
         self.damaged_files = text("damaged_files")  # the directories in which it keeps damaged logs
         self.members = tuple(
             QuorumMember(each.get("id", ""), each.get("address", ""), each.get("state", ""))
-            for each in entries("member")
+            for each in entries("quorum_member")
         )
         self.twins = tuple(
             QuorumTwin(each.get("address", ""), each.get("original", ""), each.get("state") == "refused")
-            for each in entries("twin")
+            for each in entries("quorum_twin")
         )
+        # The rest is empty without `group-members`.
+        self.is_self_electing = "group_state" in fields
+        self.is_leading = fields.get("group_state") == "leading"
+        self.group_name = fields.get("group_name", "")
+        self.own_address = reported_address(fields.get("group_address", ""))
+        self.nodes = tuple(
+            GroupNode(address, each.get("state", ""), each.get("listed") == "1")
+            for each in entries("group_node")
+            if (address := reported_address(each.get("address", "")))
+        )
+
+    def listed(self) -> list[Address]:
+        """The addresses in `group-members`."""
+        return [node.address for node in self.nodes if node.is_listed]
 
     def member_ids(self) -> set[str]:
         return {member.member_id for member in self.members}
@@ -97,6 +120,11 @@ class QuorumStatus:
         if not self.group:
             return f"{self.state}, no members yet"
         return f"{self.state}, {self.online} of {len(self.members)} members online, term {self.term}"
+
+
+def reported_address(text: str) -> Address | None:
+    host, _, port = text.rpartition(":")
+    return Address(host.strip("[]"), number(port)) if host and 0 < number(port) <= PORT_MAX else None
 
 
 def number(text: str) -> int:

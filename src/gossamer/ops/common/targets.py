@@ -151,6 +151,8 @@ class Access:
     )
     named: tuple[Address, ...] = field(default=(), compare=False)  # with `allowed_peers`: the target's seeds
     logs_in_only_at: frozenset[Address] | None = None  # if set, other addresses are contacted without a login
+    # The servers with `group-members` that discovery has found. Connections to them begin with READONLY.
+    group_members: set[Address] = field(default_factory=set, compare=False, repr=False)
 
     def allows(self, address: Address) -> bool:
         if not self.allowed_peers or address.path or address in self.named:
@@ -158,8 +160,10 @@ class Access:
         return AllowedPeers(self.allowed_peers).allows(address.host, address.port)
 
     def without_login(self) -> Access:
-        """The same access, without user and password."""
-        return replace(self, user="", password="", sentinel_user="", sentinel_password="")
+        """The same access, without user and password, and with no request on connecting."""
+        return replace(
+            self, user="", password="", sentinel_user="", sentinel_password="", group_members=set()
+        )
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,7 @@ from gossamer.ops.data.dataset import MARKER, DataError, Part, PrintLine, Scope
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.router import Router, SystemRouter
 from gossamer.ops.data.server_info import libraries_of, search_data_of
-from gossamer.ops.data.shards import discover_source
+from gossamer.ops.data.shards import discover_source, status_if_reachable
 
 
 @dataclass
@@ -75,16 +75,19 @@ def live_side(
     layout = source.layout
     layout.shards = [Shard(each.primary) for each in layout.shards]
     is_pinned = pins_replica and layout.system.kind in ("single", "replication") and len(target.seeds) == 1
+    seed = next((node.address for node in layout.system.nodes() if "myself" in node.flags), target.seeds[0])
     if is_pinned:
-        source.pinned = source.named = DiscoveredNode(target.seeds[0])
+        source.pinned = source.named = DiscoveredNode(seed)
         layout.shards = [Shard(source.pinned)]
+        # A scan of a quorum replica could see uncommitted writes; its snapshot does not.
+        scans = scans and not status_if_reachable(source.pinned, target.access).quorum.is_follower
     elif source.named and pins_replica and shard is None:
         print_line(f"note: {target} stands for its whole cluster, so the primaries are read")
     if shard is not None:
         source.only_shard = Shard(replace(shard.primary, address=target.seeds[0], role="replica"))
         router = Router(target.seeds[0], target.access, connect_readonly)
     else:
-        router = Router(target.seeds[0], target.access) if is_pinned else SystemRouter(target)
+        router = Router(seed, target.access) if is_pinned else SystemRouter(target)
     with router:
         can_dump = False
         with unless_denied():

@@ -186,5 +186,10 @@ def role_in(answer: Answer | None, otherwise: str) -> str:
 
 
 def related(status: ReplicationStatus) -> list[Address]:
-    """The primary and the replicas in the fields of INFO."""
-    return [*([status.primary] if status.primary else []), *(address for address, _ in status.replicas)]
+    """The primary, the replicas and the other members of a self-electing group in the fields of INFO."""
+    members = [node.address for node in status.quorum.nodes if node.address != status.quorum.own_address]
+    return [
+        *([status.primary] if status.primary else []),
+        *(address for address, _ in status.replicas),
+        *members,
+    ]

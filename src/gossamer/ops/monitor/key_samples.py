@@ -93,6 +93,8 @@ class KeySampler:
             node, selected = self.wanted[what, address], 0
             if node.fields.get("cluster_enabled") == "1" and node.role == REPLICA:
                 connection.call("READONLY")
+            elif node.status.quorum.is_self_electing:  # it may have joined since discovery
+                connection.stay_local()
             while True:
                 databases = databases_in(self.wanted[what, address].fields)
                 if not databases:
