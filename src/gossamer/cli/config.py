@@ -62,7 +62,8 @@ SUBCOMMANDS: Final = (
         Writes.SERVERS,
         ["gossamer config set @orders maxmemory 2gb appendonly yes"],
         needs=f"{READS} config|set config|rewrite",
-        details="`appendonly yes` waits until the append-only file holds all keys.",
+        details="`appendonly yes` waits until the append-only file holds all keys. `group-members` also sets the "
+        "directive on the listed servers that are not replicas yet, and waits until all are members.",
     ),
     Subcommand(
         "config diff",

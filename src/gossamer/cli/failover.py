@@ -46,6 +46,7 @@ SUBCOMMANDS: Final = (
         Writes.SERVERS,
         ["gossamer failover @orders --to 10.0.0.2:6379", "gossamer failover 10.0.0.1:7000 --step-down --yes"],
         needs=f"{DISCOVERY} {COMMANDS}",
-        details="Works with plain replication, Sentinel and Cluster. The other replicas follow the new primary.",
+        details="Works with plain replication, group-members, Sentinel and Cluster. The other replicas follow the new "
+        "primary.",
     ),
 )

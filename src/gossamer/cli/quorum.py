@@ -8,12 +8,18 @@ from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
 from gossamer.cli.options import YES, Arguments, Option
 from gossamer.cli.session import JSON, WAIT, options_of, run_session
 from gossamer.cli.subcommand import Subcommand, Writes
-from gossamer.ops.admin.quorum import run_force, run_remove, run_status
+from gossamer.ops.admin.quorum import run_add, run_force, run_remove, run_status
+from gossamer.ops.common.targets import parse_address
 
 
 def status(arguments: Arguments) -> int:
     target = target_of(arguments, arguments.target)
     return run_session(options_of(arguments), lambda session: run_status(session, target))
+
+
+def add(arguments: Arguments) -> int:
+    target, address = target_of(arguments, arguments.target, writes=True), parse_address(arguments.member)
+    return run_session(options_of(arguments), lambda session: run_add(session, target, address))
 
 
 def remove(arguments: Arguments) -> int:
@@ -39,6 +45,16 @@ SUBCOMMANDS: Final = (
         exit_status="0 all members are online; 1 error; 2 usage error; 3 a shard lacks members or does not serve",
     ),
     Subcommand(
+        "quorum add",
+        "add a running, empty server to a group with group-members",
+        add,
+        [TARGET, Option("member", help="its HOST:PORT, as the other members reach it"), WAIT, YES, JSON],
+        Writes.SERVERS,
+        ["gossamer quorum add @orders 10.0.0.4:6379"],
+        needs=f"{DISCOVERY} config|get config|set config|rewrite",
+        details="Sets group-members on every member and on the new one, and waits until it confirms writes.",
+    ),
+    Subcommand(
         "quorum remove",
         "remove a member that was stopped for good",
         remove,
@@ -51,7 +67,7 @@ SUBCOMMANDS: Final = (
         ],
         Writes.SERVERS,
         ["gossamer quorum remove @orders 10.0.0.4:6379"],
-        needs=f"{DISCOVERY} replconf replicaof",
+        needs=f"{DISCOVERY} replconf replicaof config|set config|rewrite",
     ),
     Subcommand(
         "quorum force",

@@ -15,6 +15,7 @@ from typing import Final
 
 from gossamer.base.quoting import quote
 from gossamer.ops.admin.durability import DurabilitySwitch
+from gossamer.ops.admin.group_members import GROUP_MEMBERS, GroupSwitch
 from gossamer.ops.admin.replication_login import stale_logins
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.replication import status_of
@@ -130,11 +131,15 @@ def run_diff(session: Session, targets: Sequence[Target], with_own: bool) -> int
 def run_set(session: Session, target: Target, wanted: Settings) -> int:
     with open_system(target, session.connect) as opened:
         opened.refuse_absent()
-        switch = DurabilitySwitch(session, opened, wanted) if "durability" in wanted else None
-        rest = {name: value for name, value in wanted.items() if name != "durability"}
-        plan = {
-            str(server): wanted if switch and server in switch.servers else rest for server in opened.servers
-        }
+        group = GroupSwitch(session, target, opened, wanted) if GROUP_MEMBERS in wanted else None
+        has_switch = "durability" in wanted and not (group and group.is_on)
+        switch = DurabilitySwitch(session, opened, wanted) if has_switch else None
+        rest = {name: value for name, value in wanted.items() if name not in ("durability", GROUP_MEMBERS)}
+        plan = {str(server): dict(rest) for server in opened.servers}
+        for server in switch.servers if switch else ():
+            plan[str(server)]["durability"] = wanted["durability"]
+        for server, settings in group.plan() if group else ():
+            plan[str(server)] |= settings
         before = {str(server): current(server, plan[str(server)]) for server in opened.servers}
         changed = [
             server for server in opened.servers if report_change(session, server, before, plan[str(server)])
@@ -149,13 +154,19 @@ def run_set(session: Session, target: Target, wanted: Settings) -> int:
             if switch is not None:
                 switches = [(server, {"durability": wanted["durability"]}) for server in switch.servers]
                 steps = steps + switches if switch.is_on else switches + steps  # a quorum needs the AOF
+            if group is not None:
+                steps = steps + group.steps() if group.is_on else group.steps() + steps
             change_all(session, steps, before)
         # Rewrite the files even if nothing changed: an earlier run may have been killed at this point.
         unsaved = sum(
-            not write_file(session, server, wanted) for server in opened.servers if plan[str(server)]
+            not write_file(session, server, plan[str(server)])
+            for server in opened.servers
+            if plan[str(server)]
         )
         if switch is not None:
             switch.wait()
+        if group is not None:
+            group.wait()
         if not LOGINS.isdisjoint(wanted):
             warn_of_stale_logins(session, opened, target, wanted)
         done = f"{sum(map(bool, plan.values()))} servers have the new settings"
@@ -210,7 +221,8 @@ def change_all(
     """Change all servers. If one refuses, undo the change on the others."""
     touched: list[InspectedServer] = []
     for server, wanted in steps:
-        if wanted.get("durability", "").lower() == "quorum" and not status_of(server).quorum.state:
+        needs_quorum = wanted.get("durability", "").lower() == "quorum" or wanted.get(GROUP_MEMBERS)
+        if needs_quorum and not status_of(server).quorum.state:
             wait_for_append_only_file(session, server)  # a server needs its AOF to confirm writes
         if server not in touched:
             touched.append(server)

@@ -60,6 +60,8 @@ REMEDIES: Final = {
     "quorum-at-risk": "Start the missing members, or add a replica.",
     "quorum-absent": "Start it. If it is gone for good: `gossamer quorum remove`.",
     "quorum-refused": "Promote a member. To give this replica's writes up, set durability async and then quorum on it.",
+    "quorum-isolated": "Start the missing members, and check the network and the logins between them. "
+    "`gossamer quorum status` shows who answers.",
     "quorum-lag": "Check the members' disks and network.",
 }
 KINDS: Final = (
@@ -332,7 +334,7 @@ def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) 
             "If the host fails, all copies of these keys are lost.",
             "Move a replica to another host.",
         )  # fmt: skip
-    if kind == "replication":
+    if kind == "replication" and not node.status.quorum.is_self_electing:
         command = "gossamer failover" if node.status.quorum.group else "gossamer failover --force"
         yield Finding(
             NOTICE, "no-sentinel", node.address, "There is no automatic failover",

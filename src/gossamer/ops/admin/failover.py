@@ -9,7 +9,7 @@ In a FailoverRequest, `to` names the new primary. With `steps_down`, the server 
 primary any more. If the roles are already as requested, nothing happens, so the same command can be repeated.
 
 Under `durability quorum`, a majority of a shard's servers (its members) must acknowledge each write. See
-docs/durability.md.
+docs/durability.md. With `group-members`, the servers follow the new primary and replace a dead one by themselves.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ from gossamer.ops.common.client import Connection, Refused, Unreachable, address
 from gossamer.ops.common.discovery import (
     HELLO_CHANNEL,
     DiscoveredNode,
+    System,
     as_list,
     discover,
     next_hello,
@@ -46,7 +47,7 @@ from gossamer.ops.common.system_nodes import (
     open_system,
 )
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.common.waiting import retry_refused, wait_for
+from gossamer.ops.common.waiting import attempts, retry_refused, wait_for
 
 COMMANDS: Final = (  # what it sends beyond discovery, for `gossamer acl`
     "cluster|failover failover replicaof client|list client|pause client|unpause config|set config|rewrite "
@@ -80,6 +81,8 @@ def run_failover(session: Session, target: Target, request: FailoverRequest) -> 
         )
     if system.kind == "cluster":
         return in_cluster(session, target, request)
+    if system.is_self_electing:
+        return in_group(session, target, system, request)
     if system.kind == "sentinel":
         return by_sentinels(
             session,
@@ -224,21 +227,35 @@ def direct_failover(
         )
     if quorum_of(successor).group:
         for other in others:  # the successor needs their votes
-            other.call("REPLICAOF", address.host, address.port)
+            send_replicaof(other, address)
         wait_until_serving(session, successor)
     session.print_line(f"[OK] {successor} is the primary, after {time.monotonic() - started_s:.1f} s.")
     follow(session, successor, [primary, *others])
     for node, _ in opened.absent:
-        session.print_line(f"*** {node.address} does not answer: it still follows {primary}.")
+        outcome = "rejoins by itself" if opened.system.is_self_electing else f"still follows {primary}"
+        session.print_line(f"*** {node.address} does not answer: it {outcome}.")
     return 0
+
+
+def send_replicaof(server: InspectedServer, primary: Address) -> None:
+    """Make a server follow a primary, unless it does so by itself."""
+    if not quorum_of(server).is_self_electing:
+        server.call("REPLICAOF", primary.host, primary.port)
 
 
 def follow(session: Session, successor: InspectedServer, others: list[InspectedServer]) -> None:
     """Make all others replicas of the new primary. Each server then writes its role to its file."""
     address = successor.address
     for other in others:
-        other.call("REPLICAOF", address.host, address.port)
-    if not wait_for(lambda: all(status_of(other).is_linked for other in others), session.options.wait_s):
+        send_replicaof(other, address)
+
+    def is_following(other: InspectedServer) -> bool:
+        status = status_of(other)
+        if status.quorum.is_self_electing and status.quorum.term < quorum_of(successor).term:
+            return False  # it may still be linked to the former primary
+        return status.is_linked
+
+    if not wait_for(lambda: all(map(is_following, others)), session.options.wait_s):
         raise Stop(f"[ERR] {successor} is the primary, but not all others have reached it: see their logs.")
     for server in [successor, *others]:
         save_role(session, server)
@@ -249,19 +266,24 @@ def follow(session: Session, successor: InspectedServer, others: list[InspectedS
 
 def save_role(session: Session, server: InspectedServer) -> None:
     """Write the new role to the configuration file, if there is one, so that it survives a restart."""
-    server.save_settings(session, "its new role at a restart")
+    if not quorum_of(server).is_self_electing:  # such a server stores no role
+        server.save_settings(session, "its new role at a restart")
+
+
+def require_majority(group: QuorumGroup) -> None:
+    status = group.best().status
+    if not group.has_majority() or len(status.members) < MEMBERS_MIN:
+        missing = ", ".join(member.address for member in group.missing()) or "more replicas"
+        raise Stop(
+            f"[ERR] {len(group.members())} of {len(status.members)} members answer, so no primary could serve. "
+            f"Start {missing}. If a majority is gone for good, run `gossamer quorum force`."
+        )
 
 
 def by_election(session: Session, target: Target, group: QuorumGroup, request: FailoverRequest) -> int:
     """Promote a member of a quorum group that has no serving primary. Nothing is lost, so it needs no --force."""
     members = group.members()
-    status = group.best().status
-    if not group.has_majority() or len(status.members) < MEMBERS_MIN:
-        missing = ", ".join(member.address for member in group.missing()) or "more replicas"
-        raise Stop(
-            f"[ERR] {len(members)} of {len(status.members)} members answer, so no primary could serve. Start "
-            f"{missing}. If a majority is gone for good, run `gossamer quorum force`."
-        )
+    require_majority(group)
     if (watcher := sentinel_of(session, target, members[0].server)) is not None:
         return by_sentinels(session, watcher, request)
     if request.to is not None:
@@ -347,6 +369,44 @@ def without_primary(session: Session, opened: OpenSystem, request: FailoverReque
     session.print_line(f"[OK] {successor} is the primary. Do not restart {name} as a primary.")
     follow(session, successor, followers)
     return 0
+
+
+# -- a self-electing group ----------------------------------------------------------------------------------
+
+
+def in_group(session: Session, target: Target, system: System, request: FailoverRequest) -> int:
+    """Hand over with FAILOVER. If the group has no primary, wait for its election instead."""
+    leaving = system.shards[0].primary.address if request.steps_down else None
+    target = replace(target, seeds=(*target.seeds, *system.seeds()))
+    is_awaited = system.shards[0].primary.role != "primary"
+    for elapsed_s in attempts(session.options.wait_s):
+        with open_system(target, session.connect) as opened:
+            group = next(iter(groups_in(session, target, opened)), None)
+            if group is None:
+                continue  # the servers are starting
+            primary, status = group.best().server, group.best().status
+            if not status.group:
+                raise Stop(f"[ERR] The group is not founded yet: {status.problem}.")
+            require_majority(group)
+            if not (status.is_serving and primary.is_primary):
+                if not elapsed_s:
+                    session.print_line(">>> The group has no primary: waiting for the members to elect one.")
+                if session.options.dry_run:
+                    return 0
+                is_awaited = True
+                continue
+            is_replaced = is_awaited and request.to is None and primary.address != leaving
+            if is_replaced or request.to == primary.address:
+                how = "; the members have elected it" if is_awaited else ""
+                session.print_line(f"[OK] {primary} is the primary{how}.")
+                session.document["primary"] = str(primary)
+                return 0
+            if request.force:
+                session.print_error(
+                    "warning: --force has no effect: the members replace a dead primary by themselves"
+                )
+            return direct_failover(session, opened, primary, chosen(session, opened, request))
+    raise Stop("[ERR] The members have elected no primary in time (--wait): see `gossamer doctor`.")
 
 
 # -- Sentinels ----------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""`gossamer quorum`: shows the members of shards with `durability quorum`, removes one, and forces a new group.
+"""`gossamer quorum`: shows the members of shards with `durability quorum`, adds or removes one, and forces a group.
 
 A shard's group is the set of servers (members) of which a majority must acknowledge each write. A member's log is its
 copy of the replication stream, and a term is the period of one primary. See docs/durability.md.
@@ -10,13 +10,14 @@ from dataclasses import asdict
 from typing import Final
 
 from gossamer.ops.admin.failover import agreed, declined, save_role
+from gossamer.ops.admin.group_members import connect_member, set_list, wait_until_online
 from gossamer.ops.admin.quorum_group import Participant, QuorumGroup, groups_in
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, require_status, wait_for_status
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.quorum import MEMBERS_MIN, QuorumMember, QuorumStatus
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, address_named, open_system
-from gossamer.ops.common.targets import Target, TargetError, parse_address
+from gossamer.ops.common.targets import Address, Target, TargetError, parse_address
 from gossamer.ops.common.waiting import attempts
 
 UNHEALTHY: Final = 3
@@ -45,7 +46,9 @@ def run_status(session: Session, target: Target) -> int:
 
 def report_group(session: Session, group: QuorumGroup) -> dict[str, object]:
     primaries = [each for each in group.participants if each.status.state not in ("", "follower")]
-    best = max(primaries, key=lambda each: each.status.is_serving, default=group.best())
+    best = max(
+        primaries, key=lambda each: (each.status.is_serving, each.status.is_leading), default=group.best()
+    )
     status = best.status
     is_healthy = (
         status.is_serving and not status.offline() and not any(twin.is_refused for twin in status.twins)
@@ -77,6 +80,11 @@ def report_group(session: Session, group: QuorumGroup) -> dict[str, object]:
             "has not joined yet" if each.status.state else "lacks durability quorum"
         )
         session.print_line(f"    {each.server} is no member: {reason}")
+    for node in status.nodes:
+        if not group.find(node.address) and all(m.parsed_address() != node.address for m in status.members):
+            session.print_line(
+                f"    {node.address} is no member: it is in group-members, but does not answer"
+            )
     for twin in status.twins:
         session.print_line(f"    {twin}")
     damaged = {str(e.server): e.status.damaged_files for e in group.participants if e.status.damaged_files}
@@ -98,13 +106,45 @@ def report_group(session: Session, group: QuorumGroup) -> dict[str, object]:
     }
 
 
-# -- remove -------------------------------------------------------------------------------------------------
+# -- add and remove -----------------------------------------------------------------------------------------
+
+
+def leader_of(group: QuorumGroup) -> Participant:
+    """The primary of a self-electing group. After `quorum force` it leads, but may not serve yet."""
+    leaders = [each for each in group.participants if each.status.is_leading]
+    if not leaders:
+        raise Stop("[ERR] The group has no primary: see `gossamer quorum status`.")
+    return leaders[0]
+
+
+def run_add(session: Session, target: Target, address: Address) -> int:
+    with open_system(target, session.connect) as opened:
+        group = find_groups(session, target, opened)[0]
+        if not group.best().status.is_self_electing:
+            raise Stop(
+                f"[ERR] {target} has no group-members: a replica with durability quorum joins by itself."
+            )
+        primary = leader_of(group)
+        listed = primary.status.listed()
+        address = address_named(address, listed) or address
+        listed += [address] * (address not in listed)
+        server = connect_member(session, target, opened, primary.server, address)
+        if not agreed(session, f"{address} joins; group-members becomes {','.join(map(str, listed))}"):
+            return declined(session)
+        set_list(session, opened, listed, server)
+        wait_until_online(session, primary.server, [address])
+        session.document["added"] = str(address)
+        session.print_line(f"[OK] {primary.server}: {describe_quorum(primary.server)}")
+        return 0
 
 
 def is_named(member: QuorumMember, name: str) -> bool:
-    address = member.parsed_address()
+    return name == member.member_id or is_at(member.parsed_address(), name)
+
+
+def is_at(address: Address | None, name: str) -> bool:
     try:
-        return name == member.member_id or bool(address and address_named(parse_address(name), [address]))
+        return bool(address and address_named(parse_address(name), [address]))
     except TargetError:
         return False
 
@@ -113,6 +153,14 @@ def run_remove(session: Session, target: Target, name: str) -> int:
     with open_system(target, session.connect) as opened:
         primaries = [group.best() for group in find_groups(session, target, opened)]
         named = [(each, m) for each in primaries for m in each.status.members if is_named(m, name)]
+        listed = primaries[0].status.listed()
+        if not named and (kept := [each for each in listed if not is_at(each, name)]) != listed:
+            # It never joined, a forced group left it behind, or an earlier run was killed.
+            if not agreed(session, f"{name} is no member, and is removed from group-members"):
+                return declined(session)
+            set_list(session, opened, kept)
+            session.print_line(f"[OK] group-members is {','.join(map(str, kept))}")
+            return 0
         if len(named) != 1:
             raise Stop(
                 f"[ERR] {len(named)} members are named {name}: `gossamer quorum status` lists their IDs."
@@ -124,7 +172,8 @@ def run_remove(session: Session, target: Target, name: str) -> int:
         if member.state != "absent":
             raise Stop(f"[ERR] {member.address} is attached, and would join again: stop it first.")
         if left < MEMBERS_MIN:
-            raise Stop("[ERR] Three members must remain: start another replica first.")
+            step = "run `gossamer quorum add`" if listed else "start another replica"
+            raise Stop(f"[ERR] Three members must remain: {step} first.")
         if not agreed(session, f"{primary.server} removes {member.address}; {left} members remain"):
             return declined(session)
         primary.server.call("REPLCONF", "QUORUM", "REMOVE", member.member_id)
@@ -134,6 +183,14 @@ def run_remove(session: Session, target: Target, name: str) -> int:
             return status.commit_offset >= offset and member.member_id not in status.member_ids()
 
         require_status(session, primary.server, is_committed, "No majority has confirmed the removal")
+        if listed:
+            remaining = [each.parsed_address() for each in primary.status.members if each is not member]
+            kept = [
+                each
+                for each in dict.fromkeys([*listed, *remaining])
+                if each and each != member.parsed_address()
+            ]
+            set_list(session, opened, kept)
         session.document["removed"] = member.member_id
         session.print_line(f"[OK] {primary.server}: {describe_quorum(primary.server)}")
         return 0
@@ -162,9 +219,11 @@ def choose_survivor(group: QuorumGroup) -> Participant:
     """The server that founds the new group.
 
     A current primary is preferred, because Sentinels would restore its role. If a replica has a longer log, the
-    primary fetches that log.
+    primary fetches that log. In a self-electing group, no replica stays attached to a primary without a majority.
     """
     best = group.best()
+    if best.status.is_self_electing:
+        return best
     primaries = [
         e for e in group.participants if e.status.is_unavailable and e.status.group == best.status.group
     ]
@@ -186,10 +245,14 @@ def force_group(session: Session, group: QuorumGroup, is_cluster: bool) -> int:
     session.print_line("*** They must stay down: if they still run, they go on accepting writes.")
     if not agreed(session, f"{survivor} founds a new quorum group with that log"):
         return declined(session)
-    others = [] if is_cluster else group.point_at(survivor)
+    others = [] if is_cluster or longest.is_self_electing else group.point_at(survivor)
     if is_cluster and quorum_of(survivor).is_follower:
         survivor.call("CLUSTER", "FAILOVER", "TAKEOVER")
-    if not wait_for_status(session, survivor, lambda s: not s.is_follower and s.position >= longest.position):
+
+    def is_ready(status: QuorumStatus) -> bool:  # FORCE itself promotes a self-electing member
+        return (status.is_self_electing or not status.is_follower) and status.position >= longest.position
+
+    if not wait_for_status(session, survivor, is_ready):
         raise Stop(f"[ERR] {survivor} has not received the longest log, and nothing was forced: see its log.")
     session.print_line(f">>> {send_force(session, survivor)}")
     for server in [] if is_cluster else [survivor, *others]:
@@ -202,6 +265,11 @@ def force_group(session: Session, group: QuorumGroup, is_cluster: bool) -> int:
     require_status(session, survivor, have_joined, "The group is founded, but not all survivors have joined")
     if count >= MEMBERS_MIN:
         session.print_line(f"[OK] {survivor}: {describe_quorum(survivor)}")
+    elif longest.is_self_electing:
+        session.print_line(
+            f"[OK] {survivor} leads a new group. It serves once it has three members: start empty servers at the "
+            "listed addresses, or add others with `gossamer quorum add`."
+        )
     else:
         session.print_line(
             f"[OK] {survivor} leads a new group. It serves once it has two replicas, or after "

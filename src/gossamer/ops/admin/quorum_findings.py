@@ -15,7 +15,7 @@ from gossamer.ops.monitor.samples import PRIMARY, NodeSample
 
 QUORUM_KINDS: Final = (
     "quorum-off", "quorum-unsaved", "quorum-promotable", "quorum-eviction", "quorum-even", "quorum-same-host",
-    "quorum-twin", "quorum-damaged",
+    "quorum-twin", "quorum-damaged", "group-differs", "group-unreachable",
 )  # fmt: skip
 
 
@@ -26,6 +26,8 @@ def quorum_findings(
     for node in nodes:
         shards.setdefault((node.system, node.shard), []).append(node)
     for shard in shards.values():
+        if any(node.status.quorum.is_self_electing for node in shard):
+            yield from self_electing(shard)
         if any(node.status.quorum.state for node in shard):
             for node in shard:
                 if not node.status.quorum.state:
@@ -34,6 +36,36 @@ def quorum_findings(
                 yield from with_directive(node)
                 if node.role == PRIMARY:
                     yield from membership(node)
+
+
+def self_electing(shard: Sequence[NodeSample]) -> Iterator[Finding]:
+    """Compare the views of the members. One that the doctor cannot reach either is reported as `down`."""
+    members = {
+        node.address: status
+        for node in shard
+        if (status := node.status.quorum).is_self_electing or status.is_member
+    }
+    lists = {address: ",".join(sorted(map(str, status.listed()))) for address, status in members.items()}
+    names = {address: status.group_name for address, status in members.items() if status.is_self_electing}
+    for directive, values, why in (
+        ("group-members", lists, "After a failover or a lost disk, a member may not find the others."),
+        ("group-name", names, "Sentinel clients find the primary only through some of them."),
+    ):
+        if len(set(values.values())) > 1:
+            shown = "; ".join(f"{address} has {value or 'none'}" for address, value in values.items())
+            yield Finding(
+                WARNING, "group-differs", shard[0].system, f"The members differ in {directive}",
+                f"{why} {shown}.", f"`gossamer config set TARGET {directive} ...`",
+            )  # fmt: skip
+    answering = {node.address for node in shard}
+    for address, status in members.items():
+        for other in status.nodes:
+            if other.state == "unreachable" and str(other.address) in answering:
+                yield Finding(
+                    WARNING, "group-unreachable", address, f"This member cannot reach {other.address}",
+                    "That server runs, but the two cannot elect a primary together.",
+                    "Check the network between them, their logins, and that both have group-members.",
+                )  # fmt: skip
 
 
 def without_directive(node: NodeSample, settings: Mapping[str, str]) -> Iterator[Finding]:

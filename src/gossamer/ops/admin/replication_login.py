@@ -43,6 +43,8 @@ def stale_logins(
             own = settings.get(str(server), {})
             user = own.get("masteruser", own.get("primaryuser", ""))
             password = own.get("masterauth", own.get("primaryauth"))
+            if own.get("group-members") and not user and not password:
+                password = own.get("requirepass")
             if password is None or (not user and password == settings.get(str(other), {}).get("requirepass")):
                 continue
             # Without Sentinel, Cluster or a quorum, a primary never replicates from another server by itself.
