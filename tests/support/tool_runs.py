@@ -29,6 +29,7 @@ WRITING = [
     "keys expire <{cluster}> k* --in 1w --yes",
     "failover <{pair}> --yes",
     "failover <{replicated}> --step-down --yes",
+    "quorum add <{group}> {empty} --yes",
     "quorum remove <{quorum_of_four}> {stopped_member} --yes",
     "quorum force <{survivor}> --yes",
     "backup {pair} {store} --keep last=1",
@@ -241,6 +242,14 @@ class Stage(ExitStack):
             self.start(*QUORUM, "--replicaof", "127.0.0.1", str(primary.port))
         await_group(primary, 4)
         return self.fill(primary, 3)
+
+    @cached_property
+    def group(self):
+        """A member of a self-electing group."""
+        self.kind = "gossamer"
+        members = [self.start() for _ in range(3)]
+        succeed(f"config set {self.fill(members[0])} group-members {','.join(map(str, members))} --yes")
+        return members[1]
 
     @property
     def stopped_member(self):
