@@ -116,7 +116,7 @@ def test_a_restore_replaces_keys_through_a_follower_while_a_member_is_down(group
     succeeds("keys", "expire", follower, "list:*", "--in", "1h", "--yes")
     do(primary, "SET text new", "SET surplus 1")
     fails("compare", tmp_path, follower, status=3)
-    succeeds("restore", tmp_path, follower, "--exact", "--yes")
+    succeeds("restore", tmp_path, follower, "--exact")
     assert data(primary) == wanted
     assert f"{at(other)} does not answer" in fails("config", "set", follower, "hz", 12, "--yes")
 
