@@ -217,16 +217,19 @@ def test_an_archive_and_a_live_copy_continue_through_failovers(group, tmp_path, 
     assert not writer.lost_on(restored) and data(restored) == data(copy) == data(group.primary())
 
 
-def test_a_live_copy_into_a_group_continues_through_a_handover(group, stack):
+def test_a_live_copy_into_a_group_continues_through_failovers(group, stack):
     source, follower = stack.enter_context(ServerProcess("gossamer", STEADY)), group.followers()[0]
     do(follower, "FLUSHALL")
     with Writer([source]) as writer, copying(source.port, follower.port) as running:
-        succeeds("failover", follower, "--yes")
+        succeeds("failover", follower, "--to", follower, "--yes")
+        writer.await_more()
+        follower.crash()
+        primary = group.primary()
         writer.await_more()
         writer.stopping.set()
         writer.join()
         running.switch_over()
-    assert not writer.lost_on(follower) and data(follower) == data(source)
+    assert not writer.lost_on(primary) and data(primary) == data(source)
 
 
 def test_the_doctor_is_silent_until_members_differ_or_fail(group):
