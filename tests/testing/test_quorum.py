@@ -89,6 +89,12 @@ def test_a_client_that_leaves_before_its_commit_does_not_keep_the_server_busy():
         assert server.client().get("n") == b"1"
 
 
+@pytest.mark.parametrize(("options", "seconds"), [({}, b"4"), ({"quorum_timeout": 9}, b"9")])
+def test_the_quorum_timeout_can_be_chosen(options, seconds):
+    with gossamer.Server(replicas=2, durability="quorum", **options) as server:
+        assert server.execute("CONFIG", "GET", "quorum-timeout")[1] == seconds
+
+
 @pytest.mark.parametrize("kind", [*TOPOLOGIES, gossamer.Server])
 def test_one_replica_is_refused(kind):
     with pytest.raises(ValueError, match="replicas=2"):

@@ -58,7 +58,7 @@ class Options:
         self.directives: dict[str, Value] = {**DEFAULTS, **given}
         if self.has_quorum():
             self.directives.setdefault("appendonly", True)
-            self.directives.setdefault("quorum-timeout", 4)  # within redis-py's socket timeout
+            self.directives.setdefault("quorum_timeout", 4)  # within redis-py's socket timeout
         self.refuse(("daemonize", "loadmodule"), "is not available in the test kit")
         if tls is not None and not is_certificate(tls):
             raise ValueError(
