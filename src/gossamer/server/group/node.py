@@ -20,7 +20,15 @@ from gossamer.engine.server_flags import SERVER_FORWARDING
 from gossamer.persistence.aof_batches import MEMBERSHIP_FIELD
 from gossamer.replication.failover import NOTHING
 from gossamer.replication.group.elector import Elector, ElectorBackend
-from gossamer.replication.group.heartbeat import COPIED_DATA, FOLLOWING, LEADING, NO_DATA, OWN_DATA, SEEKING
+from gossamer.replication.group.heartbeat import (
+    COPIED_DATA,
+    FOLLOWING,
+    LEADING,
+    NO_DATA,
+    OWN_DATA,
+    SEEKING,
+    STANDING,
+)
 from gossamer.replication.group.hooks import GroupHooks
 from gossamer.replication.primary_link import CONNECTED, HANDSHAKE
 from gossamer.replication.quorum.control_link import own_address
@@ -180,7 +188,10 @@ class GroupNode(GroupHooks):
 
     def update_readiness(self) -> None:
         """Fail PING once commands have waited for `quorum-timeout`."""
-        is_ready: bool = not self.is_forwarding() or self.forwarder.uplink() is not None
+        state: i64 = self.elector.state
+        is_ready: bool = state != STANDING and state != SEEKING
+        if self.is_forwarding():
+            is_ready = self.forwarder.uplink() is not None and self.elector.leader() is not None
         self.unavailable_ticks = (
             i64(0) if is_ready or not self.quorum.is_started else self.unavailable_ticks + 1
         )
