@@ -9,6 +9,7 @@ if TYPE_CHECKING:
     from gossamer.embedded.clients import open as open
     from gossamer.embedded.clients import open_async as open_async
     from gossamer.testing.cluster import Cluster as Cluster
+    from gossamer.testing.group import Group as Group
     from gossamer.testing.sentinels import SentinelGroup as SentinelGroup
     from gossamer.testing.server import Server as Server
     from gossamer.testing.server import mock_redis as mock_redis
@@ -18,6 +19,7 @@ __version__: Final = "0.4.0"
 # Loaded on first use: a server that starts needs none of them.
 _LAZY: Final = {
     "Cluster": "gossamer.testing.cluster",
+    "Group": "gossamer.testing.group",
     "SentinelGroup": "gossamer.testing.sentinels",
     "Server": "gossamer.testing.server",
     "mock_redis": "gossamer.testing.server",

@@ -160,6 +160,11 @@ def test_a_forked_child_leaves_the_parents_server_alone(durable, tmp_path):
 )
 def test_the_standard_library_may_be_patched(patch):
     with patch:
-        for kind in (gossamer.Server, lambda: gossamer.Cluster(1, 0), lambda: gossamer.SentinelGroup(1, 0)):
+        for kind in (
+            gossamer.Server,
+            lambda: gossamer.Cluster(1, 0),
+            lambda: gossamer.SentinelGroup(1, 0),
+            gossamer.Group,
+        ):
             with kind() as server:
                 assert server.client().set("a", 1, ex=60) and server.client().get("a") == b"1"

@@ -145,12 +145,16 @@ def test_every_factory_of_a_fake_client(name, decoy):
     asyncio.run(scenario())
 
 
-@pytest.mark.parametrize("kind", [partial(gossamer.Cluster, 1, 0), partial(gossamer.SentinelGroup, 1, 0)])
+@pytest.mark.parametrize(
+    "kind", [partial(gossamer.Cluster, 1, 0), partial(gossamer.SentinelGroup, 1, 0), gossamer.Group]
+)
 def test_clients_of_a_topology(kind, decoy):
     async def scenario():
         options = [decoy.address, {"ssl": True}, {"decode_responses": True}]
         if isinstance(group, gossamer.Cluster):
             options += [{"url": decoy.url}, {"address_remap": lambda _: ("127.0.0.1", decoy.port)}]
+        elif isinstance(group, gossamer.Group):
+            options += [{"single_connection_client": True}, {"unix_socket_path": decoy.path}]
         else:
             options += [
                 {"single_connection_client": True},

@@ -54,9 +54,10 @@ with tempfile.TemporaryDirectory() as place:
         assert "Windows" not in str(server.log + server.replicas[0].log), server.log
     with gossamer.Server(dir=place, appendonly=True) as server:
         assert server.execute("GET", "n") == b"3"
-with gossamer.SentinelGroup() as group:
-    group.primary.kill()
-    group.wait_for_failover()
+for kind in (gossamer.SentinelGroup, gossamer.Group):
+    with kind() as group:
+        group.primary.kill()
+        group.wait_for_failover()
 """
 
 

@@ -90,6 +90,10 @@ def test_each_test_finds_an_empty_server(project: pytest.Pytester) -> None:
         def test_sentinels(redis_sentinels):
             assert redis_sentinels.client().set("a", 1)
 
+        @pytest.mark.gossamer(members=5)
+        def test_group(redis_group):
+            assert [node.client().incr("n") for node in redis_group.nodes] == [1, 2, 3, 4, 5]
+
         def test_mocked(mock_redis):
             import redis
             redis.Redis(host="redis.production.example", port=1234, ssl=True).set("a", 1)
@@ -105,7 +109,7 @@ def test_each_test_finds_an_empty_server(project: pytest.Pytester) -> None:
             def test_cart(self):
                 self.assertEqual(self.redis.dbsize(), 0)
     """)
-    run(project, "-W", "error").assert_outcomes(passed=10)
+    run(project, "-W", "error").assert_outcomes(passed=11)
 
 
 def test_a_coroutine_takes_the_plain_fixture(project: pytest.Pytester) -> None:

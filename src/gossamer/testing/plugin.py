@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     import redis.asyncio
 
     from gossamer.testing.cluster import Cluster
+    from gossamer.testing.group import Group
     from gossamer.testing.process.external import ExternalServer
     from gossamer.testing.sentinels import SentinelGroup
     from gossamer.testing.server import Server
@@ -256,6 +257,14 @@ def redis_sentinels(redis_factory: Callable[..., Any], request: pytest.FixtureRe
     from gossamer.testing.sentinels import SentinelGroup
 
     return make_topology(SentinelGroup, redis_factory, request)
+
+
+@pytest.fixture
+def redis_group(redis_factory: Callable[..., Any], request: pytest.FixtureRequest) -> Group:
+    """Three servers that elect their primary: `client()`, `primary`, `wait_for_failover()`."""
+    from gossamer.testing.group import Group
+
+    return make_topology(Group, redis_factory, request)
 
 
 def make_topology(kind: type[T], make: Callable[..., Any], request: pytest.FixtureRequest) -> T:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Self, cast
 
 from gossamer.config.file import start as read_configuration
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
     import redis.asyncio
     import redis.asyncio.sentinel
     import redis.sentinel
+
+    from gossamer.testing.transport.connections import Connect
 
 SERVICE = "mymaster"
 FILE = "sentinel.conf"
@@ -207,9 +210,21 @@ class SentinelGroup(Topology):
         return manager
 
     def new_manager(self, library: Any, mixin: type, new_client: Any, options: dict[str, Any]) -> Any:
-        from gossamer.testing.transport.connections import bound_class
+        return in_process_manager(library, mixin, new_client, self.sentinels, self.connect, options)
 
-        base = options.pop("connection_class", library.SentinelManagedConnection)
-        manager = library.Sentinel([], connection_class=bound_class(mixin, base, self.connect), **options)
-        manager.sentinels = [new_client(sentinel, **manager.sentinel_kwargs) for sentinel in self.sentinels]
-        return manager
+
+def in_process_manager(
+    library: Any,
+    mixin: type,
+    new_client: Any,
+    sentinels: Sequence[Node],
+    connect: Connect,
+    options: dict[str, Any],
+) -> Any:
+    """The library's `Sentinel`, which asks `sentinels`, and reaches the data servers through `connect`."""
+    from gossamer.testing.transport.connections import bound_class
+
+    base = options.pop("connection_class", library.SentinelManagedConnection)
+    manager = library.Sentinel([], connection_class=bound_class(mixin, base, connect), **options)
+    manager.sentinels = [new_client(sentinel, **manager.sentinel_kwargs) for sentinel in sentinels]
+    return manager

@@ -1,4 +1,4 @@
-"""`with` and `async with` support for servers, clusters and Sentinel groups."""
+"""`with` and `async with` support for servers, clusters and groups."""
 
 from __future__ import annotations
 

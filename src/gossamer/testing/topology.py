@@ -1,4 +1,4 @@
-"""The base of the test kit's Cluster and SentinelGroup: in-process servers with one clock and one network.
+"""The base of the test kit's Cluster, SentinelGroup and Group: in-process servers with one clock and one network.
 
 Owns the servers, their ports, and network faults. Each server is a `gossamer.Server` with all its methods.
 """

@@ -11,6 +11,7 @@ same seed gives the same run.
 from __future__ import annotations
 
 import _thread
+import errno
 import random
 import socket
 import threading
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
 ITERATIONS_MAX = 10_000  # servers still busy after this many iterations have a bug
 STEP_US = 5000  # all timers due within one step run at its end
 FIXED_TIMEOUTS_S = 70  # longer than the fixed timeouts of Cluster and Sentinel
+SETTLING_S = 5  # enough for an election in a Group
 BUSY_S = 0.005  # polling interval for a server that cannot run
 RUNTIMES: weakref.WeakSet[Runtime] = weakref.WeakSet()
 
@@ -113,6 +115,8 @@ class Instance:
         is_alone = not self.runs_script()  # otherwise another thread is inside an iteration
         client = engine.new_client()
         client.address = b"127.0.0.1:0"
+        if engine.forwarding.is_on:
+            client.reads_replica = True  # as after READONLY: without a connection, it cannot be forwarded
         if client.flags:
             client.act_as(engine.acl.initial_default_user(), True)
         try:
@@ -121,6 +125,10 @@ class Instance:
             engine.execute(client, argv)
             if is_alone:
                 engine.end_iteration()
+            if client.paused and engine.forwarding.is_on:
+                raise ConnectionResetError(
+                    errno.ECONNRESET, "the member holds this command back: it has not run"
+                )
             reader = ReplyReader()
             reader.feed(client.reply.out.getvalue())
             reply = reader.next()
@@ -229,17 +237,24 @@ class DataInstance(Instance):
 
     def longest_timeout_us(self) -> int:
         """The time after which all currently running timeouts have taken effect."""
-        engine, config = self.server.engine, self.server.config
-        settings = config.settings
-        seconds = [settings.repl_timeout, settings.timeout, *(point[0] for point in config.save_points())]
+        settings = self.server.config.settings
+        seconds = [settings.repl_timeout, self.longest_local_timeout_s()]
         if settings.cluster_enabled:
             seconds.append(10 * settings.cluster_node_timeout // 1000)
+        if settings.group_members:
+            seconds += [settings.quorum_timeout, 10 * settings.group_election_timeout // 1000]
+        return max(FIXED_TIMEOUTS_S, max(seconds) + 10) * 1_000_000
+
+    def longest_local_timeout_s(self) -> int:
+        """The longest timeout that runs even if all servers are healthy: of clients, pauses and save points."""
+        engine, config = self.server.engine, self.server.config
+        seconds = [config.settings.timeout, *(point[0] for point in config.save_points())]
         deadlines_ms = [
             engine.pausing.until_ms,
             *(client.blocked_until_ms for client in engine.clients.values()),
         ]
         seconds.append((max(deadlines_ms) - engine.loop_state.now_us // 1000) // 1000)
-        return max(FIXED_TIMEOUTS_S, max(seconds) + 10) * 1_000_000
+        return max(seconds)
 
 
 class Runtime:
@@ -265,6 +280,8 @@ class Runtime:
         self.external_targets: set[tuple[str, int]] = set()  # external primaries that instances may replicate
         self.is_isolated = False  # MIGRATE cannot reach servers outside this Runtime
         self.is_closing = False
+        # Whether no server is waiting for another to time out. Only a Group can tell.
+        self.is_settled: Callable[[], bool] | None = None
         RUNTIMES.add(self)
 
     def add(
@@ -349,14 +366,32 @@ class Runtime:
         with self.lock:
             instances = [instance for instance in self.instances if isinstance(instance, DataInstance)]
             stepped_us = by_us
-            if instances and (self.clock.is_stepped or len(self.instances) > 1):
-                stepped_us = min(by_us, max(instance.longest_timeout_us() for instance in instances))
-            self.shift(stepped_us)
+            if instances and (self.clock.is_stepped or self.needs_every_timer()):
+                stepped_us = self.shift_past_timeouts(instances, by_us)
+            else:
+                self.shift(by_us)
             self.clock.skip(by_us - stepped_us)
             for instance in instances:
                 if instance.is_runnable() and not instance.is_stopped:
                     instance.run(instance.expire_due)
             self.iterate()
+
+    def needs_every_timer(self) -> bool:
+        """Whether the clock must not jump: several servers watch each other, or a Group's last member counts ticks."""
+        return len(self.instances) > 1 or self.is_settled is not None
+
+    def shift_past_timeouts(self, instances: list[DataInstance], limit_us: int) -> int:
+        """Advance the time until all timeouts have taken effect, by at most `limit_us`. Returns by how much."""
+        longest_us = min(limit_us, max(instance.longest_timeout_us() for instance in instances))
+        first_us = 0
+        if self.is_settled is not None:
+            local_s = max(instance.longest_local_timeout_s() for instance in instances)
+            first_us = min(longest_us, (local_s + SETTLING_S) * 1_000_000)
+            self.shift(first_us)
+            if self.is_settled():
+                return first_us
+        self.shift(longest_us - first_us)
+        return longest_us
 
     def shift(self, by_us: int) -> None:
         """Advance the time: in one step for a single server, timer by timer for several."""
@@ -364,7 +399,7 @@ class Runtime:
             clock = self.clock
             if clock.is_stepped:
                 clock.shifted_us += by_us
-            elif len(self.instances) > 1:
+            elif self.needs_every_timer():
                 self.advance_until(int(clock.now_us()) + by_us)
             else:
                 clock.jump(by_us)

@@ -299,6 +299,7 @@ class Network:
         self.next_port = FIRST_PORT
         self.cut_off: set[MemoryPoller] = set()  # these servers are separated from all others
         self.one_way = False  # the separated servers still receive, but what they send does not arrive
+        self.cut_links: set[tuple[MemoryPoller, MemoryPoller]] = set()  # each a sender and a receiver
         # Data that a partition holds back, with its receiver.
         self.late: list[tuple[MemorySocket, bytes]] = []
         self.connecting: list[MemorySocket] = []
@@ -349,8 +350,10 @@ class Network:
 
     def is_cut(self, source: MemoryPoller | None, target: MemoryPoller | None) -> bool:
         """Whether a partition stops what `source` sends to `target`. Clients reach every server."""
-        if not self.cut_off or source is None or target is None:
+        if source is None or target is None:
             return False
+        if (source, target) in self.cut_links:
+            return True
         inside = source in self.cut_off
         return inside != (target in self.cut_off) and (inside or not self.one_way)
 
@@ -358,9 +361,13 @@ class Network:
         self.cut_off |= servers
         self.one_way = one_way
 
+    def cut_link(self, source: MemoryPoller, target: MemoryPoller, one_way: bool) -> None:
+        self.cut_links |= {(source, target)} if one_way else {(source, target), (target, source)}
+
     def heal(self) -> None:
         """End all partitions. What was sent meanwhile arrives now."""
         self.cut_off = set()
+        self.cut_links = set()
         late, self.late = self.late, []
         for sock, data in late:
             sock.on_bytes(data)
