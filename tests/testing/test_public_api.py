@@ -22,6 +22,7 @@ with gossamer.Server(dir=pathlib.Path("data"), save=[(60, 1)], appendonly=True) 
     server.rollback(server.snapshot())
     server.clock.shift("soon")  # type: ignore[arg-type]
 group = gossamer.SentinelGroup().start()
+members: redis.Redis = gossamer.Group(members=5).start().manager().master_for("mymaster")
 cluster: redis.RedisCluster = gossamer.Cluster(shards=2).start().client()
 fake = fakeredis.FakeRedis(server=fakeredis.FakeServer(version=7, config={b"requirepass": b"x"}))
 clients: list[redis.Redis] = [fake, fakeredis.FakeRedis.from_url("redis://cache"), server.client(), group.client()]
@@ -44,7 +45,8 @@ def test_the_examples_of_embedding_run(tmp_path, monkeypatch):
 def test_every_member_in_the_reference_exists():
     tables = re.findall(r"^\| Member .*?\n\n", (ROOT / "docs/api.md").read_text("utf-8"), re.M | re.S)
     server = gossamer.Server()
-    owners = [dir(server), dir(server.clock), dir(gossamer.Cluster()) + dir(gossamer.SentinelGroup())]
+    topologies = dir(gossamer.Cluster()) + dir(gossamer.SentinelGroup())
+    owners = [dir(server), dir(server.clock), topologies, dir(gossamer.Group())]
     for table, members in zip(tables, owners, strict=True):
         names = re.findall(r"`(\w+)", " ".join(row.split("|")[1] for row in table.strip().splitlines()))
         assert names and set(names) <= set(members)
