@@ -62,6 +62,15 @@ def test_every_fault_of_the_primary_keeps_the_acknowledged_writes(real_time):
             assert copies(group, "before") == copies(group, "after") == [b"%d" % count] * 3
 
 
+def test_a_second_partition_loses_no_bytes_between_the_nodes_that_it_joins(group):
+    primary, follower = group.primary, group.replicas[0]
+    group.partition(follower)
+    primary.client().incr("n")
+    group.partition(primary)
+    assert primary.client(**ONCE).incr("n") == 2
+    assert follower.execute("GET", "n") == b"2"
+
+
 def test_a_client_outlives_each_member(group):
     client = group.client()
     for count, node in enumerate(group.nodes, 1):

@@ -360,6 +360,13 @@ class Network:
     def cut(self, servers: set[MemoryPoller], one_way: bool) -> None:
         self.cut_off |= servers
         self.one_way = one_way
+        # Servers that were cut off one after the other reach each other again: the earlier bytes come first.
+        late, self.late = self.late, []
+        for sock, data in late:
+            if sock.peer is None or self.is_cut(sock.peer.owner, sock.owner):
+                self.late.append((sock, data))
+            else:
+                sock.on_bytes(data)
 
     def cut_link(self, source: MemoryPoller, target: MemoryPoller, one_way: bool) -> None:
         self.cut_links |= {(source, target)} if one_way else {(source, target), (target, source)}
