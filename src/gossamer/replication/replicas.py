@@ -443,6 +443,8 @@ class Replicas(ReplicationBackend):
         endpoint = replica.endpoint()
         if not replica.version or replica.has_acknowledged or replica.rdb_only or not endpoint:
             return
+        if replica.quorum_log and self.engine.forwarding.is_on:
+            return  # an election has closed the connection
         is_whole = replica.state == ONLINE
         is_partial = replica.state == BULK or (replica.state == WAIT_END and not self.backend.runs_to_disk())
         if not is_whole and not is_partial:
