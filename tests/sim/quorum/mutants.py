@@ -16,13 +16,14 @@ from gossamer.persistence.aof_format import AofScanner
 from gossamer.persistence.aof_rewrite import Rewrites
 from gossamer.persistence.persistence import Persistence
 from gossamer.replication.file_guard import FileGuard
-from gossamer.replication.quorum import machine
+from gossamer.replication.quorum import founding, machine, member_changes
 from gossamer.replication.quorum.control_link import ControlLink
 from gossamer.replication.quorum.controls import Controls
 from gossamer.replication.quorum.log import Log
 from gossamer.replication.quorum.log_check import LogCheck
 from gossamer.replication.quorum.machine import Quorum
 from gossamer.replication.quorum.messages import LogPosition
+from gossamer.replication.quorum.node import QuorumNode
 from gossamer.replication.quorum.repair import Repair
 from gossamer.replication.quorum.service import QuorumService
 from gossamer.replication.quorum.state_file import StateFile
@@ -54,13 +55,13 @@ MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
     "R1 a vote is not saved": (
         "a_voter_restarts_between_two_candidates",
         edit(
-            Quorum,
+            QuorumNode,
             "store",
             "not self.backend.save(vote)",
             "log_term != self.vote.log_term and not self.backend.save(vote)",
         ),
     ),
-    "R1 a failed save is ignored": ("a_voter_cannot_save", edit(Quorum, "store", "return False", "pass")),
+    "R1 a failed save is ignored": ("a_voter_cannot_save", edit(QuorumNode, "store", "return False", "pass")),
     "R1 votes twice in a term": (
         "two_candidates_in_one_term",
         edit(Quorum, "on_status", "status.term > vote.term", "status.term >= vote.term"),
@@ -69,7 +70,7 @@ MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
         "two_candidates_in_one_term",
         edit(Quorum, "count_votes", " and each.voted_for == me", "")
         + edit(
-            Quorum,
+            QuorumNode,
             "is_promised_elsewhere",
             " or (report.term == term and report.voted_for != self.vote.member_id)",
             "",
@@ -89,7 +90,7 @@ MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
     ),
     "R4 a replica acknowledges unsynced writes": (
         "a_replica_syncs_late",
-        edit(Quorum, "report", "self.acknowledged()", "self.acknowledged() and self.position().offset"),
+        edit(QuorumNode, "report", "self.acknowledged()", "self.acknowledged() and self.position().offset"),
     ),
     "R4 the leader counts its unsynced writes": (
         "the_leader_syncs_late",
@@ -97,7 +98,7 @@ MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
     ),
     "R5 acknowledges a log of an earlier term": (
         "a_long_log_of_an_earlier_term_attaches",
-        edit(Quorum, "acknowledged", "self.durable.term == self.vote.term", "True"),
+        edit(QuorumNode, "acknowledged", "self.durable.term == self.vote.term", "True"),
     ),
     "R5 counts reports of another term": (
         "a_member_stays_in_an_earlier_term",
@@ -139,7 +140,7 @@ MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
     ),
     "R7 echoes a timestamp to the next primary": (
         "the_next_leader_has_another_clock",
-        edit(Quorum, "on_upstream_lost", "self.stamp_us = 0", "pass"),
+        edit(QuorumNode, "on_upstream_lost", "self.stamp_us = 0", "pass"),
     ),
     "R8 replies before the commit": (
         "a_replica_syncs_late",
@@ -189,16 +190,21 @@ MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
     ),
     "R9 the lease outlasts its membership": (
         "members_join_during_a_lease",
-        edit(Quorum, "append", "self.lease_until_us = 0", "pass"),
+        edit(QuorumNode, "append", "self.lease_until_us = 0", "pass"),
     ),
     "R10 a change before the last is committed": (
         "a_leader_is_cut_off_with_new_replicas",
-        edit(Quorum, "may_change_members", "self.committed >= self.membership_offset", "self.is_serving"),
+        edit(
+            member_changes,
+            "may_change_members",
+            "node.committed >= node.membership_offset",
+            "node.is_serving",
+        ),
     ),
     "R10 a change before the term's first commit": (
         "two_terms_add_different_members",
         edit(
-            Quorum,
+            QuorumNode,
             "lead",
             "self.append(membership)",
             "self.append(membership)\n    self.membership_offset = 0",
@@ -206,7 +212,7 @@ MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
     ),
     "R10 replaces a member in one step": (
         "a_new_replica_has_the_address_of_a_living_member",
-        edit(Quorum, "admit", "[vacancy if", "[joining if"),
+        edit(member_changes, "admit", "[vacancy if", "[joining if"),
     ),
     "R11 replicates from a log that is behind": (
         "a_candidate_cannot_fetch",
@@ -251,29 +257,29 @@ MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
     ),
     "R13 ignores an accepted proposal": (
         "a_founder_misses_the_first_entry",
-        edit(Quorum, "propose", "accepted = voter.proposal", "accepted = None"),
+        edit(founding, "propose", "accepted = voter.proposal", "accepted = None"),
     ),
     "R13 proposes on old reports": (
         "a_founder_has_left_an_old_report",
-        edit(Quorum, "find_group", " if each.term == self.vote.term]", "]"),
+        edit(founding, "find_group", " if each.term == node.vote.term]", "]"),
     ),
     "R13 a proposal is not saved": (
         "a_founder_misses_the_first_entry",
         edit(
-            Quorum, "accept", "self.backend.save(vote)", "self.state == FOLLOWER or self.backend.save(vote)"
+            founding, "accept", "node.backend.save(vote)", "node.state == FOLLOWER or node.backend.save(vote)"
         ),
     ),
     "R13 founds without a majority of the members": (
         "a_founder_misses_the_first_entry",
-        edit(Quorum, "is_chosen", " and members >= needed", ""),
+        edit(founding, "is_chosen", " and members >= needed", ""),
     ),
     "R13 founds before three have accepted": (
         "a_founder_misses_the_proposal",
-        edit(Quorum, "is_chosen", "len(acceptors) >= MEMBERS_MIN and ", ""),
+        edit(founding, "is_chosen", "len(acceptors) >= MEMBERS_MIN and ", ""),
     ),
     "R13 founds without three of the members": (
         "three_of_seven_founders_miss_the_proposal",
-        edit(Quorum, "is_chosen", "members >= needed", "members >= proposal.majority()"),
+        edit(founding, "is_chosen", "members >= needed", "members >= proposal.majority()"),
     ),
     "R4 acknowledges a full sync before its rewrite": (
         "the_power_fails_after_a_full_sync",
@@ -379,11 +385,11 @@ MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
     # Without these the group stops for good, or keeps a member that is gone.
     "Adds a replacement before removing": (
         "a_replacement_loses_its_disk_too",
-        edit(Quorum, "admit", "member.address == joining.address", "False"),
+        edit(member_changes, "admit", "member.address == joining.address", "False"),
     ),
     "Adds a replacement beside a silent member": (
         "a_replacement_arrives_before_the_member_times_out",
-        edit(Quorum, "next_to_join", "not self.may_be_restart(peer)", "True"),
+        edit(member_changes, "next_to_join", "not may_be_restart(node, peer)", "True"),
     ),
     "An unfinished write counts as damage": (
         "all_lose_power_and_have_holes",
@@ -391,11 +397,11 @@ MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
     ),
     "A moved member stays listed": (
         "a_member_moves_to_another_machine",
-        edit(Quorum, "admit", " or has_moved", ""),
+        edit(member_changes, "admit", " or has_moved", ""),
     ),
     "Removes a member that is needed": (
         "the_operator_removes_a_member_that_is_needed",
-        edit(Quorum, "remove", "not self.may_shrink()", "False"),
+        edit(member_changes, "remove", "not may_shrink(node)", "False"),
     ),
     "A leader records no host for itself": (
         "a_replica_with_replicas_is_promoted",

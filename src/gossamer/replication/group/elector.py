@@ -26,8 +26,9 @@ from gossamer.replication.group.heartbeat import (
     STARTING,
     Heartbeat,
 )
-from gossamer.replication.quorum.machine import GRACE_TICKS, Quorum, refusal_to_replace
+from gossamer.replication.quorum.machine import Quorum, refusal_to_replace
 from gossamer.replication.quorum.messages import LEADER, OFF, Member, no_position
+from gossamer.replication.quorum.node import GRACE_TICKS
 
 PRIORITY_MAX: Final = 1000  # the ticks for which a failed candidacy counts
 

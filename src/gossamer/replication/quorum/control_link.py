@@ -17,7 +17,7 @@ from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.position import NO_OFFSET, offset_of
 from gossamer.replication.primary_link import CONNECT, CONNECTED, CONNECTING, HANDSHAKE, PrimaryLink
 from gossamer.replication.quorum.channel import STATUS_PREFIX, Channel
-from gossamer.replication.quorum.machine import TICK_MS, TIMEOUT_TICKS, Quorum, refusal_to_replace
+from gossamer.replication.quorum.machine import TICK_MS, Quorum, refusal_to_replace
 from gossamer.replication.quorum.messages import (
     CANDIDATE,
     FOLLOWER,
@@ -29,6 +29,7 @@ from gossamer.replication.quorum.messages import (
     as_word,
     decode_status,
 )
+from gossamer.replication.quorum.node import TIMEOUT_TICKS
 from gossamer.replication.role import Role
 
 UNSUPPORTED_RETRY_TICKS: Final = 10

@@ -11,8 +11,9 @@ from mypy_extensions import i64
 
 from gossamer.base.event_log import EventLog
 from gossamer.engine.client import Client
-from gossamer.replication.quorum.machine import TIMEOUT_TICKS, Quorum
+from gossamer.replication.quorum.machine import Quorum
 from gossamer.replication.quorum.messages import FOLLOWER, TWIN_PREFIX, Member, Report
+from gossamer.replication.quorum.node import TIMEOUT_TICKS
 
 TWIN_ROUNDS: Final = 5  # the number of ticks in which both must have answered
 

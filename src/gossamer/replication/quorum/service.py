@@ -28,14 +28,7 @@ from gossamer.replication.quorum.control_link import ControlLink, own_address
 from gossamer.replication.quorum.controls import Controls
 from gossamer.replication.quorum.hooks import EVERYTHING, QuorumHooks
 from gossamer.replication.quorum.log import ENTRY_PREFIX, Log
-from gossamer.replication.quorum.machine import (
-    MEMBERS_MIN,
-    TICK_MS,
-    TIMEOUT_TICKS,
-    Quorum,
-    QuorumBackend,
-    refusal_to_replace,
-)
+from gossamer.replication.quorum.machine import TICK_MS, Quorum, refusal_to_replace
 from gossamer.replication.quorum.messages import (
     CANDIDATE,
     FOLLOWER,
@@ -55,6 +48,7 @@ from gossamer.replication.quorum.messages import (
     no_position,
     read_position,
 )
+from gossamer.replication.quorum.node import MEMBERS_MIN, TIMEOUT_TICKS, QuorumBackend
 from gossamer.replication.quorum.repair import Repair
 from gossamer.replication.quorum.state_file import StateFile
 from gossamer.replication.replica import Replica

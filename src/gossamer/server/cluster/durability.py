@@ -23,8 +23,9 @@ from gossamer.cluster.migration import handover, rounds
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.routing import Router
 from gossamer.cluster.wire import NO_SLOTS
-from gossamer.replication.quorum.machine import TICK_MS, TIMEOUT_TICKS
+from gossamer.replication.quorum.machine import TICK_MS
 from gossamer.replication.quorum.messages import LEADER, PENDING, Member, Membership, Report
+from gossamer.replication.quorum.node import TIMEOUT_TICKS
 from gossamer.replication.quorum.service import QuorumService
 from gossamer.server.cluster import move_cancellation
 from gossamer.server.cluster.stale_copies import StaleCopies
