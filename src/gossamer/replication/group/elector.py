@@ -28,7 +28,7 @@ from gossamer.replication.group.heartbeat import (
 )
 from gossamer.replication.quorum.machine import Quorum, refusal_to_replace
 from gossamer.replication.quorum.messages import LEADER, OFF, Member, no_position
-from gossamer.replication.quorum.node import GRACE_TICKS
+from gossamer.replication.quorum.node import GRACE_TICKS, TIMEOUT_TICKS
 
 PRIORITY_MAX: Final = 1000  # the ticks for which a failed candidacy counts
 
@@ -73,6 +73,7 @@ class View:
         self.heartbeat: Heartbeat = Heartbeat(b"", STARTING, no_position())  # the last one
         self.silent_ticks: i64 = 0  # since that heartbeat
         self.unreachable_ticks: i64 = 0  # since any sign of its process
+        self.has_restarted: bool = False  # since this node began to follow it
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -103,6 +104,8 @@ class Elector:
         """Record the answer from an address. `advance` acts on it."""
         view = self.views.get(address)
         if view is not None:
+            if view.heartbeat.process != heartbeat.process and view.heartbeat.process:
+                view.has_restarted = True
             view.heartbeat = heartbeat
             view.silent_ticks = 0
             view.unreachable_ticks = 0
@@ -118,6 +121,8 @@ class Elector:
     def on_followed(self) -> None:
         self.state = FOLLOWING
         self.patience = self.timeout_ticks
+        for view in self.views.values():
+            view.has_restarted = False
 
     def on_promoted(self) -> None:
         """Begin a candidacy, on this elector's decision or for FAILOVER."""
@@ -163,6 +168,17 @@ class Elector:
                 peers.append(view)
         return peers
 
+    def seeking_peers(self) -> list[Heartbeat]:
+        """The peers whose pre-vote counts for this node."""
+        group = self.machine.position().group
+        return [
+            each.heartbeat
+            for each in self.peers()
+            if each.heartbeat.state == SEEKING
+            and each.silent_ticks < self.timeout_ticks
+            and each.heartbeat.position.group in (b"", group)
+        ]
+
     def best(self, state: i64) -> View | None:
         """The peer with the longest log among those in a state whose group this node may join."""
         mine = self.machine.position()
@@ -188,6 +204,8 @@ class Elector:
         heartbeat = Heartbeat(self.process, self.state, machine.position())
         heartbeat.origin = machine.origin()
         heartbeat.data = self.data()
+        if self.state != LEADING:
+            heartbeat.pre_votes = len([each for each in self.seeking_peers() if each.data != OWN_DATA])
         if not self.is_stopping and (machine.membership is not None or self.may_found()):
             heartbeat.priority = self.priority
         return heartbeat
@@ -244,12 +262,14 @@ class Elector:
         if machine.state == OFF or not self.own_address:
             self.state = STARTING
             return
-        if machine.state == LEADER and machine.lease_until_us > machine.backend.now_us():
+        if self.is_leading():
             self.state = LEADING
             self.patience = self.timeout_ticks
             self.priority = PRIORITY_MAX
             return
         current = self.views.get(self.backend.primary())
+        if current is not None and current.has_restarted:
+            self.reconnect(current)
         self.renew_patience(current)
         if self.patience == 0:
             self.state = SEEKING
@@ -265,6 +285,24 @@ class Elector:
         if current is None or current.heartbeat.process != chosen.heartbeat.process:
             self.backend.notice(f"Following the member at {chosen.address.decode()}")
             self.backend.follow(chosen.address)
+
+    def is_leading(self) -> bool:
+        """Whether this node holds the lease, and no other could commit where it cannot.
+
+        A member extends the lease even if it stores no writes. Then only a member that this node misses can help.
+        """
+        machine = self.machine
+        if machine.state != LEADER or machine.lease_until_us <= machine.backend.now_us():
+            return False
+        if machine.stalled_ticks < TIMEOUT_TICKS:
+            return True
+        return not any([each.heartbeat.pre_votes > 0 for each in self.peers()])
+
+    def reconnect(self, current: View) -> None:
+        """A power failure closes no connection, and votes would wait until those to the former process time out."""
+        patience: i64 = self.patience
+        self.backend.follow(current.address)
+        self.patience = patience
 
     def renew_patience(self, current: View | None) -> None:
         """Stay with a primary while it leads or stands, and with an own candidacy while data is transferred for it."""
@@ -300,15 +338,12 @@ class Elector:
 
     def stand_if_due(self) -> None:
         """With the pre-votes of a majority: stand at once if this node is the best, otherwise after a random delay."""
+        if self.state != SEEKING:
+            self.delay_ticks = -1
+            return
         mine = self.heartbeat()
-        seeking = [
-            each.heartbeat
-            for each in self.peers()
-            if each.heartbeat.state == SEEKING
-            and each.silent_ticks < self.timeout_ticks
-            and each.heartbeat.position.group in (b"", mine.position.group)
-        ]
-        if self.state != SEEKING or mine.priority == 0 or not self.has_pre_vote(len(seeking) + 1):
+        seeking = self.seeking_peers()
+        if mine.priority == 0 or not self.has_pre_vote(len(seeking) + 1):
             self.delay_ticks = -1
             return
         if self.delay_ticks < 0:

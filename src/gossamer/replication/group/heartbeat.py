@@ -35,6 +35,7 @@ class Heartbeat:
         self.data: i64 = NO_DATA
         # 0 if it will not stand for election. It falls with a candidacy and then rises, so that others get a turn.
         self.priority: i64 = 0
+        self.pre_votes: i64 = 0  # the seeking members that it hears, unless it leads
 
     def outranks(self, other: Heartbeat) -> bool:
         """Whether it is the better primary: it has the longer log, so that it need not fetch writes."""
@@ -47,13 +48,14 @@ class Heartbeat:
         return self.priority > other.priority or (self.priority == other.priority and self.outranks(other))
 
     def encode(self) -> bytes:
-        return b"%b %d %b %b %d %d" % (
+        return b"%b %d %b %b %d %d %d" % (
             self.process,
             self.state,
             self.position.encode(),
             self.origin.encode(),
             self.data,
             self.priority,
+            self.pre_votes,
         )
 
 
@@ -66,4 +68,5 @@ def decode_heartbeat(text: bytes) -> Heartbeat:
     heartbeat.origin = read_position(words)
     heartbeat.data = words.number()
     heartbeat.priority = words.number()
+    heartbeat.pre_votes = words.number() if words.has_more() else i64(0)
     return heartbeat
