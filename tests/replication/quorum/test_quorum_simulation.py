@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from gossamer.replication.quorum.messages import Membership
-from sim.quorum.mutants import MUTANTS
+from sim.quorum.campaign import MUTANTS, run_batch
 from sim.quorum.scenarios import Scenario, process
 
 ROOT = Path(__file__).parents[3]
@@ -28,14 +28,23 @@ def campaign(*options):
 def test_the_shipped_code_holds_and_every_mutant_is_exposed():
     output = campaign("--seeds", "50", "--stack-seeds", "3", "--scenario-seeds", "1")
     assert "50 of 50 modelled simulations hold" in output
+    assert "50 of 50 simulations with the elector hold" in output
     assert "3 of 3 simulations of whole servers hold" in output
     assert f"{len(MUTANTS)} of {len(MUTANTS)} " in output
 
 
-def test_every_rule_of_the_design_has_a_mutant():
-    lines = (ROOT / "docs/design/quorum.md").read_text().splitlines()
-    rules = {line.split()[1] for line in lines if line.startswith("| R") and line[3].isdigit()}
-    assert rules == {name.split()[0] for name in MUTANTS if name[1].isdigit()}
+def test_a_group_elects_its_primary_safely_and_in_time():
+    counts, worst_ms, problems = run_batch(("group", range(50, 80)))
+    assert problems == []
+    assert counts["elections"] > 30
+    assert "a majority is connected" in worst_ms
+
+
+@pytest.mark.parametrize(("page", "letter"), [("quorum.md", "R"), ("group.md", "E")])
+def test_every_rule_of_the_design_has_a_mutant(page, letter):
+    lines = (ROOT / "docs/design" / page).read_text().splitlines()
+    rules = {line.split()[1] for line in lines if line.startswith(f"| {letter}") and line[3].isdigit()}
+    assert rules == {name.split()[0] for name in MUTANTS if name[0] == letter and name[1].isdigit()}
 
 
 def test_a_seed_is_a_history():

@@ -3,9 +3,10 @@
     PYTHONPATH=src:tests python -m sim.quorum.campaign                          everything
     PYTHONPATH=src:tests python -m sim.quorum.campaign --seed 17                one modelled simulation, event by event
     PYTHONPATH=src:tests python -m sim.quorum.campaign --seed 17 --kind stack  one of whole servers, or a scenario
+    PYTHONPATH=src:tests python -m sim.quorum.campaign --seed 17 --kind group  one with the elector
     PYTHONPATH=src:tests python -m sim.quorum.campaign --seed 0 --mutant "R3 resumes as the leader"
 
-Owns the figures and tables. The checks are in `history.py`, `run.py` and `stack_run.py`.
+Owns the figures and tables. The checks are in `history.py`, `run.py`, `group_run.py` and `stack_run.py`.
 """
 
 from __future__ import annotations
@@ -18,7 +19,10 @@ from collections import Counter
 from concurrent.futures import Executor, ProcessPoolExecutor
 
 from gossamer.base import build
-from sim.quorum.mutants import MUTANTS
+from sim.quorum.group_mutants import GROUP_MUTANTS
+from sim.quorum.group_run import run_group
+from sim.quorum.group_scenarios import GROUP_SCENARIOS, play_group
+from sim.quorum.mutants import QUORUM_MUTANTS
 from sim.quorum.network import Network
 from sim.quorum.run import Run
 from sim.quorum.scenarios import SCENARIOS, play
@@ -26,20 +30,24 @@ from sim.quorum.stack_run import StackRun
 from sim.quorum.stack_scenarios import STACK_SCENARIOS, play_stack
 from sim.simulation import Detection, detect, patched, print_detections
 
+MUTANTS = QUORUM_MUTANTS | GROUP_MUTANTS
 MUTANT_SEEDS = 20  # of its scenario
 BATCH = 25
 
 
 def run_simulation(kind: str, seed: int) -> Network:
-    """`kind` is "model", "stack" or the name of a scenario."""
+    """`kind` is "model", "group", "stack" or the name of a scenario."""
+    if kind == "group" or kind in GROUP_SCENARIOS:
+        return run_group(seed) if kind == "group" else play_group(kind, seed)
     if kind in ("model", "stack"):
         return Run(seed).simulator if kind == "model" else StackRun(seed).simulator
     return play(kind, seed) if kind in SCENARIOS else play_stack(kind, seed)
 
 
-def run_batch(job: tuple[str, range]) -> tuple[Counter[str], list[str]]:
+def run_batch(job: tuple[str, range]) -> tuple[Counter[str], Counter[str], list[str]]:
     kind, seeds = job
     counts: Counter[str] = Counter()
+    worst_ms: Counter[str] = Counter()
     problems = []
     for seed in seeds:
         try:
@@ -48,8 +56,9 @@ def run_batch(job: tuple[str, range]) -> tuple[Counter[str], list[str]]:
             error.add_note(f"replay: --kind {kind} --seed {seed}")
             raise
         counts.update(simulator.counts)
+        worst_ms |= Counter(simulator.worst_ms)
         problems += [f"--kind {kind} --seed {seed}: {text}" for text in simulator.history.violations[:1]]
-    return counts, problems
+    return counts, worst_ms, problems
 
 
 def run_all(pool: Executor, title: str, kinds: list[str], seeds: range) -> list[str]:
@@ -57,7 +66,9 @@ def run_all(pool: Executor, title: str, kinds: list[str], seeds: range) -> list[
     jobs = [(kind, seeds[start : start + BATCH]) for kind in kinds for start in range(0, len(seeds), BATCH)]
     counts: Counter[str] = Counter()
     problems: list[str] = []
-    for some, failed in pool.map(run_batch, jobs):
+    worst_ms: Counter[str] = Counter()
+    for some, waits, failed in pool.map(run_batch, jobs):
+        worst_ms |= waits
         counts += some
         problems += failed
         for line in failed:
@@ -66,13 +77,15 @@ def run_all(pool: Executor, title: str, kinds: list[str], seeds: range) -> list[
     print(f"{total - len(problems):,} of {total:,} {title} hold ({time.monotonic() - started:.0f} s)")
     for name in sorted(counts) if len(kinds) == 1 else []:
         print(f"  {counts[name]:>12,} {name}", flush=True)
+    for cause in sorted(worst_ms) if len(kinds) == 1 else []:
+        print(f"  {worst_ms[cause]:>9,} ms at most to a confirmed write after {cause}", flush=True)
     return problems
 
 
 def expose(name: str) -> Detection:
     """A mutant of a safety rule counts as exposed only by a safety violation."""
     kind, patches = MUTANTS[name]
-    is_safety_rule = name[1].isdigit()
+    is_safety_rule = name[0] == "R" and name[1].isdigit()
 
     def violations_of(seed: int) -> list[str]:
         found = run_simulation(kind, seed).history.violations
@@ -96,13 +109,14 @@ def replay(kind: str, seed: int, mutant: str | None) -> int:
 def main() -> int:
     parser = argparse.ArgumentParser(description="Simulate durability quorum under faults.")
     parser.add_argument("--seeds", type=int, default=20_000, help="of the modelled simulation")
+    parser.add_argument("--group-seeds", type=int, help="with the elector; default: as many as --seeds")
     parser.add_argument("--stack-seeds", type=int, help="of whole servers; default: a fiftieth of --seeds")
     parser.add_argument("--scenario-seeds", type=int, default=10, help="of each scenario")
     parser.add_argument("--first", type=int, default=0, help="the first seed")
     parser.add_argument("--no-mutants", action="store_true")
     parser.add_argument("--seed", type=int, help="replay one simulation")
-    kinds = ["model", "stack", *SCENARIOS, *STACK_SCENARIOS]
-    parser.add_argument("--kind", choices=kinds, metavar="model|stack|SCENARIO", help="with --seed")
+    kinds = ["model", "group", "stack", *SCENARIOS, *GROUP_SCENARIOS, *STACK_SCENARIOS]
+    parser.add_argument("--kind", choices=kinds, metavar="model|group|stack|SCENARIO", help="with --seed")
     parser.add_argument("--mutant", "--variant", choices=list(MUTANTS), metavar="NAME", help="with --seed")
     parser.add_argument("--parallel", type=int, default=os.cpu_count() or 1)
     options = parser.parse_args()
@@ -114,12 +128,14 @@ def main() -> int:
     if options.seed is not None:
         return replay(options.kind, options.seed, options.mutant)
     stack_seeds = options.seeds // 50 if options.stack_seeds is None else options.stack_seeds
+    group_seeds = options.seeds if options.group_seeds is None else options.group_seeds
     problems: list[str] = []
     with ProcessPoolExecutor(options.parallel) as pool:
         for title, kinds, count in (
             ("modelled simulations", ["model"], options.seeds),
+            ("simulations with the elector", ["group"], group_seeds),
             ("simulations of whole servers", ["stack"], stack_seeds),
-            ("scenarios", [*SCENARIOS, *STACK_SCENARIOS], options.scenario_seeds),
+            ("scenarios", [*SCENARIOS, *GROUP_SCENARIOS, *STACK_SCENARIOS], options.scenario_seeds),
         ):
             problems += run_all(pool, title, kinds, range(options.first, options.first + count))
         if not options.no_mutants:

@@ -51,7 +51,7 @@ RESUME: Final = """self.enter(state)
             self.enter(LEADER)"""
 
 # By name: the scenario that exposes it, and the edits.
-MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
+QUORUM_MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
     "R1 a vote is not saved": (
         "a_voter_restarts_between_two_candidates",
         edit(

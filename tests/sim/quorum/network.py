@@ -23,6 +23,7 @@ class Network(Timeline):
         self.random = random.Random(seed)
         self.history = History()
         self.counts: Counter[str] = Counter()
+        self.worst_ms: dict[str, int] = {}  # the longest wait for service, by cause
         self.story: list[tuple[int, str]] = []
         self.latency_ms = 4
         self.loss_at_healing = 0.0  # the probability that a connection does not outlast a cut

@@ -35,6 +35,13 @@ def member_id(node: Node) -> bytes:
     return node.process.machine.vote.member_id if node.process else node.stored_vote.partition(b" ")[0]
 
 
+def lose_files(node: Node, lost: str = "") -> None:
+    lost = lost or node.simulator.random.choice(["log", "state file", "log and state file"])
+    node.simulator.log(f"node {node.number} loses its {lost}")
+    node.stored_log = EMPTY if "log" in lost else node.stored_log
+    node.stored_vote = b"" if "state file" in lost else node.stored_vote
+
+
 def is_whole(simulator: Simulator, primary: Node, nodes: list[Node]) -> bool:
     """Whether the primary serves, exactly these nodes are the members, and all have its committed log."""
     process = primary.process
@@ -158,13 +165,10 @@ class Run:
             for each in simulator.nodes:
                 self.restart(each, True)
         elif fault == "lost disk":
-            if not self.may_lose_disk(node):
+            if not may_lose_disk(simulator, node):
                 return
             self.restart(node, rng.random() < 0.5)
-            lost = rng.choice(["log", "state file", "log and state file"])
-            simulator.log(f"node {node.number} loses its {lost}")
-            node.stored_log = EMPTY if "log" in lost else node.stored_log
-            node.stored_vote = b"" if "state file" in lost else node.stored_vote
+            lose_files(node)
         elif fault == "pause" and process is not None:
             process.pause()
             simulator.after(self.duration(), process.resume)
@@ -204,7 +208,7 @@ class Run:
             )
         elif fault == "repointing":
             node.follow(rng.choice([None, *others]))
-        elif fault != "removal" or not self.remove_member():
+        elif fault != "removal" or not remove_member(simulator):
             return
         simulator.counts[f"fault: {fault}"] += 1
 
@@ -221,44 +225,49 @@ class Run:
         for node in replicas:
             node.follow(primary)
 
-    # -- what the promise assumes -------------------------------------------------------------------------
 
-    def memberships(self) -> list[Membership]:
-        logs = [node.stored_log for node in self.simulator.nodes]
-        logs += [node.process.log for node in self.simulator.nodes if node.process]
-        return [log.membership for log in logs if log.membership]
+# -- what the promise assumes -----------------------------------------------------------------------------
 
-    def intact_ids(self, without: Node) -> set[bytes]:
-        nodes = [node for node in self.simulator.nodes if node is not without]
-        return {member_id(node) for node in nodes if node.stored_log.membership and node.stored_vote}
 
-    def may_lose_disk(self, node: Node) -> bool:
-        """A majority of the members keeps its disks, and there are never three empty nodes to found a group."""
-        ids = self.intact_ids(node)
-        if not self.simulator.history.newest or len(self.simulator.nodes) - len(ids) > 2:
-            return False
-        for membership in self.memberships():
-            kept = sum(each.member_id in ids for each in membership.members)
-            has_center = any(each.address == node.address for each in membership.members)
-            if 2 * kept <= len(membership.members) + (not has_center):  # it may be about to join
-                return False
-        return True
+def memberships(simulator: Simulator) -> list[Membership]:
+    logs = [node.stored_log for node in simulator.nodes]
+    logs += [node.process.log for node in simulator.nodes if node.process]
+    return [log.membership for log in logs if log.membership]
 
-    def remove_member(self) -> bool:
-        """The operator removes a member that is absent. It may be running behind a cut, and come back."""
-        for node in self.simulator.nodes:
-            process = node.process
-            if process is None or process.deferred is not None or not process.is_leader():
-                continue
-            assert process.log.membership is not None
-            members = process.log.membership.members
-            for absent in self.simulator.nodes:
-                ids = self.intact_ids(absent)
-                if 2 * sum(each.member_id in ids for each in members) <= len(members):
-                    continue
-                try:
-                    process.run(process.machine.remove, member_id(absent))
-                except CommandError:
-                    continue
-                return True
+
+def intact_ids(simulator: Simulator, without: Node) -> set[bytes]:
+    nodes = [node for node in simulator.nodes if node is not without]
+    return {member_id(node) for node in nodes if node.stored_log.membership and node.stored_vote}
+
+
+def may_lose_disk(simulator: Simulator, node: Node) -> bool:
+    """A majority of the members keeps its disks, and there are never three empty nodes to found a group."""
+    ids = intact_ids(simulator, node)
+    if not simulator.history.newest or len(simulator.nodes) - len(ids) > 2:
         return False
+    for membership in memberships(simulator):
+        kept = sum(each.member_id in ids for each in membership.members)
+        has_center = any(each.address == node.address for each in membership.members)
+        if 2 * kept <= len(membership.members) + (not has_center):  # it may be about to join
+            return False
+    return True
+
+
+def remove_member(simulator: Simulator) -> bool:
+    """The operator removes a member that is absent. It may be running behind a cut, and come back."""
+    for node in simulator.nodes:
+        process = node.process
+        if process is None or process.deferred is not None or not process.is_leader():
+            continue
+        assert process.log.membership is not None
+        members = process.log.membership.members
+        for absent in simulator.nodes:
+            ids = intact_ids(simulator, absent)
+            if 2 * sum(each.member_id in ids for each in members) <= len(members):
+                continue
+            try:
+                process.run(process.machine.remove, member_id(absent))
+            except CommandError:
+                continue
+            return True
+    return False

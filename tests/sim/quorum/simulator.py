@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from gossamer.replication.quorum.machine import TICK_MS, TIMEOUT_TICKS, Quorum, QuorumBackend
+from gossamer.replication.quorum.machine import TICK_MS, Quorum
 from gossamer.replication.quorum.messages import (
     CANDIDATE,
     FOLLOWER,
@@ -31,6 +31,7 @@ from gossamer.replication.quorum.messages import (
     decode_vote,
     read_position,
 )
+from gossamer.replication.quorum.node import TIMEOUT_TICKS, QuorumBackend
 from sim.quorum.history import State, contains
 from sim.quorum.network import Network
 
@@ -146,8 +147,11 @@ class Node:
     def start(self) -> None:
         if self.process is None:
             self.simulator.log(f"node {self.number} starts")
-            self.process = Process(self)
+            self.process = self.new_process()
             self.process.begin()
+
+    def new_process(self) -> Process:
+        return Process(self)
 
     def stop(self, is_power_failure: bool = True) -> None:
         """Unsynced entries may or may not survive. Only the end of a process closes its connections."""
@@ -376,7 +380,10 @@ class Process(QuorumBackend):
         if self.link is None and not self.node.is_link_blocked:
             self.link = self.open(self.source)
             if self.link is not None:
-                self.link.up.send(self.link.server.on_psync, (self.machine.position().encode(), self.log))
+                self.send_psync(self.link)
+
+    def send_psync(self, link: Connection) -> None:
+        link.up.send(link.server.on_psync, (self.machine.position().encode(), self.log))
 
     def close_channel(self) -> None:
         channel, self.channel = self.channel, None

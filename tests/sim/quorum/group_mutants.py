@@ -1,0 +1,92 @@
+"""The elector without one clause of a rule in docs/design/group.md each. They cost availability, never safety."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gossamer.replication.group.elector import Elector
+from gossamer.replication.group.heartbeat import Heartbeat
+from sim.quorum.mutants import edit
+from sim.simulation import Patch
+
+# By name: the scenario that exposes it, and the edits.
+GROUP_MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
+    "E1 seeks although it hears its primary": (
+        "a_link_breaks",
+        edit(Elector, "renew_patience", "current.heartbeat.state >= STANDING", "False"),
+    ),
+    "E1 stays with a silent primary": (
+        "the_primary_fails",
+        edit(Elector, "renew_patience", " - current.unreachable_ticks", ""),
+    ),
+    "E1 leaves a busy primary": (
+        "members_are_busy",
+        edit(Elector, "on_echo", "view.silent_ticks < self.busy_ticks", "False"),
+    ),
+    "E1 stays with a busy primary for ever": (
+        "the_primary_stays_busy",
+        edit(Elector, "on_echo", "view.silent_ticks < self.busy_ticks", "True"),
+    ),
+    "E2 leads without the lease": (
+        "the_primary_reaches_one_of_four",
+        edit(Elector, "is_leading", "machine.lease_until_us <= machine.backend.now_us()", "False"),
+    ),
+    "E2 leads without commits": (
+        "the_primary_has_a_lease_but_cannot_commit",
+        edit(Elector, "is_leading", "machine.stalled_ticks < TIMEOUT_TICKS", "True"),
+    ),
+    "E2 gives up during a member's full sync": (
+        "the_only_follower_needs_a_long_full_sync",
+        edit(Elector, "is_leading", "each.heartbeat.pre_votes > 0", "True"),
+    ),
+    "E3 stands without a pre-vote": (
+        "a_link_breaks",
+        edit(Elector, "has_pre_vote", "seeking >= membership.majority()", "True"),
+    ),
+    "E3 a shorter log stands first": (
+        "a_follower_is_behind_at_the_crash",
+        edit(Heartbeat, "precedes", "self.outranks(other)", "self.process > other.process"),
+    ),
+    "E3 only the best member stands": (
+        "the_best_member_sees_no_majority",
+        edit(Elector, "stand_if_due", "self.delay_ticks == 0 or ", ""),
+    ),
+    "E4 a candidacy never ends": (
+        "the_best_member_cannot_save",
+        edit(Elector, "renew_patience", "machine.source is not None and machine.backend.is_linked()", "True"),
+    ),
+    "E4 a candidacy keeps the priority": (
+        "the_best_member_cannot_save",
+        edit(Elector, "on_promoted", "self.priority = 1", "pass"),
+    ),
+    "E4 a candidacy ends during a fetch": (
+        "a_candidate_needs_a_long_full_sync",
+        edit(
+            Elector, "renew_patience", "machine.source is not None and machine.backend.is_linked()", "False"
+        ),
+    ),
+    "E5 follows no leader": (
+        "a_follower_returns",
+        edit(Elector, "choose_primary", "self.best(LEADING)", "None"),
+    ),
+    "E5 follows no candidate": (
+        "the_primary_fails",
+        edit(Elector, "choose_primary", "self.best(STANDING)", "None"),
+    ),
+    "E5 a candidate never yields": (
+        "two_members_stand_at_once",
+        edit(Elector, "choose_primary", "yields or ", ""),
+    ),
+    "E6 waits for the timeout after a handover": (
+        "the_primary_hands_over",
+        edit(Elector, "choose_primary", "candidate if has_resigned else None", "None"),
+    ),
+    "E6 the successor follows the former primary": (
+        "the_primary_hands_over",
+        edit(Elector, "choose_primary", "leader.heartbeat.position.term > self.known_term", "True"),
+    ),
+    "E7 keeps its connections to a former process": (
+        "the_primary_reboots_within_the_timeout",
+        edit(Elector, "advance", "current.has_restarted", "False"),
+    ),
+}
