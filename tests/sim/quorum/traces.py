@@ -170,7 +170,7 @@ def replacement(trace: Trace) -> None:
 
 
 def force(trace: Trace) -> None:
-    """Two of three members lose their disks. The operator forces the survivor, which serves once it has two followers."""
+    """Two of three members lose their disks. The survivor is forced, and serves once it has two followers."""
     primary, (other, survivor) = trace.primary().node, trace.followers()
     trace.step("The majority is lost.")
     for node in (primary, other):
