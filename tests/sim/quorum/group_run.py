@@ -129,12 +129,17 @@ class Group(Simulator):
     def await_whole(self) -> None:
         """Every listed node must become a member, and have the whole log."""
         deadline = self.now + RECOVERY_MS
-        while not any(is_whole(self, node, list(self.listed)) for node in self.listed):
+        while not any(is_whole(self, node, self.expected_members(node)) for node in self.nodes):
             if self.now >= deadline:
                 self.fail("no service: the group is not whole although every fault has ended")
             self.wait(STEP_MS)
         if not contains(self.primary().log.state, self.history.newest):
             self.fail("lost write: the final log lacks it")
+
+    def expected_members(self, primary: GroupNode) -> list[Any]:
+        """An unlisted node stays a member if a later term has undone its removal."""
+        logged = addresses(primary.stored_log) if primary.stored_log.membership else set()
+        return [node for node in self.nodes if node in self.listed or node.address in logged]
 
     def expect_no_election(self, cause: str, disturb: Callable[[], None]) -> None:
         """Nobody may even stand."""
