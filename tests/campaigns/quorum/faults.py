@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from campaigns.quorum.topologies import Member, Topology
+from campaigns.quorum.topologies import Member, SelfElecting, Topology, call, info
 from support.damage import DAMAGES
 from support.namespaces import Machine
 from support.servers import wait_until
@@ -155,10 +155,72 @@ def random_cuts(topology: Topology, shard: Sequence[Member], rng: random.Random)
             topology.network.heal()
 
 
-FAULTS: Final[dict[str, Fault]] = {
-    fault.__name__.replace("_", "-"): fault
-    for fault in (
-        kill_primary, kill_some, kill_all, wipe, pause_primary, isolate_primary, cut_one_way,
-        promote_stale_replica, forced_failover, random_cuts, damage, copy_directory,
-    )
-}  # fmt: skip
+# -- only for a self-electing group -------------------------------------------------------------------------
+
+
+def expect_primary(topology: Topology, primary: Member, cause: str) -> None:
+    time.sleep(0.5)
+    if info(primary).get("role") != "master":
+        topology.problems.append(f"{cause} deposed {primary.machine.name}")
+
+
+def planned_stop(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    """SIGTERM for the primary of a whole group, and its restart."""
+    topology.settle()
+    primary = topology.primary(shard)
+    status = primary.terminate()
+    assert status == 0, f"{primary.machine.name} ended with {status} after SIGTERM"
+    hold(rng)
+    primary.start()
+
+
+def slow_command(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    """Longer than the election timeout. The primary must stay."""
+    topology.settle()
+    primary = topology.primary(shard)
+    call(primary, "DEBUG", "SLEEP", f"{rng.uniform(1.5, 4):.1f}", timeout_s=30)
+    expect_primary(topology, primary, "a slow command")
+
+
+def endless_script(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    """Until SCRIPT KILL, which is accepted after five seconds. The primary must stay."""
+    topology.settle()
+    primary = topology.primary(shard)
+    with primary.client(timeout_s=30) as client:
+        client.send("EVAL", "while true do end", 0)
+        time.sleep(rng.uniform(5.5, 7))
+        call(primary, "SCRIPT", "KILL", timeout_s=30)
+        assert b"killed" in client.read().raw
+    expect_primary(topology, primary, "a script")
+
+
+def break_link(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    """Between the primary of a whole group and one follower, in one direction or both."""
+    topology.settle()
+    primary = topology.primary(shard)
+    follower = rng.choice([server for server in shard if server is not primary])
+    ends = rng.sample([[primary.machine], [follower.machine]], 2)
+    rng.choice((topology.network.separate, topology.network.cut))(*ends)
+    time.sleep(rng.uniform(2.5, 4.5))
+    expect_primary(topology, primary, f"a broken link to {follower.machine.name}")
+
+
+def new_address(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    """A machine vanishes without closing its connections. Its member returns elsewhere under the same name."""
+    assert isinstance(topology, SelfElecting)
+    server = topology.primary(shard) if rng.random() < 0.6 else rng.choice(shard)
+    topology.network.unplug(server.machine)
+    server.crash()
+    hold(rng)
+    topology.move(server)
+
+
+def by_name(*faults: Fault) -> dict[str, Fault]:
+    return {fault.__name__.replace("_", "-"): fault for fault in faults}
+
+
+GROUP_FAULTS: Final = by_name(planned_stop, slow_command, endless_script, break_link, new_address)
+FAULTS: Final = by_name(
+    kill_primary, kill_some, kill_all, wipe, pause_primary, isolate_primary, cut_one_way,
+    promote_stale_replica, forced_failover, random_cuts, damage, copy_directory, *GROUP_FAULTS.values(),
+)  # fmt: skip

@@ -4,7 +4,8 @@
     python -m campaigns.quorum.run --faults 30 --mode async      the control: violations must be found
 
 A round starts a topology and applies its faults one after another. After each has healed, every list must accept a
-write again without an operator. The next fault does not wait until all members are back.
+write again without an operator, in a self-electing group through every member.
+The next fault does not wait until all members are back.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from __future__ import annotations
 import argparse
 import random
 import shutil
+import statistics
 import sys
 import time
 from collections import Counter
@@ -22,9 +24,9 @@ from typing import Final
 
 from campaigns.quorum import history
 from campaigns.quorum.clients import Client, Workload
-from campaigns.quorum.faults import FAULTS
+from campaigns.quorum.faults import FAULTS, GROUP_FAULTS
 from campaigns.quorum.resharding import Mover
-from campaigns.quorum.topologies import WITHIN_S, Topology, UnderCluster, UnderSentinels
+from campaigns.quorum.topologies import WITHIN_S, SelfElecting, Topology, UnderCluster, UnderSentinels
 from support import namespaces
 from support.servers import wait_until
 
@@ -34,6 +36,7 @@ TOPOLOGIES: Final[dict[str, Callable[[str, int], Topology]]] = {
     "resharding": lambda mode, seed: UnderCluster(mode, 3, COMPATS[seed % 3]),
     "sentinel": lambda mode, seed: UnderSentinels(mode, "gossamer", 5 if seed % 3 == 0 else 3),
     "redis-sentinel": lambda mode, seed: UnderSentinels(mode, "redis-server", 5 if seed % 3 == 0 else 3),
+    "group": lambda mode, seed: SelfElecting(5 if seed % 3 == 0 else 3),
 }
 DISK_FAULTS: Final = (
     "damage",
@@ -51,6 +54,8 @@ class Round:
         self.rng = random.Random(seed)
         self.events: list[str] = []
         self.recoveries_s: list[float] = []  # one for each fault that has healed
+        self.pauses_s: list[tuple[str, float]] = []  # each fault, and its longest time without writes
+        self.pinned: list[Client] = []  # the clients that know only one server
         self.counts: Counter[str] = Counter()
         self.violations: list[history.Violation] = []
         self.problem = ""
@@ -67,6 +72,7 @@ class Round:
             self.problem = f"{type(error).__name__}: {error}"
             self.log(topology.describe())
         finally:
+            self.problem += "".join(f" {problem};" for problem in topology.problems)
             for process in topology.processes():
                 if process.log.exists() and BUG_MARK in process.log.read_text(errors="replace"):
                     self.problem += f" {process.machine.name} logged a bug"
@@ -78,6 +84,12 @@ class Round:
         workload = Workload(topology.tags)
         machines = (topology.near, topology.far)
         clients = [Client(topology, workload, each, writes) for each in machines for writes in (True, False)]
+        self.pinned = [
+            Client(topology, workload, machines[(number + writes) % 2], writes, server)
+            for number, server in enumerate(topology.entry_points())
+            for writes in (True, False)
+        ]
+        clients += self.pinned
         mover = Mover(topology, random.Random(self.seed)) if len(topology.shards) > 1 else None
         threads = [*clients, mover] if mover else [*clients]
         for thread in threads:
@@ -104,13 +116,18 @@ class Round:
         time.sleep(self.rng.uniform(1, 3) if mover else self.rng.uniform(0.2, 1))
         number = self.rng.randrange(len(topology.shards))
         self.log(f"{fault} in shard {number}")
+        began = time.monotonic()
         FAULTS[fault](topology, topology.shards[number], self.rng)
         if mover:
             mover.may_run.clear()
         topology.heal()
         self.log("healed")
         recovery_s = self.await_writes(workload)
-        self.log(f"writes resumed after {recovery_s:.1f} s")
+        self.pauses_s.append((fault, workload.longest_pause_s(began)))
+        self.log(
+            f"writes resumed after {recovery_s:.1f} s; the longest pause was {self.pauses_s[-1][1]:.2f} s"
+        )
+        self.await_entry_points(workload)
         if fault in ("wipe", *DISK_FAULTS):
             topology.settle()
         self.recoveries_s.append(recovery_s)
@@ -122,6 +139,18 @@ class Round:
         except AssertionError as error:
             raise AssertionError(f"{error}: {workload.last_errors}") from None
         return time.monotonic() - began
+
+    def await_entry_points(self, workload: Workload) -> None:
+        began = time.monotonic()
+        for client in self.pinned:
+            assert client.entry
+            what = f"a client of {client.entry.machine.name}"
+            try:
+                wait_until(lambda client=client: client.served_at > began, WITHIN_S, what, 0.1)
+            except AssertionError as error:
+                raise AssertionError(f"{error}: {workload.last_errors}") from None
+        if self.pinned:
+            self.log(f"every member served after another {time.monotonic() - began:.1f} s")
 
     def check(self, topology: Topology, workload: Workload) -> None:
         reader = Client(topology, workload, topology.far, False)
@@ -162,13 +191,31 @@ def summary(rounds: Sequence[Round]) -> str:
     )
 
 
+def pauses(rounds: Sequence[Round]) -> list[str]:
+    """For each kind of fault, the time without writes. It includes any time for which the fault left no majority."""
+    lines = []
+    for kind in FAULTS:
+        if times := [seconds for each in rounds for fault, seconds in each.pauses_s if fault == kind]:
+            figures = f"{statistics.median(times):5.2f} s (median), {max(times):5.2f} s at most"
+            lines.append(f"  {kind:22} {len(times):3} times; writes paused for {figures}")
+    return lines
+
+
+def kinds_of_fault(topology: str, wanted: argparse.Namespace) -> list[str]:
+    if topology == "group" and wanted.mode != "quorum":
+        return []
+    kinds = wanted.fault or [name for name in FAULTS if wanted.mode == "quorum" or name not in DISK_FAULTS]
+    return [name for name in kinds if topology == "group" or name not in GROUP_FAULTS]
+
+
 def plan(wanted: argparse.Namespace) -> list[Round]:
     rounds = []
-    kinds = wanted.fault or [name for name in FAULTS if wanted.mode == "quorum" or name not in DISK_FAULTS]
     for seed, first in enumerate(range(0, wanted.faults, wanted.round), wanted.seed):
         count = min(wanted.round, wanted.faults - first)
-        faults = random.Random(seed).sample(kinds * -(-count // len(kinds)), count)
-        rounds += [Round(name, wanted.mode, seed, faults) for name in wanted.topology or TOPOLOGIES]
+        for name in wanted.topology or TOPOLOGIES:
+            if kinds := kinds_of_fault(name, wanted):
+                faults = random.Random(seed).sample(kinds * -(-count // len(kinds)), count)
+                rounds.append(Round(name, wanted.mode, seed, faults))
     return rounds
 
 
@@ -184,8 +231,10 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=float("inf"), help="begin no fault after this time")
     parser.add_argument("--logs", type=Path, help="a directory for the logs of rounds that fail")
     wanted = parser.parse_args()
-    namespaces.enter("campaigns.quorum.run")
     rounds = plan(wanted)
+    if not rounds:
+        parser.error("these faults or this mode do not apply to these topologies")
+    namespaces.enter("campaigns.quorum.run")
     deadline = time.monotonic() + wanted.minutes * 60
 
     def play(each: Round) -> None:
@@ -196,9 +245,9 @@ def main() -> int:
     with ThreadPoolExecutor(wanted.parallel) as pool:
         list(pool.map(play, rounds))
     problems = [f"{each.name}, seed {each.seed}: {each.problem}" for each in rounds if each.problem]
-    for name in wanted.topology or TOPOLOGIES:
+    for name in dict.fromkeys(each.name for each in rounds):
         own = [each for each in rounds if each.name == name]
-        print(f"{name}, durability {wanted.mode}: {summary(own)}")
+        print(f"{name}, durability {wanted.mode}: {summary(own)}", *pauses(own), sep="\n")
         violations = [violation for each in own for violation in each.violations]
         if wanted.mode == "quorum":
             problems += [f"{name}: {violation}" for violation in violations[:10]]

@@ -1,4 +1,4 @@
-"""Shards of three or five members on machines of their own, under Cluster or under Sentinels."""
+"""Shards of three or five members on machines of their own, under Cluster, under Sentinels, or as a group."""
 
 from __future__ import annotations
 
@@ -7,12 +7,13 @@ import random
 import shutil
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any, Final
 
 from campaigns.sentinel_machines import SENTINEL_PORT, HostedSentinel
 from support.clusters import ClusterOfProcesses
 from support.machines import OPEN_TO_ALL, SERVER_PORT, Hosted, HostedServer
-from support.namespaces import Machine, Network
+from support.namespaces import FILES, Machine, Network
 from support.sentinels import NAME
 from support.servers import ServerProcess, program_of, wait_until
 from support.wire import Argument, WireClient, parse_info
@@ -65,7 +66,7 @@ class Member(HostedServer):
 
 
 class Topology:
-    is_cluster = False
+    replicas_reply = False  # to a plain read, from their own data
     tags: Sequence[str] = ("a",)
 
     def __init__(self, mode: str) -> None:
@@ -77,6 +78,7 @@ class Topology:
         self.shards: list[list[Member]] = []
         self.sentinels: list[HostedSentinel] = []
         self.paused: list[Hosted] = []
+        self.problems: list[str] = []  # broken promises that need not end the round
 
     def found(self) -> None:
         raise NotImplementedError
@@ -92,6 +94,10 @@ class Topology:
     def lose_disk(self, server: Member, rng: random.Random) -> None:
         server.crash()
         server.wipe()
+
+    def entry_points(self) -> list[Member]:
+        """The servers that must each accept any client's commands, whatever their role."""
+        return []
 
     def servers(self) -> list[Member]:
         return [server for shard in self.shards for server in shard]
@@ -137,7 +143,11 @@ class Topology:
         lines = []
         for server in self.servers():
             fields = info(server)
-            shown = {name: fields[name] for name in fields if name.startswith(("role", "master_h", "quorum"))}
+            shown = {
+                name: fields[name]
+                for name in fields
+                if name.startswith(("role", "master_h", "quorum", "group"))
+            }
             lines.append(f"{server.machine.name} {server.machine.address} {shown}")
             with contextlib.suppress(OSError):
                 lines.append(call(server, "CLUSTER", "NODES").decode())
@@ -151,6 +161,8 @@ class Topology:
 
 
 class UnderSentinels(Topology):
+    replicas_reply = True
+
     def __init__(self, mode: str, kind: str, members: int) -> None:
         super().__init__(mode)
         self.kind = kind
@@ -192,6 +204,57 @@ class UnderSentinels(Topology):
         call(rng.choice(self.sentinels), "SENTINEL", "FAILOVER", NAME)
 
 
+class NamedMember(Member):
+    """Resolves names with a hosts file of its own network."""
+
+    def __init__(self, machine: Machine, arguments: Sequence[str], hosts: Path) -> None:
+        super().__init__(machine, arguments)
+        self.hosts = hosts
+
+    def command_line(self) -> list[str]:
+        script = 'mount --bind "$0" /etc/hosts && exec "$@"'
+        return ["unshare", "--mount", "sh", "-c", script, str(self.hosts), *super().command_line()]
+
+
+class SelfElecting(Topology):
+    """`group-members` with host names and default timeouts. No Sentinel or operator helps."""
+
+    def __init__(self, members: int) -> None:
+        super().__init__("quorum")
+        self.names = [f"server{number}" for number in range(members)]
+        self.hosts = Path(FILES) / f"hosts-{self.network.number}"
+        self.options = [*OPEN_TO_ALL, "--builtin-modules", "no", "--enable-debug-command", "local"]
+        self.options += ["--group-members", ",".join(f"{name}:{SERVER_PORT}" for name in self.names)]
+
+    def found(self) -> None:
+        machines = [self.network.machine(name) for name in self.names]
+        self.shards = [[NamedMember(machine, self.options, self.hosts) for machine in machines]]
+        self.hosts.touch()
+        self.publish_names()
+        start_all(self.servers())
+        self.settle()
+
+    def publish_names(self) -> None:
+        """In place and at a fixed length, because the file is mounted and may be read at any time."""
+        lines = [f"{each.machine.address:15} {each.machine.name}\n" for each in self.servers()]
+        with self.hosts.open("r+") as file:
+            file.write("".join(lines))
+
+    def move(self, server: Member) -> None:
+        """Give a stopped server's name and files to a machine with another address."""
+        server.machine = self.network.machine(server.machine.name)
+        self.publish_names()
+
+    def entry_points(self) -> list[Member]:
+        return self.servers()
+
+    def find_primary(self, rng: random.Random) -> str:
+        return rng.choice(self.servers()).machine.address
+
+    def fail_over(self, shard: Sequence[Member], rng: random.Random) -> None:
+        call(rng.choice(shard), "FAILOVER")
+
+
 class MemberCluster(ClusterOfProcesses):
     def __init__(self, topology: Topology, shards: int) -> None:
         self.network = topology.network
@@ -208,8 +271,6 @@ class MemberCluster(ClusterOfProcesses):
 
 
 class UnderCluster(Topology):
-    is_cluster = True
-
     def __init__(self, mode: str, shards: int, compat: str) -> None:
         super().__init__(mode)
         self.count = shards
