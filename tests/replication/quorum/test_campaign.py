@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import gossamer
+from campaigns.quorum.clients import Workload
 from campaigns.quorum.history import Append, Read, check
 from support import namespaces
 
@@ -54,3 +55,25 @@ def test_nothing_is_lost_under_cluster_and_under_sentinel():
     faults = ["--fault", "isolate-primary", "--fault", "promote-stale-replica"]
     output = campaign("--faults", "2", *topologies, *faults)
     assert output.count("durability quorum: 2 faults; 0 lost, 0 doubled, 0 stale, 0 undone") == 2
+
+
+def test_a_group_serves_through_every_member_after_a_planned_stop_and_a_new_address():
+    output = campaign(
+        "--faults", "2", "--topology", "group", "--fault", "planned-stop", "--fault", "new-address"
+    )
+    assert "durability quorum: 2 faults; 0 lost, 0 doubled, 0 stale, 0 undone" in output
+    assert output.count("1 times; writes paused for") == 2
+
+
+def test_a_pause_ends_only_with_an_acknowledged_append_to_the_same_tag():
+    workload = Workload(["a", "b"])
+    ends = [
+        ("a", 1, "ok"),
+        ("a", 11, "ok"),
+        ("b", 12, "ok"),
+        ("a", 13, "unknown"),
+        ("b", 14, "ok"),
+        ("a", 16, "ok"),
+    ]
+    workload.history += [Append(workload.key(tag), 1, 0, ended, outcome) for tag, ended, outcome in ends]
+    assert workload.longest_pause_s(since=10) == 5
