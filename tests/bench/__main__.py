@@ -8,7 +8,9 @@ from pathlib import Path
 from bench import (
     chart,
     durability,
+    etcd,
     footprint,
+    group,
     memory,
     production,
     quorum,
@@ -23,7 +25,7 @@ from bench.commands import part as command_part
 from bench.loads import FURTHER_LOADS, LOADS
 from bench.machine import SUBJECT, chosen_commands
 
-USUAL_PARTS = ("production", "footprint", "quorum", "recovery")
+USUAL_PARTS = ("production", "footprint", "quorum", "group", "recovery")
 PARTS = (
     *USUAL_PARTS,
     "commands",
@@ -104,12 +106,16 @@ def main() -> None:
         SUBJECT not in commands or len(commands) < 2
     ):
         raise SystemExit("This compares Gossamer with Redis or Valkey: see tools/install-peers.")
+    if "group" in chosen.only and not chosen.rows and not etcd.PROGRAM.exists():
+        raise SystemExit("The part `group` needs etcd: run `tools/install-peers etcd`.")
     if "production" in chosen.only:
         missed += run_production(chosen, commands, output)
     if "footprint" in chosen.only:
         missed += run_footprint(chosen, commands, output)
     if "quorum" in chosen.only and not chosen.rows:
         missed += run_quorum(chosen, commands, output)
+    if "group" in chosen.only and not chosen.rows:
+        missed += run_group(chosen, commands, output)
     if "recovery" in chosen.only and not chosen.rows:
         missed += recovery.run(chosen, commands, output)
     if "commands" in chosen.only:
@@ -224,6 +230,19 @@ def run_quorum(chosen: argparse.Namespace, commands: dict[str, list[str]], outpu
         options = f"medians of {pairs} runs of {quorum.RUN_S} s and of {failovers} failovers"
         report.replace_section(output, "quorum", [report.provenance(servers, options), "", *lines])
     return [f"durability quorum, {row.cells[0]}: {row.cells[4]}" for row in rows if not row.is_met]
+
+
+def run_group(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path | None) -> list[str]:
+    turns = 1 if chosen.quick else chosen.pairs
+    print(f"group: {turns} runs of each load and {turns} failovers of each system", flush=True)
+    rows, servers = group.measure_throughput(commands, turns)
+    rows += group.measure_failovers(commands, turns)
+    lines = report.table(group.HEADER, [row.cells for row in rows])
+    print("\n".join(lines))
+    if output is not None:
+        options = f"medians of {turns} runs of {group.RUN_S} s and of {turns} failovers"
+        report.replace_section(output, "group", [report.provenance(servers, options), "", *lines])
+    return [f"group, {row.cells[0]} ({row.cells[2]}): {row.cells[4]}" for row in rows if not row.is_met]
 
 
 def run_speed(
