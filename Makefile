@@ -213,7 +213,7 @@ shells: setup $(STAMPS)/test-tools ## 600 requests in every output format throug
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.shells $(ARGS)
 
 ##@ Campaigns on real processes
-.PHONY: toolbox transfers embedded kill chaos partitions quorum pods kubernetes
+.PHONY: toolbox transfers embedded kill chaos partitions quorum queues pods kubernetes
 
 toolbox: setup $(STAMPS)/test-tools ## 500 rounds of backups, restores, copies and reshards on real servers; ARGS="--seeds 0-49 --results FILE"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.toolbox.run $(ARGS)
@@ -233,8 +233,12 @@ chaos: setup $(STAMPS)/test-tools ## trees of Gossamer, Redis and Valkey under l
 partitions: setup $(STAMPS)/test-tools ## cut real networks between nodes or Sentinels, servers and clients, beside Redis; RUNS=... ARGS="--seed 7"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.partitions --runs $(or $(RUNS),5) --parallel $(PARALLEL) $(ARGS)
 
-quorum: setup $(STAMPS)/test-tools ## faults on `durability quorum` under Cluster and Sentinel, with a history checker; RUNS=300 faults each, ARGS="--mode async"
+quorum: setup $(STAMPS)/test-tools ## faults on `durability quorum` under Cluster, Sentinel and group-members, with a history checker; RUNS=300 faults each, ARGS="--mode async"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.quorum.run --faults $(or $(RUNS),300) --parallel $(PARALLEL) $(ARGS)
+
+queues: setup $(STAMPS)/test-tools ## RQ, Celery and BullMQ behind nginx while a group's primary is killed; RUNS=20 kills each, ARGS="--library rq"
+	@tools/install-peers nginx
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.queues.run --kills $(or $(RUNS),20) $(ARGS)
 
 pods: setup $(STAMPS)/test-tools ## pods without Kubernetes: servers that come and go behind a DNS name; RUNS=... ARGS="--seed 7"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.pods --runs $(or $(RUNS),50) --parallel $(PARALLEL) $(ARGS)
@@ -245,7 +249,8 @@ kubernetes: setup $(STAMPS)/test-tools ## the image and the chart on a real Kube
 ##@ Benchmarks
 .PHONY: bench bench-browse bench-modules kit failovers reshards moves cluster-costs cluster-figures scaling slopes
 
-bench: setup $(STAMPS)/test-tools ## speed, memory and recovery times beside Redis and Valkey, about 35 minutes; ARGS="--rows sessions" narrows it
+bench: setup $(STAMPS)/test-tools ## speed, memory and recovery times beside Redis and Valkey, about 45 minutes; ARGS="--rows sessions" narrows it
+	@if command -v micromamba >/dev/null; then tools/install-peers etcd; fi
 	@PYTHONPATH=tests $(BIN)/python -m bench $(ARGS)
 
 bench-browse: setup $(STAMPS)/test-tools ## gossamer browse on five million keys: time to the first rows, slowest command, memory; ARGS="--keys 200000"
