@@ -40,6 +40,7 @@ stream {{
 }}
 """
 WITHIN_S: Final = 120.0
+RESTART_WITHIN_S: Final = 600.0  # the AOF grows with each kill, and an interpreted server loads it slowly
 DRAIN_S: Final = 100.0  # BullMQ takes up to 90 s to run a stalled job again
 
 
@@ -84,6 +85,7 @@ class Trial:
         time.sleep(random.uniform(1, 3))
         primary = self.group.primary()
         primary.crash()
+        primary.start_timeout_s = RESTART_WITHIN_S
         self.kills += 1
         self.read_log(self.group.primary())
         self.await_jobs()
