@@ -182,6 +182,19 @@ def slow_command(topology: Topology, shard: Sequence[Member], rng: random.Random
     expect_primary(topology, primary, "a slow command")
 
 
+def busy_loop(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    """Every iteration of the event loop outlasts the read lease, as under a long pipeline. The primary must stay."""
+    topology.settle()
+    primary = topology.primary(shard)
+    with primary.client(timeout_s=30) as client:
+        for _ in range(24):
+            client.send("DEBUG", "SLEEP", "0.5")
+            time.sleep(0.5)
+        for _ in range(24):
+            client.read()
+    expect_primary(topology, primary, "a series of slow commands")
+
+
 def endless_script(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
     """Until SCRIPT KILL, which is accepted after five seconds. The primary must stay."""
     topology.settle()
@@ -219,7 +232,7 @@ def by_name(*faults: Fault) -> dict[str, Fault]:
     return {fault.__name__.replace("_", "-"): fault for fault in faults}
 
 
-GROUP_FAULTS: Final = by_name(planned_stop, slow_command, endless_script, break_link, new_address)
+GROUP_FAULTS: Final = by_name(planned_stop, slow_command, busy_loop, endless_script, break_link, new_address)
 FAULTS: Final = by_name(
     kill_primary, kill_some, kill_all, wipe, pause_primary, isolate_primary, cut_one_way,
     promote_stale_replica, forced_failover, random_cuts, damage, copy_directory, *GROUP_FAULTS.values(),
