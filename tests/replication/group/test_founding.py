@@ -164,3 +164,12 @@ def test_an_old_aof_does_not_silently_replace_the_snapshot(group):
     member.crash()
     with ServerProcess("gossamer", directory=member.directory) as alone:
         alone.wait_for_log("its append only file is NOT loaded")
+
+
+def test_members_may_announce_other_addresses_than_the_listed_ones(group):
+    for member in group.members:
+        member.arguments += ["--replica-announce-ip", "localhost"]
+    group.start()
+    old = group.primary()
+    assert group.value(old, "FAILOVER") == b"OK"
+    assert group.value(group.primary([each for each in group.members if each is not old]), "INCR", "n") == 1

@@ -29,7 +29,7 @@ GROUP_MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
     ),
     "E2 leads without the lease": (
         "the_primary_reaches_one_of_four",
-        edit(Elector, "is_leading", "machine.lease_until_us <= machine.backend.now_us()", "False"),
+        edit(Elector, "is_leading", "not machine.is_heard()", "False"),
     ),
     "E2 leads without commits": (
         "the_primary_has_a_lease_but_cannot_commit",

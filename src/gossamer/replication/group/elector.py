@@ -203,6 +203,7 @@ class Elector:
         machine = self.machine
         heartbeat = Heartbeat(self.process, self.state, machine.position())
         heartbeat.origin = machine.origin()
+        heartbeat.member_id = machine.vote.member_id
         heartbeat.data = self.data()
         if self.state != LEADING:
             heartbeat.pre_votes = len([each for each in self.seeking_peers() if each.data != OWN_DATA])
@@ -252,8 +253,7 @@ class Elector:
         """Whether a replica may become a member: only servers at the addresses that this node asks."""
         if self.machine.membership is None and self.state != STANDING:
             return False
-        view = self.views.get(member.address)
-        return view is not None and self.is_reachable(view)
+        return any([each.heartbeat.member_id == member.member_id for each in self.peers()])
 
     # -- decisions ----------------------------------------------------------------------------------------
 
@@ -287,12 +287,12 @@ class Elector:
             self.backend.follow(chosen.address)
 
     def is_leading(self) -> bool:
-        """Whether this node holds the lease, and no other could commit where it cannot.
+        """Whether a majority extends this node's lease, and no other could commit where it cannot.
 
         A member extends the lease even if it stores no writes. Then only a member that this node misses can help.
         """
         machine = self.machine
-        if machine.state != LEADER or machine.lease_until_us <= machine.backend.now_us():
+        if machine.state != LEADER or not machine.is_heard():
             return False
         if machine.stalled_ticks < TIMEOUT_TICKS:
             return True
@@ -350,7 +350,8 @@ class Elector:
             self.delay_ticks = self.timeout_ticks // 2 + self.backend.random_below(self.timeout_ticks)
         if self.delay_ticks == 0 or not any([each.precedes(mine) for each in seeking]):
             self.delay_ticks = -1
-            self.backend.notice("No member is a working primary: standing for election")
+            if self.priority == PRIORITY_MAX:  # not for each further attempt
+                self.backend.notice("No member is a working primary: standing for election")
             self.backend.promote()
             self.on_promoted()
 

@@ -32,6 +32,7 @@ class Heartbeat:
         self.state: i64 = state
         self.position: LogPosition = position
         self.origin: LogPosition = no_position()  # as in its Membership
+        self.member_id: bytes = b""
         self.data: i64 = NO_DATA
         # 0 if it will not stand for election. It falls with a candidacy and then rises, so that others get a turn.
         self.priority: i64 = 0
@@ -48,7 +49,7 @@ class Heartbeat:
         return self.priority > other.priority or (self.priority == other.priority and self.outranks(other))
 
     def encode(self) -> bytes:
-        return b"%b %d %b %b %d %d %d" % (
+        return b"%b %d %b %b %d %d %d %b" % (
             self.process,
             self.state,
             self.position.encode(),
@@ -56,6 +57,7 @@ class Heartbeat:
             self.data,
             self.priority,
             self.pre_votes,
+            self.member_id or b"-",
         )
 
 
@@ -68,5 +70,6 @@ def decode_heartbeat(text: bytes) -> Heartbeat:
     heartbeat.origin = read_position(words)
     heartbeat.data = words.number()
     heartbeat.priority = words.number()
-    heartbeat.pre_votes = words.number() if words.has_more() else i64(0)
+    heartbeat.pre_votes = words.number()
+    heartbeat.member_id = words.text()
     return heartbeat

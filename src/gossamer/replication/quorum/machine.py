@@ -46,6 +46,7 @@ from gossamer.replication.quorum.node import (
 TICK_MS: Final = 100
 PROMISE_US: Final = 500_000  # for this long after a leader's Status, a vote for another node does not count
 LEASE_US: Final = 400_000  # the leader's read lease: shorter, because clocks differ in rate
+ECHO_TICKS: Final = 3  # a loop iteration sends a Status, and the next one reads its echo
 FOREVER_US: Final = i64(0x3FFFFFFFFFFFFFFF)
 
 
@@ -373,8 +374,9 @@ class Quorum(QuorumNode):
         offsets.sort()
         stamps.sort()
         self.committed = max(self.committed, i64(offsets[-majority]))
-        if stamps[-majority] > 0:
-            self.lease_until_us = max(self.lease_until_us, i64(stamps[-majority]) + LEASE_US)
+        if stamps[-majority] > 0 and i64(stamps[-majority]) + LEASE_US > self.lease_until_us:
+            self.lease_until_us = i64(stamps[-majority]) + LEASE_US
+            self.lease_extended_at_tick = self.ticks
         if (
             not self.is_serving
             and self.committed >= self.serves_from
@@ -391,6 +393,11 @@ class Quorum(QuorumNode):
         self.allowed_ticks = min(self.allowed_ticks + ticks, most)
         self.allowed_until_offset = self.backend.log_offset()
 
+    def is_heard(self) -> bool:
+        """Whether a majority keeps extending the lease. Among slow commands, it has run out whenever this node looks."""
+        is_recent: bool = self.lease_until_us > 0 and self.ticks - self.lease_extended_at_tick <= ECHO_TICKS
+        return is_recent or self.lease_until_us > self.backend.now_us()
+
     def watch_progress(self) -> None:
         """Stop serving when the majority is gone, so that clients wait for a bounded time."""
         if self.committed >= self.allowed_until_offset:
@@ -398,7 +405,7 @@ class Quorum(QuorumNode):
         is_stuck: bool = (
             self.committed == self.committed_at_tick and self.committed < self.backend.log_offset()
         )
-        if not is_stuck and self.lease_until_us > self.backend.now_us():
+        if not is_stuck and self.is_heard():
             self.stalled_ticks = 0
             self.is_stalled = self.is_stalled and not self.is_serving
             return

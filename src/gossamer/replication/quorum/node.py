@@ -159,6 +159,7 @@ class QuorumNode:
         self.committed_at_tick: i64 = 0
         self.stalled_ticks: i64 = 0
         self.lease_until_us: i64 = 0
+        self.lease_extended_at_tick: i64 = 0
 
     # -- this node ------------------------------------------------------------------------------------------
 

@@ -32,8 +32,9 @@ from gossamer.replication.group.heartbeat import (
 from gossamer.replication.group.hooks import GroupHooks
 from gossamer.replication.primary_link import CONNECTED, HANDSHAKE
 from gossamer.replication.quorum.control_link import own_address
-from gossamer.replication.quorum.machine import GRACE_TICKS, TICK_MS, Quorum
+from gossamer.replication.quorum.machine import TICK_MS, Quorum
 from gossamer.replication.quorum.messages import LEADER, OFF, PENDING, Member
+from gossamer.replication.quorum.node import GRACE_TICKS
 from gossamer.replication.quorum.service import QuorumService
 from gossamer.replication.replicas import NOT_RETAINED
 from gossamer.replication.role import Role
