@@ -394,7 +394,7 @@ class Quorum(QuorumNode):
         self.allowed_until_offset = self.backend.log_offset()
 
     def is_heard(self) -> bool:
-        """Whether a majority keeps extending the lease. Among slow commands, it has run out whenever this node looks."""
+        """Whether a majority keeps extending the lease. Between slow commands it may always have run out."""
         is_recent: bool = self.lease_until_us > 0 and self.ticks - self.lease_extended_at_tick <= ECHO_TICKS
         return is_recent or self.lease_until_us > self.backend.now_us()
 
