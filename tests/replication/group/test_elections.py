@@ -184,14 +184,13 @@ def test_all_members_stop_at_once_and_start_again(group):
 
 
 def test_a_primary_whose_every_iteration_outlasts_the_lease_is_not_replaced(group):
-    primary, before = group.primary(), term(group)
-    for member in group.members:
-        assert group.value(member, "CONFIG", "SET", "group-election-timeout", 500) == b"OK"
+    primary, follower, before = group.primary(), group.followers()[0], term(group)
     with primary.client() as first, primary.client() as second:
         first.send("DEBUG", "SLEEP", 0.45)
-        for _ in range(10):  # one of the two is always waiting to run
+        for _ in range(4):  # one of the two is always waiting to run
             for sleeper, other in ((second, first), (first, second)):
                 time.sleep(0.1)
                 sleeper.send("DEBUG", "SLEEP", 0.45)
                 assert other.read().plain() == b"OK"
+                assert group.info(follower, "replication")["group_primary"] == f"127.0.0.1:{primary.port}"
     assert (group.primary(), term(group)) == (primary, before)

@@ -374,8 +374,9 @@ class Quorum(QuorumNode):
         offsets.sort()
         stamps.sort()
         self.committed = max(self.committed, i64(offsets[-majority]))
-        if stamps[-majority] > 0 and i64(stamps[-majority]) + LEASE_US > self.lease_until_us:
-            self.lease_until_us = i64(stamps[-majority]) + LEASE_US
+        until_us: i64 = i64(stamps[-majority]) + LEASE_US
+        if stamps[-majority] > 0 and until_us > self.lease_until_us:
+            self.lease_until_us = until_us
             self.lease_extended_at_tick = self.ticks
         if (
             not self.is_serving
