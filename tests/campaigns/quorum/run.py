@@ -43,6 +43,7 @@ DISK_FAULTS: Final = (
     "copy-directory",
 )  # only for quorum members: other servers do not repair themselves
 BUG_MARK: Final = "Traceback (most recent call last)"
+SLOW_S: Final = 10.0  # a round with a longer pause in writes keeps its logs
 
 
 class Round:
@@ -76,7 +77,8 @@ class Round:
             for process in topology.processes():
                 if process.log.exists() and BUG_MARK in process.log.read_text(errors="replace"):
                     self.problem += f" {process.machine.name} logged a bug"
-            if logs is not None and (self.problem or self.violations):
+            is_slow = any(pause_s > SLOW_S for _, pause_s in self.pauses_s)
+            if logs is not None and (self.problem or self.violations or is_slow):
                 self.save_logs(topology, logs / f"{self.name}-{self.seed}")
             topology.close()
 
@@ -229,7 +231,7 @@ def main() -> int:
     parser.add_argument("--topology", choices=[*TOPOLOGIES], action="append", help="only these")
     parser.add_argument("--fault", choices=[*FAULTS], action="append", help="only these")
     parser.add_argument("--minutes", type=float, default=float("inf"), help="begin no fault after this time")
-    parser.add_argument("--logs", type=Path, help="a directory for the logs of rounds that fail")
+    parser.add_argument("--logs", type=Path, help="a directory for the logs of rounds that fail or are slow")
     wanted = parser.parse_args()
     rounds = plan(wanted)
     if not rounds:
