@@ -213,8 +213,23 @@ def test_an_archive_and_a_live_copy_continue_through_failovers(group, tmp_path, 
         running.switch_over()
     assert not any("a new backup begins" in line for line in lines), lines
     bring(tmp_path, restored, to_ms=last_ms)
-    do(group.primary(), "CLIENT UNPAUSE")
+    for member in (group.primary(), *group.followers()):
+        do(member, "CLIENT UNPAUSE")
     assert not writer.lost_on(restored) and data(restored) == data(copy) == data(group.primary())
+
+
+def test_the_pause_of_a_switch_outlasts_the_primary(stack):
+    group = stack.enter_context(GroupOfProcesses(arguments=STEADY))
+    copy, follower = stack.enter_context(ServerProcess("gossamer")), group.followers()[0]
+    do(follower, "SET early 1")
+    with copying(follower.port, copy.port) as running:
+        running.switch_over()
+    assert group.primary().terminate() == 0
+    primary = group.primary()
+    with follower.client() as client:
+        client.send("SET", "late", 1)
+        wait_until(lambda: b"cmd=set " in primary.value("CLIENT", "LIST"))
+        assert primary.value("KEYS", "*") == copy.value("KEYS", "*") == [b"early"]
 
 
 def test_a_live_copy_into_a_group_continues_through_failovers(group, stack):

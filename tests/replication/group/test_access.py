@@ -132,3 +132,10 @@ def test_tls_with_client_certificates(tmp_path):
             busy.send("DEBUG", "SLEEP", 3)
             wait_until(lambda: "state=busy" in str(group.info(follower, "replication")))
         assert group.primary() is primary
+
+
+def test_a_user_line_that_overrides_requirepass_is_named():
+    user = ["--user", "default", "on", ">old", "~*", "+@all"]
+    with GroupOfProcesses(arguments=user, password="new", start=False) as group:
+        group.members[0].start()
+        group.members[0].wait_for_log("a `user default` line")

@@ -9,7 +9,7 @@ import pytest
 from gossamer.base.errors import ConfigError
 from gossamer.config.group import member_addresses
 from support.groups import GroupOfProcesses
-from support.servers import ServerProcess, program_of, server_environment, wait_until
+from support.servers import ServerProcess, free_port, program_of, server_environment, wait_until
 
 
 @pytest.fixture
@@ -173,3 +173,14 @@ def test_members_may_announce_other_addresses_than_the_listed_ones(group):
     old = group.primary()
     assert group.value(old, "FAILOVER") == b"OK"
     assert group.value(group.primary([each for each in group.members if each is not old]), "INCR", "n") == 1
+
+
+def test_members_name_the_server_whose_list_has_a_typo(group):
+    first, second, last = group.members
+    give_snapshot(last, "n")
+    last.arguments[1] = group.listed.replace(str(second.port), str(free_port()))
+    for member in group.members:
+        member.start()
+    wait_for_problem(group, first, f"127.0.0.1:{last.port} has the data")
+    assert group.value(last, "CONFIG", "SET", "group-members", group.listed) == b"OK"
+    assert group.value(second, "INCR", "n") == 2

@@ -82,9 +82,8 @@ def report_group(session: Session, group: QuorumGroup) -> dict[str, object]:
         session.print_line(f"    {each.server} is no member: {reason}")
     for node in status.nodes:
         if not group.find(node.address) and all(m.parsed_address() != node.address for m in status.members):
-            session.print_line(
-                f"    {node.address} is no member: it is in group-members, but does not answer"
-            )
+            why = "does not answer" if node.state == "unreachable" else "has not joined; its log says why"
+            session.print_line(f"    {node.address} is no member: it is in group-members, but {why}")
     for twin in status.twins:
         session.print_line(f"    {twin}")
     damaged = {str(e.server): e.status.damaged_files for e in group.participants if e.status.damaged_files}

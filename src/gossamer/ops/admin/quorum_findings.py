@@ -52,9 +52,11 @@ def self_electing(shard: Sequence[NodeSample]) -> Iterator[Finding]:
         ("group-name", names, "Sentinel clients find the primary only through some of them."),
     ):
         if len(set(values.values())) > 1:
+            counts = Counter(values.values())
+            odd = min((counts[value], address) for address, value in values.items())[1]
             shown = "; ".join(f"{address} has {value or 'none'}" for address, value in values.items())
             yield Finding(
-                WARNING, "group-differs", shard[0].system, f"The members differ in {directive}",
+                WARNING, "group-differs", odd, f"The members differ in {directive}",
                 f"{why} {shown}.", f"`gossamer config set TARGET {directive} ...`",
             )  # fmt: skip
     answering = {node.address for node in shard}

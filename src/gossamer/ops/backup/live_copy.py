@@ -22,7 +22,7 @@ from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.backup.source_guard import SourceGuard, recorded
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.quorum import QuorumStatus
-from gossamer.ops.common.targets import Target
+from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.data.compare import EXTRA, Comparison
 from gossamer.ops.data.dataset import MARKER, DataError, KeyTally, Name, loss_lines
 from gossamer.ops.data.destination import InfoSnapshot, check_databases
@@ -147,6 +147,7 @@ class LiveCopy(CopyJob):
             repaired: set[Name] = set()
             for attempt in range(SWITCH_ROUNDS):
                 paused = InfoSnapshot(self.reading)  # a restart ends a pause
+                self.pause_successors(self.members())
                 self.reading.on_primaries(lambda link: link.call("CLIENT", "PAUSE", PAUSE_MS, "WRITE"))
                 self.mirror.synchronize()
                 touched = self.applier.pop_touched()
@@ -217,17 +218,24 @@ class LiveCopy(CopyJob):
             QuorumStatus(fields).state for fields in source.nodes.values()
         ):
             return
-        for node in self.reading.system.shards[0].replicas:
+        self.pause_successors(
+            [node.address for node in self.reading.system.shards[0].replicas if node.is_connected]
+        )
+
+    def members(self) -> list[Address]:
+        """The followers in a self-electing group. A paused one still replicates and votes."""
+        system = self.reading.system
+        return [node.address for node in system.shards[0].replicas] if system.is_self_electing else []
+
+    def pause_successors(self, addresses: list[Address]) -> None:
+        for address in addresses:
             try:
-                if node.is_connected:
-                    self.reading.link(node.address).call("CLIENT", "PAUSE", PAUSE_MS, "WRITE")
+                self.reading.link(address).call("CLIENT", "PAUSE", PAUSE_MS, "WRITE")
             except (Unreachable, Refused) as error:
-                self.print_line(
-                    f"warning: the pause ends early if the Sentinels promote this replica: {error}"
-                )
+                self.print_line(f"warning: the pause ends early if this replica is promoted: {error}")
 
     def unpause(self) -> None:
-        for address in self.reading.addresses if not self.source.read_only else ():
+        for address in [*self.reading.addresses, *self.members()] if not self.source.read_only else ():
             try:
                 self.reading.link(address).call("CLIENT", "UNPAUSE")
             except (Unreachable, Refused) as error:

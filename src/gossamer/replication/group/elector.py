@@ -236,7 +236,7 @@ class Elector:
             if data != NO_DATA:
                 (owners if data == OWN_DATA else copies).append(address)
         if len(owners) > 1:
-            advice = b" have data of their own: keep one, and make the others its replicas with REPLICAOF"
+            advice = b" have data of their own: keep one and make the others its replicas with REPLICAOF"
             return b" and ".join(owners) + advice
         if copies and not owners:
             advice = b" began with a copy of data: choose the one to start from with REPLICAOF NO ONE"

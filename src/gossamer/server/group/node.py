@@ -43,7 +43,7 @@ from gossamer.server.group.downlink import Downlink
 from gossamer.server.group.echoes import Echoes
 from gossamer.server.group.forwarder import Forwarder
 from gossamer.server.group.peers import HEARTBEAT_PREFIX, Peer
-from gossamer.server.group.reports import add_member_fields, election_problem
+from gossamer.server.group.reports import add_member_fields, election_problem, login_problem
 from gossamer.server.network.acceptor import Acceptor
 from gossamer.server.network.connection import Connection, connection_of
 from gossamer.server.replication import ServerEnvironment
@@ -276,7 +276,10 @@ class GroupNode(GroupHooks):
             return b""
         leader = self.elector.leader()
         if leader is None or not self.elector.own_address or self.elector.data() == OWN_DATA:
-            return election_problem(self.elector, self.peers)
+            problem = election_problem(self.elector, self.peers)
+            if problem.find(b"WRONGPASS") >= 0:
+                return login_problem(self.engine, self.quorum.link.login_request()) + problem
+            return problem
         uplinks = self.forwarder.uplinks
         if uplinks and uplinks[-1].is_closed():
             return b"clients cannot be forwarded to %b: %b" % (leader.address, uplinks[-1].problem)

@@ -1,5 +1,7 @@
 """What a member reports of its group: the `group_*` fields of INFO replication, and why it reaches no primary."""
 
+from gossamer.engine.access.users import DEFAULT_USER
+from gossamer.engine.engine import Engine
 from gossamer.engine.observation.info_values import InfoFields
 from gossamer.replication.group.elector import Elector, View
 from gossamer.replication.group.heartbeat import OWN_DATA, SEEKING, STATE_NAMES
@@ -25,21 +27,33 @@ def unreachable(elector: Elector, peers: dict[bytes, Peer]) -> bytes:
     return b" and ".join(reasons)
 
 
+def login_problem(engine: Engine, login: list[bytes]) -> bytes:
+    """If this server would refuse its own login, the other members probably do."""
+    if len(login) != 2 or engine.config.text("masterauth") or engine.acl.login(DEFAULT_USER, login[1]):
+        return b""
+    return b"requirepass is not the password of the default user: a `user default` line or the ACL file overrides it; "
+
+
 def election_problem(elector: Elector, peers: dict[bytes, Peer]) -> bytes:
     """Why this member has no primary; empty if an election is under way."""
     missing = unreachable(elector, peers)
     if not elector.own_address:
         text = b"this server is at none of the addresses in group-members"
-        return text + b"; no answer from " + missing if missing else text
+        return b"no answer from " + missing + b"; or " + text if missing else text
     membership = elector.machine.membership
     mine = elector.machine.position().group
     groups = [each for each in elector.peers() if each.heartbeat.position.group not in (b"", mine)]
     if membership is None and groups and elector.data() == OWN_DATA:
-        advice = b": remove its files, or discard the data with REPLICAOF "
+        advice = b": remove its files or discard the data with REPLICAOF "
         address = b" ".join(groups[0].address.rsplit(b":", 1))
         return b"the group exists and this server has other data" + advice + address
+    if membership is None and missing:
+        return b"the group needs an answer from " + missing
     if membership is None:
-        return b"the group needs an answer from " + missing if missing else elector.founding_problem()
+        unready = [each.address for each in elector.peers() if each.heartbeat.data == OWN_DATA]
+        if elector.founding_problem() or not unready or elector.state != SEEKING:
+            return elector.founding_problem()
+        return unready[0] + b" has the data and must found the group: its log says why it does not"
     if elector.state != SEEKING:
         return b""
     if groups:
