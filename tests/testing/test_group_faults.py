@@ -265,3 +265,15 @@ def test_a_handover_keeps_the_connections_of_other_members(group, journal, comma
         group.wait_for(lambda: not old.is_running)
         old.restart()
     journal.check()
+
+
+def test_the_blocked_clients_of_a_vanished_member_pop_nothing(group):
+    primary, (vanished, _) = group.primary, group.replicas
+    worker = vanished.client(**ONCE).connection_pool.get_connection()
+    worker.send_command("BLPOP", "jobs", 0)
+    group.clock.shift(3)
+    assert primary.client().info("clients")["blocked_clients"] == 1
+    group.partition(vanished)
+    group.clock.shift(1.5)
+    assert primary.client().rpush("jobs", "job") == 1
+    assert primary.client().lrange("jobs", 0, -1) == [b"job"]

@@ -194,3 +194,11 @@ def test_a_primary_whose_every_iteration_outlasts_the_lease_is_not_replaced(grou
                 assert other.read().plain() == b"OK"
                 assert group.info(follower, "replication")["group_primary"] == f"127.0.0.1:{primary.port}"
     assert (group.primary(), term(group)) == (primary, before)
+
+
+def test_a_busy_follower_keeps_its_forwarded_clients(group):
+    follower = group.followers()[0]
+    with follower.client() as client:
+        assert client.call("INCR", "n").plain() == 2
+        assert group.value(follower, "DEBUG", "SLEEP", 2.5) == b"OK"
+        assert client.call("INCR", "n").plain() == 3

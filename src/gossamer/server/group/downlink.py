@@ -18,6 +18,7 @@ from gossamer.engine.client import Client, is_blocked
 from gossamer.engine.dispatch.forwarding import is_movable
 from gossamer.engine.engine import Engine
 from gossamer.server.group.frames import (
+    ALIVE,
     ALL,
     CLOSE,
     CREDIT,
@@ -85,6 +86,8 @@ class Downlink(OutgoingHandler):
         self.connections: dict[i64, Connection] = {}
         self.released: dict[i64, Connection] = {}  # to be returned when their replies are sent
         self.is_retired: bool = False
+        self.process: bytes = b""  # the entry's
+        self.silent_ticks: i64 = 0
         self.connection: OutgoingConnection = OutgoingConnection(self.loop, self)
         self.connection.reads_max = LINK_READS
         self.connection.take_over(member)
@@ -124,6 +127,7 @@ class Downlink(OutgoingHandler):
 
     def on_data(self, data: bytes) -> None:
         """A slow script runs the event loop, and so this method, from inside: both calls share the queue."""
+        self.silent_ticks = 0
         try:
             self.reader.feed(data, self.engine.limits.client_query_buffer_limit_bytes)
         except ProtocolError as error:
@@ -145,6 +149,8 @@ class Downlink(OutgoingHandler):
         if connection is None:
             if frame.kind == OPEN:
                 self.open(frame.stream_id, frame.payload)
+            elif frame.kind == ALIVE:
+                self.process = frame.payload
         elif frame.kind == DATA:
             if connection.take_input(frame.payload):
                 connection.resume()

@@ -47,7 +47,7 @@ class Forwarder:
             for uplink in self.uplinks:
                 if not uplink.clients:
                     uplink.close()
-            self.uplinks.append(Uplink(self.environment, self.link, address))
+            self.uplinks.append(Uplink(self.environment, self.link, address, self.elector.process))
 
     def tick(self, primary: bytes) -> None:
         """`primary` is the address of the member that leads, which may be this one; empty if none is known."""
@@ -57,7 +57,13 @@ class Forwarder:
             uplink.deposed_ticks = uplink.deposed_ticks + 1 if is_deposed else i64(0)
             if self.is_useless(uplink):
                 uplink.close()
+            elif uplink.is_ready:
+                uplink.keep_alive()
         self.uplinks = [each for each in self.uplinks if not each.is_closed()]
+        for downlink in self.downlinks:
+            downlink.silent_ticks += 1
+            if self.has_vanished(downlink):
+                downlink.close()
         self.downlinks = [each for each in self.downlinks if not each.connection.is_closed()]
         oldest_us = self.engine.loop_state.now_us - self.engine.config.settings.quorum_timeout * 1_000_000
         for client, since_us in list(self.forwarding.waiting.items()):
@@ -71,6 +77,12 @@ class Forwarder:
         if not uplink.is_ready:
             return uplink.silent_ticks > self.elector.timeout_ticks
         return uplink.is_retired and not uplink.clients
+
+    def has_vanished(self, downlink: Downlink) -> bool:
+        """Whether the entry is silent, and not merely busy. Its blocked clients would pop what nobody receives."""
+        if downlink.silent_ticks < self.elector.timeout_ticks:
+            return False
+        return not any([each.heartbeat.process == downlink.process for each in self.elector.peers()])
 
     def flush(self) -> None:
         if self.forwarding.waiting and not self.engine.loop_state.runs_command():

@@ -7,6 +7,7 @@ payload. A stream is one client's connection; the entry is the member that the c
                           DATA     requests
                           CREDIT   the number of reply bytes that the client has taken
                           END      the client sends no more
+                          ALIVE    the entry's process ID, at every tick
                           RELEASE  no more DATA follows: return the session
     from the primary      DATA     replies; at most WINDOW_BYTES beyond the last CREDIT
                           RECALL   send RELEASE; for the stream ALL, also open no more streams on this link
@@ -31,6 +32,7 @@ RELEASE: Final = 5
 RECALL: Final = 6
 RETURN: Final = 7
 CLOSE: Final = 8
+ALIVE: Final = 9
 ALL: Final = 0
 
 HEADER_BYTES: Final = 17

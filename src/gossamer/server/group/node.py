@@ -339,7 +339,12 @@ class GroupNode(GroupHooks):
         self.elector.is_stopping = True
         self.forwarder.take_clients_back()
         failover = self.role.failover
-        if self.elector.state == LEADING and failover.state == NOTHING and self.quorum.replicas.attached():
+        if (
+            self.elector.state == LEADING
+            and not self.engine.is_replica
+            and failover.state == NOTHING
+            and self.quorum.replicas.attached()
+        ):
             failover.begin(b"", 0, False, HANDING_OVER_MS)
         return True
 

@@ -14,6 +14,7 @@ from gossamer.base.errors import CommandError, ProtocolError
 from gossamer.engine.engine import Engine
 from gossamer.replication.primary_link import PrimaryLink
 from gossamer.server.group.frames import (
+    ALIVE,
     ALL,
     CLOSE,
     CREDIT,
@@ -108,7 +109,10 @@ class ForwardedClient(Relay):
 
 @final
 class Uplink(MemberConnection):
-    def __init__(self, environment: ServerEnvironment, link: PrimaryLink, address: bytes) -> None:
+    def __init__(
+        self, environment: ServerEnvironment, link: PrimaryLink, address: bytes, process: bytes
+    ) -> None:
+        self.process: bytes = process
         self.engine: Engine = environment.engine
         self.reader: FrameReader = FrameReader()
         self.clients: dict[i64, ForwardedClient] = {}
@@ -118,6 +122,12 @@ class Uplink(MemberConnection):
         super().__init__(environment, link, address, b"FORWARD")
         self.connection.reads_max = LINK_READS
         self.writer: FrameWriter = FrameWriter(self.connection)
+
+    def on_ready(self) -> None:
+        self.keep_alive()
+
+    def keep_alive(self) -> None:
+        self.writer.put(ALIVE, ALL, self.process)
 
     def takes_clients(self) -> bool:
         return self.is_ready and not self.is_retired
