@@ -31,6 +31,7 @@ OURS = (
     "allowed-peers",
     "safe-start-",
     "quorum-",
+    "group-",
 )
 # What would end the conversation, not the server: no more clients, no writes, other ports.
 NOT_HERE = {"port", "tls-port", "cluster-port", "maxclients", "min-replicas-to-write"}
