@@ -101,8 +101,10 @@ class FileGuard:
         """
         if loading is not None and self.persistence.config.is_aof_implied:
             self.check_implied_aof(loading)
-        implies_aof: bool = loading is None and self.persistence.config.settings.group_members != b""
-        snapshot = self.read_snapshot() if self.is_on() or implies_aof else None
+        if loading is None and self.persistence.config.settings.group_members:
+            # Also if it is unreadable: loading then fails, where an empty start would save over it.
+            return has_file(self.persistence.disk, self.persistence.snapshots.file_name())
+        snapshot = self.read_snapshot() if self.is_on() else None
         if snapshot is None or loading is None:
             return snapshot is not None
         persistence = self.persistence

@@ -184,3 +184,13 @@ def test_members_name_the_server_whose_list_has_a_typo(group):
     wait_for_problem(group, first, f"127.0.0.1:{last.port} has the data")
     assert group.value(last, "CONFIG", "SET", "group-members", group.listed) == b"OK"
     assert group.value(second, "INCR", "n") == 2
+
+
+@pytest.mark.parametrize("content", [b"REDIS0099" + bytes(50), b"REDIS0010\xfa", b"no snapshot"])
+def test_an_unreadable_snapshot_stops_the_start_and_is_kept(group, content):
+    member = group.members[0]
+    (member.directory / "dump.rdb").write_bytes(content)
+    for _ in range(2):
+        with pytest.raises(RuntimeError, match="Fatal error loading the DB"):
+            member.start()
+    assert (member.directory / "dump.rdb").read_bytes() == content
