@@ -116,9 +116,8 @@ class Config:
         self.backend: ConfigBackend = backend if backend is not None else ConfigBackend()
         self.config_file: bytes = b""
         self.saved_durability: bytes = b""  # `durability` at startup or at the last CONFIG REWRITE
-        self.omits_primary: bool = (
-            False  # the group elects the primary, so CONFIG REWRITE writes no `replicaof`
-        )
+        # A founded group elects the primary: REPLICAOF is refused, and CONFIG REWRITE writes no `replicaof`.
+        self.is_role_elected: bool = False
         self.is_aof_implied: bool = False  # only `group-members` has set `appendonly`
         self.overridden: list[bytes] = []  # lines that `group-members` has overruled at startup
         self.directives: list[Directive] = directives_of(compat)

@@ -383,7 +383,7 @@ def rewritten(config: Config, old: bytes, everything: bool = False) -> bytes:
     page = Page(config, plain_text(old))
     for directive in config.directives:
         value = (
-            () if directive.name == "replicaof" and config.omits_primary else config.values[directive.name]
+            () if directive.name == "replicaof" and config.is_role_elected else config.values[directive.name]
         )
         forced = everything or directive.is_forced(value, config.compat)
         name = directive.name.encode()

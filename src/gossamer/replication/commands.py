@@ -102,7 +102,7 @@ def replicaof(client: Caller, argv: list[bytes]) -> None:
     engine = client.engine
     if engine.backends.cluster is not None:
         raise CommandError(b"ERR REPLICAOF not allowed in cluster mode.")
-    if engine.forwarding.is_role_elected:
+    if engine.config.is_role_elected:
         raise CommandError(ROLE_IS_ELECTED)
     if role_of(client).failover.state != NOTHING:
         raise CommandError(b"ERR REPLICAOF not allowed while failing over.")

@@ -178,7 +178,7 @@ class Admission:
         """FORWARDED or an error, if `group-members` does not let the request run here. The primary checks its ACL."""
         if client.flags & CLIENT_NEEDS_AUTH and self.acl.default_needs_login():
             return None
-        if client.queued is not None and command.name in SETTING_ROLE and self.forwarding.is_role_elected:
+        if client.queued is not None and command.name in SETTING_ROLE and self.config.is_role_elected:
             return ROLE_IS_ELECTED  # before EXEC, because a Sentinel queues CLIENT KILL behind it
         if not self.server_flags.bits & SERVER_FORWARDING or client in self.reply_hold.surplus:
             return None

@@ -54,7 +54,6 @@ class Forwarding:
     def __init__(self, pausing: Pausing) -> None:
         self.pausing: Pausing = pausing
         self.is_on: bool = False  # `group-members` is set
-        self.is_role_elected: bool = False  # and the group is founded, so REPLICAOF is refused
         self.ping_error: bytes | None = None  # while this member has long been without a primary
         self.waiting: dict[Client, int] = {}  # with the time since which they wait
 

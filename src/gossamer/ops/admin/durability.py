@@ -8,8 +8,8 @@ The members of a shard are the servers whose acknowledgements count for the majo
 
 from __future__ import annotations
 
+from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_members
-from gossamer.ops.common.quorum import MEMBERS_MIN
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem

@@ -21,6 +21,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, TypeVar
 
+from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.admin.quorum_group import QuorumGroup, groups_in
 from gossamer.ops.cluster.best_copy import refuse_worse_copy, why_worse_than
 from gossamer.ops.cluster.quorum_checks import quorum_of, refuse_non_member, wait_until_serving
@@ -36,7 +37,6 @@ from gossamer.ops.common.discovery import (
     next_hello,
     status_at,
 )
-from gossamer.ops.common.quorum import MEMBERS_MIN
 from gossamer.ops.common.replication import ServerInfo, best_replica, status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import (

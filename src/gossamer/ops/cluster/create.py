@@ -13,13 +13,13 @@ from dataclasses import asdict, dataclass
 from functools import partial
 from typing import Final
 
+from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_members
 from gossamer.ops.cluster.view import ClusterView, Member, join_named
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SLOTS
-from gossamer.ops.common.quorum import MEMBERS_MIN
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.waiting import retry_refused, wait_for
 

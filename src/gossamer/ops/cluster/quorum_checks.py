@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
+from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.cluster.view import ClusterView, Member, serving
 from gossamer.ops.common.client import Refused
-from gossamer.ops.common.quorum import MEMBERS_MIN, QuorumStatus
+from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.replication import ServerInfo
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import wait_for

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.cluster.placement import attach_across_machines, shards_of, staying
 from gossamer.ops.cluster.steps import (
     Attach,
@@ -23,7 +24,6 @@ from gossamer.ops.cluster.steps import (
     Wait,
 )
 from gossamer.ops.cluster.view import Member, replicas_of, serving
-from gossamer.ops.common.quorum import MEMBERS_MIN
 
 
 def member_ids(state: State, members: Sequence[Member], primary: Member) -> set[str]:

@@ -18,6 +18,7 @@ from dataclasses import asdict, dataclass
 from typing import Final
 
 from gossamer.base.info import number_in
+from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.cluster.best_copy import refuse_last_copy
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.create import NOT_EMPTY, choose_roles, is_empty, replicate, wait_to_join
@@ -29,7 +30,6 @@ from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, refuse_rej
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, serving, settled_view
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import size_text
-from gossamer.ops.common.quorum import MEMBERS_MIN
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.targets import Address

@@ -10,12 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from itertools import count, takewhile
-from typing import Final
 
 from gossamer.base.info import subfields
 from gossamer.ops.common.targets import PORT_MAX, Address
-
-MEMBERS_MIN: Final = 3
 
 
 @dataclass(frozen=True)

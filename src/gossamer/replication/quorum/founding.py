@@ -8,6 +8,7 @@ from __future__ import annotations
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.config.group import MEMBERS_MAX, MEMBERS_MIN
 from gossamer.replication.quorum.messages import (
     CANDIDATE,
     FOLLOWER,
@@ -20,13 +21,7 @@ from gossamer.replication.quorum.messages import (
     copy_suffix,
     no_position,
 )
-from gossamer.replication.quorum.node import (
-    GRACE_TICKS,
-    MEMBERS_MAX,
-    MEMBERS_MIN,
-    VACANT,
-    QuorumNode,
-)
+from gossamer.replication.quorum.node import GRACE_TICKS, VACANT, QuorumNode
 
 # -- as a primary without a group ---------------------------------------------------------------------------
 

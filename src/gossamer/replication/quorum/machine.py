@@ -19,6 +19,7 @@ from typing import Final
 
 from mypy_extensions import i64, mypyc_attr
 
+from gossamer.config.group import MEMBERS_MIN
 from gossamer.replication.quorum import founding, member_changes
 from gossamer.replication.quorum.messages import (
     CANDIDATE,
@@ -35,13 +36,7 @@ from gossamer.replication.quorum.messages import (
     copy_suffix,
     no_position,
 )
-from gossamer.replication.quorum.node import (
-    GRACE_TICKS,
-    MEMBERS_MIN,
-    TIMEOUT_TICKS,
-    Peer,
-    QuorumNode,
-)
+from gossamer.replication.quorum.node import GRACE_TICKS, TIMEOUT_TICKS, Peer, QuorumNode
 
 TICK_MS: Final = 100
 PROMISE_US: Final = 500_000  # for this long after a leader's Status, a vote for another node does not count

@@ -10,18 +10,13 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.config.group import MEMBERS_MAX, MEMBERS_MIN
 from gossamer.replication.quorum.messages import (
     LEADER,
     Member,
     Membership,
 )
-from gossamer.replication.quorum.node import (
-    MEMBERS_MAX,
-    MEMBERS_MIN,
-    VACANT,
-    Peer,
-    QuorumNode,
-)
+from gossamer.replication.quorum.node import VACANT, Peer, QuorumNode
 
 REPEAT_TICKS: Final = 5  # the interval of `repeat_entry`
 

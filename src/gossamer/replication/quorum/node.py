@@ -23,8 +23,6 @@ from gossamer.replication.quorum.messages import (
     no_position,
 )
 
-MEMBERS_MIN: Final = 3
-MEMBERS_MAX: Final = 9
 TIMEOUT_TICKS: Final = 30  # how long to wait for a report, or for the commit offset to advance
 # A candidate with enough votes waits this long for a member that may have more writes.
 GRACE_TICKS: Final = 10

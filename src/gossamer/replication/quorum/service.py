@@ -13,6 +13,7 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError, ConfigError
 from gossamer.base.event_log import EventLog
+from gossamer.config.group import MEMBERS_MIN
 from gossamer.engine.client import CLIENT_NO_DATA_ACCESS, Client
 from gossamer.engine.engine import Engine
 from gossamer.engine.server_flags import SERVER_LOADING, SERVER_NO_QUORUM
@@ -48,7 +49,7 @@ from gossamer.replication.quorum.messages import (
     no_position,
     read_position,
 )
-from gossamer.replication.quorum.node import MEMBERS_MIN, TIMEOUT_TICKS, QuorumBackend
+from gossamer.replication.quorum.node import TIMEOUT_TICKS, QuorumBackend
 from gossamer.replication.quorum.repair import Repair
 from gossamer.replication.quorum.state_file import StateFile
 from gossamer.replication.replica import Replica

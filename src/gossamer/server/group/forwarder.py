@@ -107,9 +107,6 @@ class Forwarder:
             elif uplink is not None:
                 connection.close()
 
-    def start_serving(self) -> None:
-        self.forwarding.run_here()
-
     def stop_serving(self) -> None:
         """Prepare the clients of a former primary for the next one. Those with unconfirmed replies are gone."""
         engine = self.engine

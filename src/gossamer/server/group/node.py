@@ -101,10 +101,10 @@ class GroupNode(GroupHooks):
         self.acceptor.is_member_host = None
         self.environment.loop.after_replies = None
         self.quorum.replicas.retained_from = NOT_RETAINED
-        self.config.omits_primary = False
+        self.config.is_role_elected = False
         self.quorum.link.listed_address = b""
         forwarding = self.engine.forwarding
-        forwarding.is_on = forwarding.is_role_elected = False
+        forwarding.is_on = False
         forwarding.ping_error = None
         self.engine.server_flags.set(SERVER_FORWARDING, False)
         self.forwarder.close()
@@ -155,7 +155,7 @@ class GroupNode(GroupHooks):
         elector = self.elector
         self.is_due = False
         self.announce_address()
-        self.engine.forwarding.is_role_elected = self.config.omits_primary = self.quorum.has_group()
+        self.config.is_role_elected = self.quorum.has_group()
         if elector.state != self.announced_state:
             self.announced_state = elector.state
             for peer in self.peers.values():
@@ -269,7 +269,7 @@ class GroupNode(GroupHooks):
             self.forwarder.stop_serving()
         elif not is_forwarding:
             self.engine.forwarding.ping_error = None
-            self.forwarder.start_serving()
+            self.engine.forwarding.run_here()
 
     def problem(self) -> bytes:
         if self.machine.state == OFF or self.elector.state == LEADING:

@@ -12,18 +12,16 @@ from gossamer.config.group import split_address
 from gossamer.engine.dispatch.admission import unknown_command
 from gossamer.engine.dispatch.lookup import CommandTable
 from gossamer.engine.engine import Caller
-from gossamer.replication.commands import replicas_of
+from gossamer.replication.commands import group_of
 from gossamer.replication.group.elector import View
 from gossamer.replication.group.heartbeat import FOLLOWING
-from gossamer.replication.quorum.service import QuorumService
 from gossamer.server.group.node import GroupNode
 
 Fields = list[tuple[bytes, bytes]]
 
 
 def node_of(client: Caller, argv: list[bytes]) -> GroupNode:
-    quorum = replicas_of(client).quorum
-    node = quorum.group if isinstance(quorum, QuorumService) else None
+    node = group_of(client)
     if not isinstance(node, GroupNode):
         raise CommandError(unknown_command(CommandTable(), argv, client.limits.compat))
     return node

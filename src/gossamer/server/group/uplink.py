@@ -72,7 +72,7 @@ class ForwardedClient(Relay):
 
     def deliver(self, replies: bytes) -> None:
         self.uncredited_bytes += len(replies)
-        self.connection.send_relayed(replies)
+        self.connection.send_released([replies])
         self.on_drained()
 
     def release(self) -> None:

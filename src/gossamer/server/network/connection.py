@@ -426,10 +426,6 @@ class Connection(ClientEndpoint):
         if self.descriptor >= 0:
             self.loop.poller.set(self.descriptor, mask, True)
 
-    def send_relayed(self, replies: bytes) -> None:
-        self.watch_again()
-        self.send(replies if self.tls is None else self.tls.send(replies))
-
     def send_released(self, pieces: list[bytes]) -> None:
         client = self.client
         self.watch_again()

@@ -8,11 +8,11 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.config.group import MEMBERS_MIN
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
 from gossamer.engine.reply_hold import TOO_MANY_CLIENTS
 from gossamer.replication.quorum.messages import FOLLOWER, LEADER, OFF
-from gossamer.replication.quorum.node import MEMBERS_MIN
 from gossamer.replication.quorum.service import QuorumService
 
 PROBATION_US: Final = 3_000_000
