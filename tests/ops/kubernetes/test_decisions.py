@@ -10,11 +10,13 @@ from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.targets import Address
 from gossamer.ops.kubernetes.agent_pod import may_shrink
 from gossamer.ops.kubernetes.decisions import (
+    STOPPING,
     WAITING,
     Peer,
     first_primary,
     majority_of,
     may_replace_primary,
+    should_delay_stop,
     why_not_primary,
 )
 
@@ -83,3 +85,23 @@ def test_the_statefulset_shrinks_only_by_pods_that_answer_and_are_empty():
     assert may_shrink([*kept, member(3)], 4, 3)
     for last in ([], [member(3, slots=[(2, 2)])], [member(3, keys=1)], [member(3, "replica")]):
         assert not may_shrink(kept + last, 4, 3)
+
+
+SYNCED = replace(FULL, is_in_sync=True)
+
+
+@pytest.mark.parametrize(
+    ("me", "others", "is_delayed"),
+    [
+        (SYNCED, [SYNCED, SYNCED], False),
+        (SYNCED, [SYNCED, LOADING], True),
+        (SYNCED, [SYNCED, RESTARTING], True),
+        (SYNCED, [SYNCED, None], False),  # nothing shows that it will return
+        (SYNCED, [replace(SYNCED, phase=STOPPING), LOADING], False),
+        (STALE, [SYNCED, LOADING], False),
+        (SYNCED, [SYNCED, SYNCED, SYNCED, LOADING], False),
+        (SYNCED, [SYNCED, SYNCED, None, LOADING], True),
+    ],
+)
+def test_a_member_delays_its_stop_only_if_that_keeps_the_majority(me, others, is_delayed):
+    assert should_delay_stop(me, {str(index): peer for index, peer in enumerate(others)}) == is_delayed

@@ -1,139 +1,18 @@
 """`gossamer pod` on real processes, with a loopback address for each pod. `make kubernetes` has the real thing."""
 
-import json
 import shutil
-import socket
-import subprocess
-import sys
-import threading
-import urllib.error
-import urllib.request
-from contextlib import suppress
 
 import pytest
 
 from gossamer.base.info import info_fields
-from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.client import Connection, Refused
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.kubernetes.config_files import sentinel_file, sentinel_state
 from gossamer.ops.kubernetes.release import ReleaseError
 from gossamer.ops.kubernetes.self_test import check_rules
-from support.servers import PACKAGE_ROOT, free_port, start_gossamer, wait_until
-
-AWKWARD = "a \"b\\ #'é"
-SENTINEL_CONF = """sentinel monitor mymaster PRIMARY {} 2
-sentinel down-after-milliseconds mymaster 5000
-sentinel failover-timeout mymaster 6000
-"""
-SERVERS = [f"127.0.0.1{number}" for number in range(3)]
-SENTINELS = [f"127.0.0.2{number}" for number in range(3)]
-
-
-class Pods:
-    def __init__(self, directory):
-        self.directory = directory
-        self.topology = "sentinel"
-        self.port, self.sentinel_port, self.status_port = free_port(), free_port(), free_port()
-        self.processes = {}
-        self.password = AWKWARD
-        self.write("secret/REDISCLI_AUTH", AWKWARD + "\n")
-        self.configure()
-
-    def write(self, name, text):
-        path = self.directory / name
-        path.parent.mkdir(exist_ok=True)
-        path.with_suffix(".new").write_text(text, encoding="utf-8")
-        path.with_suffix(".new").rename(path)
-
-    def configure(self, **changes):
-        settings = {"servers": 3, "sentinels": 3, "users": {}, "primaryGraceSeconds": 600} | changes
-        for ip in SERVERS + SENTINELS:
-            self.write(f"config-{ip}/pod.json", json.dumps(settings))
-            self.write(f"config-{ip}/server.conf", f"bind {ip}\nappendonly yes\nrepl-diskless-sync-delay 0")
-            self.write(f"config-{ip}/sentinel.conf", f"bind {ip}\n{SENTINEL_CONF.format(self.port)}")
-
-    def start(self, *ips):
-        for ip in ips:
-            for name in (f"data-{ip}", f"run-{ip}"):
-                (self.directory / name).mkdir(exist_ok=True)
-            line = f"server --run-dir run-{ip} --memory-limit 2000000000" if ip in SERVERS else "sentinel"
-            line += (
-                f" --topology {self.topology} --user own --servers 127.0.0.1{{}} --sentinels 127.0.0.2{{}}"
-            )
-            line += (
-                f" --port {self.port} --sentinel-port {self.sentinel_port} --status-port {self.status_port}"
-            )
-            line += f" --name {ip} --ip {ip} --secret secret --config config-{ip} --dir {self.directory}/data-{ip}"
-            with (self.directory / f"{ip}.log").open("a") as log:
-                self.processes[ip] = subprocess.Popen(
-                    [sys.executable, "-m", "gossamer", "pod", *line.split()], cwd=self.directory,
-                    stdout=log, stderr=log, env={"PYTHONPATH": str(PACKAGE_ROOT)},
-                )  # fmt: skip
-
-    def start_shard(self):
-        """A cluster of one shard."""
-        self.topology, bus_port, primary = "cluster", free_port(), SERVERS[0]
-        self.configure(sentinels=0)
-        for ip in SERVERS:
-            with (self.directory / f"config-{ip}/server.conf").open("a") as file:
-                file.write(f"\ncluster-port {bus_port}\nbind-source-addr {ip}")
-        self.start(*SERVERS)
-        wait_until(lambda: all(self.accepts(ip, self.password) for ip in SERVERS), 120, "the nodes")
-        self.call(primary, "CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-        node_id = self.call(primary, "CLUSTER", "MYID")
-        for ip in SERVERS[1:]:
-            self.call(ip, "CLUSTER", "MEET", primary, self.port, bus_port)
-            wait_until(lambda ip=ip: node_id in self.call(ip, "CLUSTER", "NODES"), 60, "the meeting")
-            self.call(ip, "CLUSTER", "REPLICATE", node_id)
-
-    def stop(self, *ips):
-        for ip in ips:
-            self.processes[ip].terminate()
-        assert [self.processes.pop(ip).wait(120) for ip in ips] == [0] * len(ips)
-
-    def log(self, ip):
-        return (self.directory / f"{ip}.log").read_text()
-
-    def is_ready(self, ip):
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        try:
-            return opener.open(f"http://{ip}:{self.status_port}/ready", timeout=30).status == 200
-        except (urllib.error.URLError, ConnectionError):
-            return False
-
-    def wait_ready(self):
-        wait_until(lambda: all(map(self.is_ready, self.processes)), 180, "readiness", pause_s=0.3)
-
-    def call(self, ip, *words, user="", password=None):
-        address = Address(ip, self.port if ip in SERVERS else self.sentinel_port)
-        with Connection(address, Access(user, password or self.password), 30) as connection:
-            return connection.call(*words)
-
-    def accepts(self, ip, password, user=""):
-        try:
-            return self.call(ip, "PING", user=user, password=password) == b"PONG"
-        except (Refused, Unreachable):
-            return False
-
-    def primary(self):
-        return next(ip for ip in SERVERS if ip in self.processes and self.call(ip, "ROLE")[0] == b"master")
-
-
-@pytest.fixture
-def pods(tmp_path):
-    with socket.socket() as probe:
-        try:
-            probe.bind((SERVERS[0], 0))
-        except OSError:
-            pytest.skip("this system has only one loopback address")
-    made = Pods(tmp_path)
-    try:
-        yield made
-    finally:
-        for path in sorted(tmp_path.glob("*.log")):
-            print(f"--- {path.name}\n{path.read_text()[-4000:]}")
-        made.stop(*[ip for ip, process in made.processes.items() if process.poll() is None])
+from support.pods import AWKWARD, SENTINELS, SERVERS
+from support.servers import start_gossamer, wait_until
 
 
 @pytest.mark.slow
@@ -145,20 +24,7 @@ def test_a_group_keeps_every_write_through_a_new_password_a_handover_and_a_lost_
     assert pods.call(SENTINELS[0], "SENTINEL", "MASTERS", user="shop", password="own")
     with pytest.raises(Refused, match="NOPERM"):
         pods.call(SENTINELS[0], "SENTINEL", "FAILOVER", "mymaster", user="shop", password="own")
-    acknowledged, done = [], threading.Event()
-
-    def write():
-        for number in range(1, 100_000):
-            for ip in SERVERS:
-                with suppress(Refused, Unreachable):
-                    pods.call(ip, "SADD", "numbers", number)
-                    acknowledged.append(b"%d" % number)
-            if done.wait(0.05):
-                return
-
-    writer = threading.Thread(target=write)
-    writer.start()
-    try:
+    with pods.writing() as acknowledged:
         pods.write("secret/REDISCLI_AUTH", "second")
         pods.password = "second"
         wait_until(
@@ -177,9 +43,6 @@ def test_a_group_keeps_every_write_through_a_new_password_a_handover_and_a_lost_
         shutil.rmtree(pods.directory / f"data-{second}")
         pods.start(*SERVERS)
         pods.wait_ready()
-    finally:
-        done.set()
-        writer.join()
     assert pods.primary() != second and len(acknowledged) > 10
     for ip in SERVERS:
         wait_until(lambda ip=ip: set(acknowledged) <= set(pods.call(ip, "SMEMBERS", "numbers")), 60, ip)
@@ -295,6 +158,43 @@ def test_a_directive_that_the_pod_sets_is_refused(pods):
     pods.start(SERVERS[0])
     assert pods.processes[SERVERS[0]].wait(60) == 1
     assert "`requirepass` is set by the pod" in pods.log(SERVERS[0])
+
+
+def test_an_invalid_configuration_stops_only_a_new_pod(pods):
+    pods.topology, ip = "standalone", SERVERS[0]
+    pods.configure(servers=1, sentinels=0)
+    pods.start(ip)
+    pods.wait_ready()
+    pods.call(ip, "SET", "key", "kept")
+    pods.write(f"config-{ip}/server.conf", "maxmemory-polizy noeviction\n")
+    pods.stop(ip)
+    pods.start(ip)  # its container restarts
+    pods.wait_ready()
+    assert pods.call(ip, "GET", "key") == b"kept"
+    pods.replace(ip)
+    assert pods.processes[ip].wait(60) == 1
+    assert "maxmemory-polizy" in pods.log(ip)
+    pods.configure(servers=1, sentinels=0)
+    pods.start(ip)
+    pods.wait_ready()
+
+
+def test_a_pod_whose_server_could_not_save_stops_once_it_can(pods):
+    pods.topology, ip = "standalone", SERVERS[0]
+    pods.configure(servers=1, sentinels=0)
+    pods.write(f"config-{ip}/server.conf", f"bind {ip}\nsave 3600 1\n")
+    pods.start(ip)
+    pods.wait_ready()
+    pods.call(ip, "SET", "key", "kept")
+    obstacle = pods.directory / f"data-{ip}/dump.rdb"
+    obstacle.mkdir()
+    pods.processes[ip].terminate()
+    wait_until(lambda: "can't exit" in pods.log(ip), 60, "the failed shutdown")
+    obstacle.rmdir()
+    assert pods.processes[ip].wait(60) == 0
+    pods.start(ip)
+    pods.wait_ready()
+    assert pods.call(ip, "GET", "key") == b"kept"
 
 
 def test_a_sentinel_keeps_its_state_and_reloads_its_settings():

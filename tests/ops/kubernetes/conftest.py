@@ -1,0 +1,21 @@
+import socket
+
+import pytest
+
+from support.pods import SERVERS, Pods
+
+
+@pytest.fixture
+def pods(tmp_path):
+    with socket.socket() as probe:
+        try:
+            probe.bind((SERVERS[0], 0))
+        except OSError:
+            pytest.skip("this system has only one loopback address")
+    made = Pods(tmp_path)
+    try:
+        yield made
+    finally:
+        for path in sorted(tmp_path.glob("*.log")):
+            print(f"--- {path.name}\n{path.read_text()[-4000:]}")
+        made.stop(*[ip for ip, process in made.processes.items() if process.poll() is None])

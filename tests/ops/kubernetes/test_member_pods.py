@@ -1,0 +1,90 @@
+"""The pods of the topology `group` on real processes."""
+
+import shutil
+
+import pytest
+
+from support.pods import ALL_SERVERS, SENTINELS, SERVERS
+from support.servers import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+def start_group(pods):
+    pods.topology = "group"
+    pods.configure(sentinels=0)
+    pods.start(*SERVERS)
+    pods.wait_ready()
+
+
+def assert_all_have(pods, acknowledged):
+    assert len(acknowledged) > 10
+    for ip in pods.processes:
+        assert set(acknowledged) <= set(pods.call(ip, "SMEMBERS", "numbers"))
+
+
+def test_a_group_keeps_every_write_through_a_new_password_restarts_a_lost_volume_and_scaling(pods):
+    def has_members(count):
+        info = pods.info(SERVERS[0])
+        return f"quorum_member{count - 1}" in info and f"quorum_member{count}" not in info
+
+    start_group(pods)
+    with pods.writing() as acknowledged:
+        pods.write("secret/REDISCLI_AUTH", "second")
+        pods.password = "second"
+        wait_until(lambda: all("another password" in pods.log(ip) for ip in SERVERS), 120, "the rotation")
+
+        first = pods.primary()
+        pods.stop(first)
+        shutil.rmtree(pods.directory / f"data-{first}")
+        pods.start(first)
+        pods.wait_ready()
+
+        pods.configure(servers=5, sentinels=0)
+        pods.start(*ALL_SERVERS[3:])
+        pods.wait_ready()
+        assert has_members(5)
+
+        pods.stop(*ALL_SERVERS[3:])
+        pods.configure(servers=3, sentinels=0)
+        wait_until(lambda: has_members(3), 60, "the removal")
+
+        pods.stop(*SERVERS)
+        pods.start(*SERVERS)
+        pods.wait_ready()
+    assert_all_have(pods, acknowledged)
+
+
+def test_a_member_is_ready_only_with_a_majority(pods):
+    start_group(pods)
+    primary = pods.primary()
+    followers = [ip for ip in SERVERS if ip != primary]
+    for alone in (primary, followers[0]):
+        with pods.frozen(*(ip for ip in SERVERS if ip != alone)):
+            wait_until(lambda alone=alone: not pods.is_ready(alone), 60, "the end of readiness")
+        pods.wait_ready()
+
+
+@pytest.mark.parametrize("durability", ["async", "quorum"])
+def test_a_sentinel_release_becomes_a_group_and_cannot_go_back(pods, durability):
+    for ip in SERVERS:
+        with (pods.directory / f"config-{ip}/server.conf").open("a") as file:
+            file.write(f"\ndurability {durability}")
+    pods.start(*SERVERS, *SENTINELS)
+    pods.wait_ready()
+    with pods.writing() as acknowledged:
+        for _ in range(2):  # a hook that is run again
+            assert pods.spawn("convert", "convert").wait(300) == 0
+        pods.topology = "group"
+        pods.configure(sentinels=0)
+        pods.stop(*SENTINELS)
+        for ip in reversed(SERVERS):
+            pods.replace(ip)
+            pods.wait_ready()
+    assert_all_have(pods, acknowledged)
+    assert pods.info(pods.primary())["quorum_members_online"] == "3"
+
+    pods.topology = "sentinel"
+    pods.replace(SERVERS[2])
+    assert pods.processes[SERVERS[2]].wait(60) == 1
+    assert "holds a group member" in pods.log(SERVERS[2])

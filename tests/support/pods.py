@@ -1,0 +1,165 @@
+"""The pods of a release as `gossamer pod` processes, each on a loopback address of its own."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import threading
+import urllib.error
+import urllib.request
+from contextlib import contextmanager, suppress
+
+from gossamer.base.info import info_fields
+from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.targets import Access, Address
+from support.servers import PACKAGE_ROOT, free_port, wait_until
+
+AWKWARD = "a \"b\\ #'é"
+SENTINEL_CONF = """sentinel monitor mymaster PRIMARY {} 2
+sentinel down-after-milliseconds mymaster 5000
+sentinel failover-timeout mymaster 6000
+"""
+ALL_SERVERS = [f"127.0.0.1{number}" for number in range(5)]
+SERVERS = ALL_SERVERS[:3]
+SENTINELS = [f"127.0.0.2{number}" for number in range(3)]
+
+
+class Pods:
+    def __init__(self, directory):
+        self.directory = directory
+        self.topology = "sentinel"
+        self.port, self.sentinel_port, self.status_port = free_port(), free_port(), free_port()
+        self.processes = {}
+        self.password = AWKWARD
+        self.write("secret/REDISCLI_AUTH", AWKWARD + "\n")
+        self.configure()
+
+    def write(self, name, text):
+        path = self.directory / name
+        path.parent.mkdir(exist_ok=True)
+        path.with_suffix(".new").write_text(text, encoding="utf-8")
+        path.with_suffix(".new").rename(path)
+
+    def configure(self, **changes):
+        settings = {"servers": 3, "sentinels": 3, "users": {}, "primaryGraceSeconds": 600} | changes
+        for ip in ALL_SERVERS + SENTINELS:
+            self.write(f"config-{ip}/pod.json", json.dumps(settings))
+            self.write(f"config-{ip}/server.conf", f"bind {ip}\nappendonly yes\nrepl-diskless-sync-delay 0")
+            self.write(f"config-{ip}/sentinel.conf", f"bind {ip}\n{SENTINEL_CONF.format(self.port)}")
+
+    def start(self, *ips):
+        for ip in ips:
+            for name in (f"data-{ip}", f"run-{ip}"):
+                (self.directory / name).mkdir(exist_ok=True)
+            line = "server --memory-limit 2000000000" if ip in ALL_SERVERS else "sentinel"
+            line += f" --name {ip} --ip {ip} --run-dir run-{ip} --dir {self.directory}/data-{ip}"
+            self.processes[ip] = self.spawn(line, ip, ip)
+
+    def spawn(self, line, name, ip=SERVERS[0]):
+        """Start `gossamer pod` with the ConfigMap as the pod at `ip` has it."""
+        line += f" --topology {self.topology} --user own --servers 127.0.0.1{{}} --sentinels 127.0.0.2{{}}"
+        line += f" --port {self.port} --sentinel-port {self.sentinel_port} --status-port {self.status_port}"
+        line += f" --secret secret --config config-{ip}"
+        with (self.directory / f"{name}.log").open("a") as log:
+            return subprocess.Popen(
+                [sys.executable, "-m", "gossamer", "pod", *line.split()], cwd=self.directory,
+                stdout=log, stderr=log, env={"PYTHONPATH": str(PACKAGE_ROOT)},
+            )  # fmt: skip
+
+    def replace(self, ip):
+        """Delete a pod, and start its successor on the same volume."""
+        self.stop(ip)
+        shutil.rmtree(self.directory / f"run-{ip}")
+        self.start(ip)
+
+    def child(self, ip):
+        """The process ID of a pod's server or Sentinel."""
+        return int(info_fields(self.call(ip, "INFO", "server").decode())["process_id"])
+
+    @contextmanager
+    def frozen(self, *ips):
+        pids = [self.child(ip) for ip in ips]
+        for pid in pids:
+            os.kill(pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            for pid in pids:
+                os.kill(pid, signal.SIGCONT)
+
+    @contextmanager
+    def writing(self):
+        """Write to every server in turn. Yields the members of the set `numbers` that were acknowledged."""
+        acknowledged, done = [], threading.Event()
+
+        def write():
+            for number in range(1, 100_000):
+                for ip in SERVERS:
+                    with suppress(Refused, Unreachable):
+                        self.call(ip, "SADD", "numbers", number)
+                        acknowledged.append(b"%d" % number)
+                if done.wait(0.05):
+                    return
+
+        writer = threading.Thread(target=write)
+        writer.start()
+        try:
+            yield acknowledged
+        finally:
+            done.set()
+            writer.join()
+
+    def info(self, ip):
+        return info_fields(self.call(ip, "INFO", "replication").decode())
+
+    def start_shard(self):
+        """A cluster of one shard."""
+        self.topology, bus_port, primary = "cluster", free_port(), SERVERS[0]
+        self.configure(sentinels=0)
+        for ip in SERVERS:
+            with (self.directory / f"config-{ip}/server.conf").open("a") as file:
+                file.write(f"\ncluster-port {bus_port}\nbind-source-addr {ip}")
+        self.start(*SERVERS)
+        wait_until(lambda: all(self.accepts(ip, self.password) for ip in SERVERS), 120, "the nodes")
+        self.call(primary, "CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        node_id = self.call(primary, "CLUSTER", "MYID")
+        for ip in SERVERS[1:]:
+            self.call(ip, "CLUSTER", "MEET", primary, self.port, bus_port)
+            wait_until(lambda ip=ip: node_id in self.call(ip, "CLUSTER", "NODES"), 60, "the meeting")
+            self.call(ip, "CLUSTER", "REPLICATE", node_id)
+
+    def stop(self, *ips):
+        for ip in ips:
+            self.processes[ip].terminate()
+        assert [self.processes.pop(ip).wait(120) for ip in ips] == [0] * len(ips)
+
+    def log(self, ip):
+        return (self.directory / f"{ip}.log").read_text()
+
+    def is_ready(self, ip):
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        try:
+            return opener.open(f"http://{ip}:{self.status_port}/ready", timeout=30).status == 200
+        except (urllib.error.URLError, ConnectionError):
+            return False
+
+    def wait_ready(self):
+        wait_until(lambda: all(map(self.is_ready, self.processes)), 180, "readiness", pause_s=0.3)
+
+    def call(self, ip, *words, user="", password=None):
+        address = Address(ip, self.port if ip in ALL_SERVERS else self.sentinel_port)
+        with Connection(address, Access(user, password or self.password), 30) as connection:
+            return connection.call(*words)
+
+    def accepts(self, ip, password, user=""):
+        try:
+            return self.call(ip, "PING", user=user, password=password) == b"PONG"
+        except (Refused, Unreachable):
+            return False
+
+    def primary(self):
+        return next(
+            ip for ip in ALL_SERVERS if ip in self.processes and self.call(ip, "ROLE")[0] == b"master"
+        )
