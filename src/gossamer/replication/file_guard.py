@@ -62,6 +62,7 @@ class FileGuard:
         self.history: History = history
         self.snapshot_aux: dict[bytes, bytes] = {}  # of the last snapshot read
         self.is_snapshot_of_group: bool = False  # the last snapshot read has a quorum membership
+        self.is_snapshot_unreadable: bool = False  # damaged, or of a newer format
         persistence.prefers_snapshot = self.prefers_snapshot
         persistence.check_unused_aof = self.check_unused_aof
         persistence.snapshots.before_replacing = self.keep_better_snapshot
@@ -72,6 +73,7 @@ class FileGuard:
     def read_snapshot(self) -> Copy | None:
         """The snapshot's key count and history; None if there is no loadable snapshot. Raises OSError."""
         persistence = self.persistence
+        self.is_snapshot_unreadable = False
         file = persistence.disk.open(persistence.snapshots.file_name())
         if file is None:
             return None
@@ -84,6 +86,7 @@ class FileGuard:
                 pass
         except CorruptError as error:
             persistence.log.warning(f"Safe start: cannot read {persistence.snapshots.file_name()}: {error}")
+            self.is_snapshot_unreadable = True
             return None
         finally:
             file.close()
@@ -135,7 +138,13 @@ class FileGuard:
 
     def check_implied_aof(self, loading: AofLoading) -> None:
         """Refuse an AOF that may have been off since: `group-members` would load it, and save over the snapshot."""
+        name = self.persistence.snapshots.file_name()
         snapshot = self.read_snapshot()
+        if self.is_snapshot_unreadable and not self.was_member():
+            raise LoadingFailed(
+                f"group-members: {name} cannot be read, and may be newer than {loading.directory}. To start from "
+                f"the append only file, move {name} away."
+            )
         if (
             snapshot is None
             or snapshot.keys == 0
@@ -147,7 +156,6 @@ class FileGuard:
         if rewritten_s == NO_OFFSET and loading.batches.fields():
             return  # the log of a group, in files that do not record their time
         if offset_of(self.snapshot_aux.get(b"ctime", b"")) > rewritten_s:
-            name = self.persistence.snapshots.file_name()
             raise LoadingFailed(
                 f"group-members: both {name} and {loading.directory} have data. To start from {name}, move "
                 f"{loading.directory} away; to start from the append only file, set appendonly yes."
@@ -199,18 +207,24 @@ class FileGuard:
         return copy_in_file(fields)
 
     def keep_better_snapshot(self) -> None:
-        """Before a save replaces the snapshot: rename the snapshot if it is a better copy than the data set.
+        """Before a save replaces the snapshot: rename the snapshot if it may be a better copy than the data set.
 
         Refusing the save instead would stop writes, and would do so repeatedly if a second server used the same
         directory. Raises OSError.
         """
-        existing = self.read_snapshot() if self.is_on() else None
-        reason = "" if existing is None else sync_refusal(self.history.offered(), existing, False)
-        if existing is None or not reason:
+        if not self.is_on() and not self.persistence.config.settings.group_members:
             return
+        existing = self.read_snapshot()
+        if self.is_snapshot_unreadable:
+            self.keep_snapshot("unreadable", "It cannot be compared with the data set.")
+        elif existing is not None and self.is_on():
+            reason = sync_refusal(self.history.offered(), existing, False)
+            if reason:
+                suffix = existing.replication_id[:ID_PREFIX_LENGTH] or "unknown"
+                self.keep_snapshot(suffix, f"The data set is poorer: {reason}")
+
+    def keep_snapshot(self, suffix: str, reason: str) -> None:
         name = self.persistence.snapshots.file_name()
-        kept = f"{name}.kept-{existing.replication_id[:ID_PREFIX_LENGTH] or 'unknown'}"
+        kept = f"{name}.kept-{suffix}"
         self.persistence.disk.rename(name, kept)
-        self.persistence.log.warning(
-            f"Safe start: {name} is kept as {kept}. The data set is poorer: {reason}"
-        )
+        self.persistence.log.warning(f"Safe start: {name} is kept as {kept}. {reason}")

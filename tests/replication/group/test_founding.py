@@ -194,3 +194,29 @@ def test_an_unreadable_snapshot_stops_the_start_and_is_kept(group, content):
         with pytest.raises(RuntimeError, match="Fatal error loading the DB"):
             member.start()
     assert (member.directory / "dump.rdb").read_bytes() == content
+
+
+def test_an_old_aof_does_not_silently_replace_an_unreadable_snapshot(group):
+    member = group.members[0]
+    with ServerProcess("gossamer", ["--appendonly", "yes"], directory=member.directory) as former:
+        assert former.value("SET", "old", 1) == b"OK"
+    (member.directory / "dump.rdb").write_bytes(b"REDIS0099" + bytes(50))
+    with pytest.raises(RuntimeError, match=r"dump\.rdb cannot be read, and may be newer"):
+        member.start()
+    assert (member.directory / "dump.rdb").read_bytes().startswith(b"REDIS0099")
+
+
+@pytest.mark.parametrize("save", ["SAVE", "BGSAVE"])
+def test_a_member_returns_beside_an_unreadable_snapshot_and_keeps_it(group, save):
+    group.start()
+    assert group.value(group.primary(), "SET", "k", "v") == b"OK"
+    member = group.followers()[0]
+    member.crash()
+    (member.directory / "dump.rdb").write_bytes(b"damaged")
+    group.start()
+    assert group.value(member, "GET", "k") == b"v"
+    assert not group.value(member, save).startswith(b"-")
+    kept = member.directory / "dump.rdb.kept-unreadable"
+    wait_until(lambda: kept.exists() and (member.directory / "dump.rdb").exists())
+    assert kept.read_bytes() == b"damaged"
+    assert (member.directory / "dump.rdb").read_bytes().startswith(b"REDIS")
