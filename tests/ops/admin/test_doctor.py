@@ -73,6 +73,48 @@ def test_copies_on_one_host_give_no_redundancy() -> None:
     assert "same-host" not in findings(node("a:1", PRIMARY), node("a:2", REPLICA), node("b:1", REPLICA))
 
 
+def on_nodes(machines: str, members: int = 0) -> dict[str, Finding]:
+    """The findings for pods on these nodes, of which the first form a quorum. `?` refuses CONFIG GET."""
+    listed = {f"quorum_member{n}": f"id=m{n},address=pod-{n}.svc:1,state=online" for n in range(members)}
+    nodes = [
+        node(f"10.0.0.{n}:1", REPLICA if n else PRIMARY, quorum_id=f"m{n}", **listed)
+        for n in range(len(machines))
+    ]
+    settings = {
+        each.address: SETTINGS | {"cluster-announce-human-nodename": f"pod-{n}_on_{machines[n]}"}
+        for n, each in enumerate(nodes)
+        if machines[n] != "?"
+    }
+    reading = Readings().add_sample(Sample(1.0, [SystemSample("s", "sentinel")], nodes))
+    return {each.kind: each for each in examine(Evidence(reading, settings)) if "same-host" in each.kind}
+
+
+@pytest.mark.parametrize(
+    ("machines", "members", "kinds"),
+    [
+        ("aa", 0, ["same-host"]),
+        ("aab", 0, []),
+        ("??", 0, []),
+        ("abc", 3, []),
+        ("a??", 3, []),
+        ("aaa", 3, ["same-host"]),
+        ("abb", 3, ["quorum-same-host"]),
+        ("aa?", 3, ["quorum-same-host"]),
+        ("aaab", 3, ["quorum-same-host"]),  # the replica on b is no member
+        ("aabbc", 5, []),
+        ("aabc", 4, ["quorum-same-host"]),
+    ],
+)
+def test_pods_are_compared_by_their_nodes(machines: str, members: int, kinds: list[str]) -> None:
+    assert list(on_nodes(machines, members)) == kinds
+
+
+def test_the_pod_to_move_is_named() -> None:
+    found = on_nodes("aba", 3)["quorum-same-host"]
+    assert found.severity == WARNING and found.why == "2 of the 3 members are on the node a: pod-0, pod-2."
+    assert found.remedy.endswith("delete the pod pod-2.")
+
+
 def test_a_primary_without_persistence_is_more_severe_than_a_cache() -> None:
     off = {"save": ""}
     pair = findings(node("a:1", PRIMARY), node("b:1", REPLICA), settings=off)

@@ -9,7 +9,6 @@ from typing import cast
 
 import pytest
 
-from gossamer.ops.cluster.create import interleave_hosts, spread
 from gossamer.ops.cluster.key_mover import BatchSizer
 from gossamer.ops.cluster.plan import Journal, Move, moves_from_journal, moves_json
 from gossamer.ops.cluster.rebalance import Share, by_load, by_slots
@@ -50,28 +49,6 @@ def test_by_load_the_heavy_slots_are_shared_out_and_the_light_ones_stay() -> Non
         Share(member("b", first=100, last=199), 1.0, 0, 50),
     ]
     assert by_load(shares, loads) == [[Move(0, "a", "b")]]
-
-
-def test_replicas_are_placed_away_from_their_primary_and_each_other() -> None:
-    hosts = {name: f"host{index % 3}" for index, name in enumerate("abcdefghi")}
-    members = [member(name, host) for name, host in hosts.items()]
-    ordered = interleave_hosts(members)
-    assert len({node.address.host for node in ordered[:3]}) == 3
-    for replica, primary in spread(ordered[:3], ordered[3:], dict.fromkeys(hosts, "")):
-        assert replica.address.host != primary.address.host
-    places = {
-        (r.address.host, p.node_id) for r, p in spread(ordered[:3], ordered[3:], dict.fromkeys(hosts, ""))
-    }
-    assert len(places) == 6
-
-
-def test_a_zone_counts_where_the_hosts_all_differ() -> None:
-    members = [member(name, name) for name in "abcd"]
-    zones = {"a": "east", "b": "west", "c": "east", "d": "west"}
-    assert {(r.node_id, p.node_id) for r, p in spread(members[:2], members[2:], zones)} == {
-        ("d", "a"),
-        ("c", "b"),
-    }
 
 
 def test_the_pace_follows_how_long_keys_take(monkeypatch: pytest.MonkeyPatch) -> None:

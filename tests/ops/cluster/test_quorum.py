@@ -5,7 +5,11 @@ from contextlib import ExitStack
 
 import pytest
 
+from gossamer.ops.cluster.agent import Agent, JoinOptions
+from gossamer.ops.cluster.dns_lookup import Lookup
+from gossamer.ops.cluster.steps import DesiredLayout
 from gossamer.ops.common.quorum import QuorumStatus
+from gossamer.ops.common.session import Session, SessionOptions
 from support.data_path import at, fails, succeeds, tool
 from support.quorum import AOF, QUORUM, Writer, await_group, await_log
 from support.servers import PACKAGE_ROOT, free_port, wait_until
@@ -173,3 +177,46 @@ def test_fix_finishes_a_move_that_was_closed_only_on_its_target(nodes):
     assert target.value("CLUSTER", "SETSLOT", 3300, "STABLE") == b"OK"
     succeeds("cluster", "fix", source, "--yes")
     assert target.value("MGET", "{b}1", "{b}2") == [b"one", b"two"]
+
+
+def test_the_agent_spreads_shards_again_after_their_pods_have_moved(nodes):
+    def move(node, machine):
+        node.value("CONFIG", "SET", "cluster-announce-human-nodename", f"pod-{node.port}_on_{machine}")
+        machines[node] = machine
+
+    def shards():
+        groups = {node: node.info().get("quorum_group") for node in started}
+        return [[node for node in started if groups[node] == group] for group in set(groups.values())]
+
+    def is_spread():
+        return [sorted(machines[node] for node in shard) for shard in shards()] == [list("abc")] * 3
+
+    started, machines = [nodes.start() for _ in range(9)], {}
+    for node, machine in zip(started, "abcbccaab", strict=True):
+        move(node, machine)
+    succeeds("cluster", "create", *started, "--replicas", 2, "--yes")
+    assert is_spread()
+    for shard, (own, other) in zip(shards(), ["ab", "bc", "ca"], strict=True):
+        for node in shard:
+            move(node, own if node is serving(shard) else other)
+    assert tool("doctor", started[0])[1].count("[quorum-same-host]") == 3
+    session = Session(SessionOptions(yes=True))
+    agent = Agent(session, JoinOptions(Lookup(at(started[0])), DesiredLayout(3, 2, grace_s=0)))
+    with ExitStack() as stack:
+        writers = [
+            stack.enter_context(Writer([started[n]], key)) for n, key in enumerate(["{b}", "{c}", "{a}"])
+        ]
+
+        def is_done():
+            is_complete = agent.round()
+            assert all(primary.info()["quorum_state"] == "serving" for primary in started[:3])
+            return is_complete and is_spread()
+
+        wait_until(is_done, 180, "the repair", pause_s=0.3)
+        for writer in writers:
+            writer.await_more()
+    assert agent.round() and "same-host" not in tool("doctor", started[0])[1]
+    for primary, writer in zip(started[:3], writers, strict=True):
+        await_group(primary)
+        assert not writer.lost_on(primary)
+        assert len(writer.acknowledged) == max(writer.acknowledged) + 1, "a write was refused"

@@ -15,6 +15,7 @@ from typing import Final
 
 from gossamer.ops.admin.config import differences
 from gossamer.ops.admin.finding import Finding
+from gossamer.ops.admin.host_findings import shared_hosts
 from gossamer.ops.admin.powerful_users import powerful_users
 from gossamer.ops.admin.quorum_findings import QUORUM_KINDS, quorum_findings
 from gossamer.ops.admin.replication_login import StaleLogin, stale_logins
@@ -312,6 +313,7 @@ def backlog(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
 def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) -> Iterator[Finding]:
     kind = next((s.kind for s in evidence.reading.sample.systems if s.name == node.system), "single")
     mine = [n for n in nodes if (n.system, n.shard, n.role) == (node.system, node.shard, REPLICA)]
+    yield from shared_hosts(node, mine, evidence.settings)
     if not mine:
         if (kind == "cluster" and not node.slots) or node.status.guard_refuses_replicas:
             return
@@ -328,12 +330,6 @@ def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) 
                 WARNING, "encodings", replica.address, "Some values of its primary can crash this replica",
                 mixed_releases.REASON, mixed_releases.REMEDY,
             )  # fmt: skip
-    if all(host_of(replica) == host_of(node) for replica in mine):
-        yield Finding(
-            WARNING, "same-host", node.address, "All replicas are on their primary's host",
-            "If the host fails, all copies of these keys are lost.",
-            "Move a replica to another host.",
-        )  # fmt: skip
     if kind == "replication" and not node.status.quorum.is_self_electing:
         command = "gossamer failover" if node.status.quorum.group else "gossamer failover --force"
         yield Finding(

@@ -136,11 +136,3 @@ def membership(primary: NodeSample) -> Iterator[Finding]:
             f"They tolerate no more failures than {count - 1}, and each write waits for one more.",
             "Add a replica, or stop one and run `gossamer quorum remove`.",
         )  # fmt: skip
-    hosts = Counter(member.address.rpartition(":")[0] for member in status.members)
-    for host, held in hosts.items():
-        # If all members are on one host, doctor.py reports that as `same-host`.
-        if held < count and count - held < status.majority():
-            yield Finding(
-                WARNING, "quorum-same-host", primary.address, "The failure of one host stops writes",
-                f"{held} of the {count} members are on {host}.", "Move a member to another host.",
-            )  # fmt: skip

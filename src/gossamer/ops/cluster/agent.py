@@ -116,6 +116,7 @@ class Agent:
         for address, member in self.members.items():
             if member.node_id not in members or address in self.listed:
                 members[member.node_id] = member  # one node may have two addresses
+            member.zone = self.joining.lookup.zones.get(member.machine, member.zone)
         self.state.members = list(members.values())
         self.state.node_ids = {address: member.node_id for address, member in self.members.items()}
         self.state.with_keys = frozenset(m.node_id for m in members.values() if is_foreign_with_keys(m))
@@ -128,7 +129,7 @@ class Agent:
         self.state.syncing = frozenset(
             i for i, status in statuses.items() if not members[i].is_primary and not status.is_linked
         )
-        roles = frozenset((m.node_id, m.me.primary) for m in members.values())
+        roles = frozenset((m.node_id, m.me.primary, m.machine) for m in members.values())
         self.state.is_stable = self.lasting("roles", [roles])[roles] > min(
             STABLE_S, self.joining.wanted.grace_s
         )
@@ -167,7 +168,7 @@ class Agent:
             if member is None:
                 member = join_member(self.session, address)
                 member.call("CLIENT", "SETNAME", NAME)
-                member.named_machine = machine_of(member)
+                member.locate()
             else:
                 member.read()
             member.connection.set_timeout(ANSWER_S)
@@ -324,16 +325,11 @@ class Agent:
                 step = next_step(self.state, self.joining.wanted)
                 if step is not None and not isinstance(step, Wait):
                     self.report(f">>> {type(step).__name__}: {step.why}")
+                    self.lasting("roles", [])  # a repair that fails is not tried again at once
                     self.act(step)
             finally:
                 self.release_lock()
         return False
-
-
-def machine_of(member: Member) -> str:
-    """The MACHINE of a node that is named POD_on_MACHINE. Without such a name, each address counts as a machine."""
-    reply = member.connection.call_each([["CONFIG", "GET", "cluster-announce-human-nodename"]])[0]
-    return text_of(reply[1]).partition("_on_")[2] if isinstance(reply, list) and reply else ""
 
 
 def reason_of(error: Exception) -> str:

@@ -1,6 +1,6 @@
 """`create`: makes one cluster of empty nodes.
 
-Owns the division of the slots, the spread of replicas over hosts and zones, and the wait until all nodes know
+Owns the division of the slots, the choice of the roles, and the wait until all nodes know
 each other. This wait has a time limit; then the pairs of nodes that cannot reach each other are named. After
 a killed run, the same command finishes the work from its journal, a file with the plan (`plan.py`).
 """
@@ -17,6 +17,7 @@ from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_members
+from gossamer.ops.cluster.spread import distribute, interleave
 from gossamer.ops.cluster.view import ClusterView, Member, join_named
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SLOTS
@@ -25,9 +26,6 @@ from gossamer.ops.common.waiting import retry_refused, wait_for
 
 PRIMARIES_MIN: Final = 3
 MEETS_AT_ONCE: Final = 100
-SAME_HOST: Final = 1000  # the cost of a replica on the same host as its primary
-SAME_ZONE: Final = 100  # ... in the same zone as its primary
-SAME_HOST_AS_SIBLING: Final = 10  # ... on the same host as another replica of this primary
 NOT_EMPTY: Final = (
     "is not empty. Either the node already knows other nodes (check with CLUSTER NODES) or contains some "
     "key in database 0."
@@ -162,62 +160,17 @@ def plan_roles(session: Session, view: ClusterView, layout: CreateOptions) -> Ro
 def choose_roles(
     members: Sequence[Member], count: int, zones: dict[str, str]
 ) -> tuple[list[Member], list[tuple[Member, Member]]]:
-    """Choose `count` primaries on as many hosts as possible. Returns them, and the `spread` of the other nodes."""
-    ordered = interleave_hosts(members)
-    zones_by_id = {member.node_id: zone_of(member, zones) for member in members}
-    return ordered[:count], spread(ordered[:count], ordered[count:], zones_by_id)
+    """Choose `count` primaries on as many hosts as possible. Returns them, and (replica, primary) pairs.
 
-
-def interleave_hosts(members: Sequence[Member]) -> list[Member]:
-    """Order the nodes: first one of each host, then a second one of each host, and so on."""
-    hosts: dict[str, list[Member]] = {}
-    for member in members:
-        hosts.setdefault(member.machine, []).append(member)
-    rounds = max(len(nodes) for nodes in hosts.values())
-    return [nodes[i] for i in range(rounds) for nodes in hosts.values() if i < len(nodes)]
-
-
-def zone_of(member: Member, zones: dict[str, str]) -> str:
-    """The zone of a node, from --zones, or from a Valkey server's own configuration."""
-    return (
-        zones.get(str(member))
-        or zones.get(member.machine)
-        or member.info("server").get("availability_zone", "")
-    )
-
-
-def spread(
-    primaries: Sequence[Member], others: Sequence[Member], zones: dict[str, str]
-) -> list[tuple[Member, Member]]:
-    """Distribute the other nodes evenly as replicas. Returns (replica, primary) pairs.
-
-    Where possible, a replica is on another host and in another zone than its primary.
+    `zones`, by address or host, override the zones that the nodes report.
     """
-    assignments = [(other, primaries[index % len(primaries)]) for index, other in enumerate(others)]
-
-    def cost(index: int, replica: Member) -> int:
-        primary = assignments[index][1]
-        host = replica.machine
-        near = SAME_HOST if host == primary.machine else 0
-        zone = zones[replica.node_id]
-        near += SAME_ZONE if zone and zone == zones[primary.node_id] else 0
-        siblings = [r for i, (r, p) in enumerate(assignments) if p is primary and i != index]
-        return near + SAME_HOST_AS_SIBLING * sum(sibling.machine == host for sibling in siblings)
-
-    for _ in range(len(assignments)):
-        improved = False
-        for a in range(len(assignments)):
-            for b in range(a):
-                one, other = assignments[a][0], assignments[b][0]
-                before = cost(a, one) + cost(b, other)
-                assignments[a], assignments[b] = (other, assignments[a][1]), (one, assignments[b][1])
-                if cost(a, other) + cost(b, one) < before:
-                    improved = True
-                else:
-                    assignments[a], assignments[b] = (one, assignments[a][1]), (other, assignments[b][1])
-        if not improved:
-            break
-    return assignments
+    for member in members:
+        member.locate()
+        member.zone = zones.get(str(member)) or zones.get(member.address.host) or member.zone
+    ordered = interleave(members)
+    primaries, replicas = ordered[:count], ordered[count:]
+    chosen = distribute([[primary] for primary in primaries], replicas)
+    return primaries, [(replica, primaries[index]) for replica, index in zip(replicas, chosen, strict=True)]
 
 
 def report_spread(session: Session, attached: Sequence[tuple[Member, Member]]) -> None:

@@ -29,6 +29,7 @@ class Lookup:
 
     def __init__(self, name: str, resolver: str = "") -> None:
         self.address = parse_address(name, DEFAULT_PORT)
+        self.zones: dict[str, str] = {}  # by machine; DNS has none, but a subclass may know them
         self.is_srv = self.address.host.startswith("_")
         self.resolver = self.make_resolver(resolver) if resolver or self.is_srv else None
 

@@ -16,11 +16,12 @@ import itertools
 from collections.abc import Sequence
 from typing import Final
 
-from gossamer.ops.cluster.create import interleave_hosts, knows_all
-from gossamer.ops.cluster.placement import ordinal, ordinal_in, release, roles_step, staying
+from gossamer.ops.cluster.create import knows_all
+from gossamer.ops.cluster.placement import ordinal, ordinal_in, release, roles_step, spread_step, staying
 from gossamer.ops.cluster.plan import Move
 from gossamer.ops.cluster.quorum_steps import former_member, found_groups, guarded, incomplete_quorum
 from gossamer.ops.cluster.rebalance import Share, by_slots
+from gossamer.ops.cluster.spread import interleave
 from gossamer.ops.cluster.steps import (
     Assign,
     DesiredLayout,
@@ -71,6 +72,7 @@ def next_step(state: State, wanted: DesiredLayout) -> Step | None:
         or roles_step(state, members, wanted, not absent_nodes(members))
         or long_dead(state, members, wanted)
         or incomplete_quorum(state, members, serving(members))
+        or spread_step(state, members, wanted)
     )
     safe = guarded(state, members, step)
     if isinstance(safe, Wait) and state.quorums:  # the wait may be for a quorum member that is gone
@@ -164,7 +166,7 @@ def unowned(members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
             return Wait("no primary of this cluster answers")
         recipient = min(primaries, key=lambda member: member.me.slot_count())
         return Assign(f"slots {ranges_text(missing)}, which have no owner", {recipient.node_id: missing})
-    chosen = interleave_hosts(
+    chosen = interleave(
         sorted((m for m in staying(members, wanted) if m.is_primary), key=lambda m: m.address)
     )[: wanted.shards]
     slots = {
@@ -221,7 +223,7 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
             return Wait(f"{len(members)} of {wanted.nodes()} nodes answer")
         if len(empty) < missing:
             return release(members, wanted)
-        ordered = interleave_hosts([*primaries, *sorted(empty, key=lambda member: member.address)])
+        ordered = interleave([*primaries, *sorted(empty, key=lambda member: member.address)])
         recipients = [member for member in ordered if member in empty]
         if state.quorums:  # prefer the nodes that already have replicas for their quorum group
             recipients.sort(key=lambda member: -len(replicas_of(member.node_id, members)))

@@ -23,6 +23,7 @@ from gossamer.ops.cluster.quorum_checks import (
     wait_for_status,
 )
 from gossamer.ops.cluster.search_warnings import warn_before_new_shard
+from gossamer.ops.cluster.spread import distribute
 from gossamer.ops.cluster.view import (
     ClusterView,
     Member,
@@ -31,6 +32,7 @@ from gossamer.ops.cluster.view import (
     format_address,
     join_member,
     join_named,
+    replicas_of,
     settled_view,
 )
 from gossamer.ops.common.client import Refused, Unreachable
@@ -62,11 +64,13 @@ def run_add_node(session: Session, as_replica: bool, primary_id: str) -> int:
             return 1
         others = [member for member in view.members if format_address(member.address) != format_address(new)]
         primary_id = primary_id or str(journaled.get("primary") or "")
-        primary = chosen_primary(session, view, others, primary_id) if primary_id or as_replica else None
-        if primary is None:
+        primary = named_primary(session, view, primary_id) if primary_id else None
+        if primary is None and not as_replica:
             warn_before_new_shard(session, view)
         member = connect_new(session, new)
         with member.connection, stop_on(Refused, Unreachable):
+            if primary is None and as_replica:
+                primary = chosen_primary(session, others, member)
             if not is_empty(member) and journaled.get("id") != member.node_id:
                 raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
             session.document["node"] = {"id": member.node_id, "address": str(member)}
@@ -84,15 +88,19 @@ def run_add_node(session: Session, as_replica: bool, primary_id: str) -> int:
         return 0
 
 
-def chosen_primary(session: Session, view: ClusterView, others: list[Member], primary_id: str) -> Member:
-    """The primary for a new replica: the one that was named, or the one with the fewest replicas."""
-    if primary_id:
-        member = view.find(primary_id)
-        if member is None or not member.is_primary:
-            raise Stop(f"[ERR] No such {session.primary} ID {primary_id}")
-        return member
-    primaries = [member for member in others if member.is_primary]
-    chosen = min(primaries, key=lambda member: len(view.replicas_of(member.node_id)))
+def named_primary(session: Session, view: ClusterView, primary_id: str) -> Member:
+    member = view.find(primary_id)
+    if member is None or not member.is_primary:
+        raise Stop(f"[ERR] No such {session.primary} ID {primary_id}")
+    return member
+
+
+def chosen_primary(session: Session, others: list[Member], new: Member) -> Member:
+    """The primary for a new replica: one with the fewest replicas, and the fewest nodes near the new one."""
+    for member in [*others, new]:
+        member.locate()
+    shards = [[member, *replicas_of(member.node_id, others)] for member in others if member.is_primary]
+    chosen = shards[distribute(shards, [new])[0]][0]
     session.print_line(f"Automatically selected {session.primary} {chosen}")
     return chosen
 

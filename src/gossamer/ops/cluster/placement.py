@@ -9,10 +9,10 @@ in sync.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
 from collections.abc import Sequence
 
-from gossamer.ops.cluster.create import spread
+from gossamer.config.group import MEMBERS_MIN
+from gossamer.ops.cluster.spread import Shard, distribute, gain, improving_move, improving_promotion
 from gossamer.ops.cluster.steps import Attach, DesiredLayout, Promote, Release, State, Step, Wait
 from gossamer.ops.cluster.view import Member, replicas_of, serving
 
@@ -73,32 +73,32 @@ def roles_step(
             if replica.node_id in state.misaddressed:
                 why = f"{replica}, which uses an old address of its primary"
                 return Attach(why, replica.node_id, primary.node_id)
-    sizes = [len(replicas) + (primary in kept) for primary, replicas in shards]
-    least_replicated = [
-        primary for (primary, _), size in zip(shards, sizes, strict=True) if size == min(sizes)
-    ]
-    placed = {member.node_id for primary, replicas in shards for member in [primary, *replicas]}
+    groups = [[member for member in [primary, *replicas] if member in kept] for primary, replicas in shards]
+    placed = {member.node_id for group in groups for member in group}
     free = [member for member in kept if member.node_id not in placed]
-    if len(free) >= len(least_replicated):
-        return attach(*spread(least_replicated, free, defaultdict(str))[0])
     if free:
-        return attach_across_machines(free, least_replicated)
+        chosen = zip(free, distribute(groups, free), strict=True)
+        replica, index = min(chosen, key=lambda pair: len(groups[pair[1]]))
+        return attach(replica, shards[index][0])
     if not all_answer:
         return None
-    step: Step | None
-    if min(sizes) <= wanted.replicas < max(sizes) - 1:
-        step = attach_across_machines(shards[sizes.index(max(sizes))][1], least_replicated)
-    else:
-        step = vacate(members, kept, shards) or (spread_step(shards) if state.is_stable else None)
+    smallest = min(map(len, groups))
+    if smallest <= wanted.replicas < max(map(len, groups)) - 1:
+        moves = [
+            (gain(replica, source, target), replica, primary)
+            for (_, replicas), source in zip(shards, groups, strict=True)
+            for (primary, _), target in zip(shards, groups, strict=True)
+            if len(source) > wanted.replicas + 1 and len(target) == smallest
+            for replica in replicas
+        ]
+        return once_in_sync(state, members, attach(*max(moves, key=lambda move: move[0])[1:]))
+    return once_in_sync(state, members, vacate(members, kept, shards))
+
+
+def once_in_sync(state: State, members: Sequence[Member], step: Step | None) -> Step | None:
     if step is not None and state.syncing:
         return Wait(f"{', '.join(str(m) for m in members if m.node_id in state.syncing)} is not in sync yet")
     return step
-
-
-def attach_across_machines(replicas: Sequence[Member], primaries: Sequence[Member]) -> Attach:
-    """Attach one of the replicas to one of the primaries, on different machines if possible."""
-    pairs = [(replica, primary) for replica in replicas for primary in primaries]
-    return attach(*min(pairs, key=lambda pair: pair[0].machine == pair[1].machine))
 
 
 def vacate(members: Sequence[Member], kept: Sequence[Member], shards: Shards) -> Step | None:
@@ -114,23 +114,34 @@ def vacate(members: Sequence[Member], kept: Sequence[Member], shards: Shards) ->
     return None
 
 
-def spread_step(shards: Shards) -> Step | None:
-    """The next step to spread out nodes that failovers and rescheduling have put on one machine.
+def can_spare_one(state: State, shard: Shard, wanted: DesiredLayout) -> bool:
+    """Whether a replica may leave a shard for a better spread.
 
-    Applies only if all nodes announce their machine.
+    A shard that gets no other replica for it must keep a replica, or a whole quorum. One that does must keep a
+    majority. An only replica leaves only if it is on its primary's machine: no exchange could fix that otherwise.
     """
-    if not all(member.named_machine for primary, replicas in shards for member in [primary, *replicas]):
+    if len(shard) > wanted.replicas + 1:
+        return len(shard) > (MEMBERS_MIN if state.quorums else 2)
+    if state.quorums:
+        return len(shard) >= MEMBERS_MIN
+    return len(shard) > 2 or shard[0].machine == shard[-1].machine
+
+
+def spread_step(state: State, members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
+    """The next step to spread out nodes that failovers and rescheduling have put on one machine or in one zone.
+
+    Only call this when there is nothing else to do. Applies only if all nodes announce their machine. If the step
+    leaves a shard with too few replicas, `roles_step` completes the exchange with the best move that it finds. So
+    each exchange lowers the crowding, and the repair ends.
+    """
+    shards = [[primary, *replicas] for primary, replicas in shards_of(members, staying(members, wanted))]
+    if not state.is_stable or state.open_s or not all(m.named_machine for shard in shards for m in shard):
         return None
-    for primary, replicas in shards:
-        if {replica.machine for replica in replicas} == {primary.machine}:
-            for other, theirs in shards:  # one of `theirs` is attached to `primary` in the next step
-                if other.machine != primary.machine and any(m.machine != primary.machine for m in theirs):
-                    return attach(replicas[0], other)
-    load = Counter(primary.machine for primary, _ in shards)
-    for primary, replicas in shards:
-        for replica in replicas:
-            if load[primary.machine] - load[replica.machine] > 1:
-                return Promote(
-                    f"{replica}, because {primary.machine} has too many primaries", replica.node_id
-                )
+    is_full = all(len(shard) > wanted.replicas for shard in shards)
+    if is_full and (move := improving_move(shards, lambda shard: can_spare_one(state, shard, wanted))):
+        why = f"{move[0]} to {move[1]}, to spread the shards over machines and zones"
+        return once_in_sync(state, members, Attach(why, move[0].node_id, move[1].node_id))
+    if replica := improving_promotion(shards):
+        why = f"{replica}, to spread the primaries over machines and zones"
+        return once_in_sync(state, members, Promote(why, replica.node_id))
     return None

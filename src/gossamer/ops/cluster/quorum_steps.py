@@ -12,7 +12,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gossamer.config.group import MEMBERS_MIN
-from gossamer.ops.cluster.placement import attach_across_machines, shards_of, staying
+from gossamer.ops.cluster.placement import attach, shards_of, staying
+from gossamer.ops.cluster.spread import distribute, gain
 from gossamer.ops.cluster.steps import (
     Attach,
     DesiredLayout,
@@ -68,15 +69,25 @@ def found_groups(
     shards = shards_of(members, kept)
     primaries = {primary.node_id for primary in [*recipients, *serving(members)]}
     free = [m for m in kept if m.node_id not in primaries and m.me.primary not in primaries]
-    surplus = [m for _, replicas in shards if len(replicas) > wanted.replicas for m in replicas]
-    for recipient in recipients:
+    groups = [[p, *replicas_of(p.node_id, kept)] for p in [*recipients, *serving(members)]]
+    planned = distribute(groups, free)
+    spare = [
+        (m, [primary, *replicas])
+        for primary, replicas in shards
+        if len(replicas) > wanted.replicas
+        for m in replicas
+    ]
+    for index, recipient in enumerate(recipients):
         status, replicas = state.quorums.get(recipient.node_id), replicas_of(recipient.node_id, members)
         if status is None:
             continue
         if status.group and not replicas:
             return Release(f"{recipient}, whose former shard is gone", recipient.node_id)
-        if len(replicas) < max(wanted.replicas, MEMBERS_MIN - 1) and (free or surplus):
-            return attach_across_machines(free or surplus, [recipient])
+        if len(replicas) < max(wanted.replicas, MEMBERS_MIN - 1) and (free or spare):
+            own = [member for member, chosen in zip(free, planned, strict=True) if chosen == index]
+            candidates: list[tuple[Member, list[Member]]] = [(member, []) for member in own or free] or spare
+            gains = [gain(member, source, groups[index]) for member, source in candidates]
+            return attach(candidates[gains.index(max(gains))][0], recipient)
     return incomplete_quorum(state, members, recipients)
 
 

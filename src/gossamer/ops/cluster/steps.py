@@ -41,7 +41,7 @@ class State:
     is_balancing: bool = False  # the agent's last step moved slots
     misaddressed: frozenset[str] = frozenset()  # ids of replicas that use an old address of their primary
     syncing: frozenset[str] = frozenset()  # ids of replicas without a working link to their primary
-    is_stable: bool = False  # no role has changed lately, so no pod is stepping down
+    is_stable: bool = False  # no role or machine has changed lately, so no drain is under way
     absent_s: dict[str, float] = field(default_factory=dict)  # id of a node -> how long it has not answered
     statuses: dict[str, ReplicationStatus] = field(default_factory=dict)  # by node id
     quorums: dict[str, QuorumStatus] = field(default_factory=dict)  # id of a node -> its quorum status

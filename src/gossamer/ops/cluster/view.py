@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.base.info import info_fields, number_in
+from gossamer.ops.cluster.host_loss import announced_place
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, text_of
 from gossamer.ops.common.discovery import OTHER_SERVER, DiscoveredNode, parse_nodes, unowned_slots
 from gossamer.ops.common.session import Session, Stop, stop_on
@@ -87,6 +88,7 @@ class Member(ConnectedServer):
     # all nodes as this one sees them, itself included
     known: list[DiscoveredNode] = field(default_factory=list)
     named_machine: str = ""  # the machine on which its pod runs, if the node announces it
+    zone: str = ""
 
     @property
     def machine(self) -> str:
@@ -171,6 +173,12 @@ class Member(ConnectedServer):
         """Ask the node again how it sees the cluster, and keep the answer."""
         self.known = parse_nodes(text_of(self.cluster("NODES")), self.address)
         self.me = next(node for node in self.known if "myself" in node.flags)
+
+    def locate(self) -> None:
+        """Ask the node for its machine and zone. Without an answer, each address counts as a machine."""
+        self.named_machine = announced_place(self.connection).machine
+        with suppress(Refused):
+            self.zone = self.info("server").get("availability_zone", "")
 
     def slots(self) -> set[int]:
         return set(slots_of(self.me))

@@ -44,11 +44,12 @@ class ServiceLookup(Lookup):
 
     def addresses(self) -> set[Address]:
         try:
-            found = self.api.addresses(self.address.host.partition(".")[0])
+            found = self.api.endpoints(self.address.host.partition(".")[0])
         except ApiError as error:
             self.log_problem(f"asking DNS instead: {error}")
-            found = set()
-        return {Address(ip, self.address.port) for ip in found} or super().addresses()
+            found = []
+        self.zones.update({each.node: each.zone for each in found if each.zone})
+        return {Address(each.ip, self.address.port) for each in found} or super().addresses()
 
 
 class AgentPod:

@@ -10,6 +10,7 @@ import json
 import os
 import ssl
 from contextlib import closing
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -25,6 +26,15 @@ class ApiError(Exception):
     def __init__(self, text: str, status: int = 0) -> None:
         super().__init__(f"Kubernetes API: {text}")
         self.status = status
+
+
+@dataclass(frozen=True)
+class Endpoint:
+    """A pod of a Service. The node and the zone may be empty."""
+
+    ip: str
+    node: str
+    zone: str
 
 
 class Api:
@@ -65,11 +75,15 @@ class Api:
         """Set a pod's label. An empty value removes it."""
         self.request("PATCH", "api/v1", f"pods/{pod}", {"metadata": {"labels": {key: value or None}}})
 
-    def addresses(self, service: str) -> set[str]:
-        """The IP addresses of a Service's pods, ready or not."""
+    def endpoints(self, service: str) -> list[Endpoint]:
+        """A Service's pods, ready or not."""
         path = f"endpointslices?labelSelector=kubernetes.io/service-name%3D{service}"
         slices = self.request("GET", "apis/discovery.k8s.io/v1", path)["items"]
-        return {endpoint["addresses"][0] for each in slices for endpoint in each.get("endpoints") or []}
+        return [
+            Endpoint(endpoint["addresses"][0], endpoint.get("nodeName") or "", endpoint.get("zone") or "")
+            for each in slices
+            for endpoint in each.get("endpoints") or []
+        ]
 
     def replicas(self, statefulset: str) -> int:
         scale = self.request("GET", "apis/apps/v1", f"statefulsets/{statefulset}/scale")

@@ -1,0 +1,46 @@
+"""The rules of `gossamer doctor` for servers that share a machine.
+
+A pod announces its Kubernetes node. For any other server, the host in its address stands for the machine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from gossamer.ops.admin.finding import Finding
+from gossamer.ops.cluster.host_loss import NODE_NAME, Place, place_in, risks
+from gossamer.ops.common.targets import parse_address
+from gossamer.ops.monitor.alerts import WARNING
+from gossamer.ops.monitor.samples import NodeSample
+
+
+def place_of(node: NodeSample, settings: Mapping[str, Mapping[str, str]]) -> Place:
+    announced = place_in(settings.get(node.address, {}).get(NODE_NAME, ""))
+    return announced if announced.machine else Place(node.address, parse_address(node.address).host)
+
+
+def shared_hosts(
+    primary: NodeSample, replicas: Sequence[NodeSample], settings: Mapping[str, Mapping[str, str]]
+) -> Iterator[Finding]:
+    """Find a machine that has all copies of a shard, or so many members of its quorum that the rest is no majority."""
+    nodes = [primary, *replicas]
+    places = [place_of(node, settings) for node in nodes]
+    for risk in risks(places, needs_majority=False):
+        yield Finding(
+            WARNING, "same-host", primary.address, "All replicas are on their primary's host",
+            f"{risk.describe('servers')} If it fails, all copies of these keys are lost.", risk.remedy(),
+        )  # fmt: skip
+    pods = {
+        node.status.quorum.member_id: place for node, place in zip(nodes, places, strict=True) if place.is_pod
+    }
+    status = primary.status.quorum
+    members = [
+        pods.get(member.member_id) or Place(member.address, member.address.rpartition(":")[0])
+        for member in sorted(status.members, key=lambda member: member.member_id != status.member_id)
+    ]
+    for risk in risks(members, needs_majority=True):
+        if not risk.is_total() or len({place.machine for place in places}) > 1:  # else it is `same-host`
+            yield Finding(
+                WARNING, "quorum-same-host", primary.address, "The failure of one host stops writes",
+                risk.describe("members"), risk.remedy(),
+            )  # fmt: skip
