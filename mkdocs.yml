@@ -29,6 +29,7 @@ nav:
       - TLS: tls.md
       - Deployment: deployment.md
       - Kubernetes: kubernetes.md
+      - From Bitnami: bitnami.md
   - Modules:
       - Overview: modules.md
       - JSON: json.md
