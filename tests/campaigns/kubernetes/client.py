@@ -26,9 +26,9 @@ class ReplyError(Exception):
 
 
 class Connection:
-    def __init__(self, host, user="default", password=None):
-        self.socket = socket.create_connection((host, 6379), 1)
-        self.socket.settimeout(15)
+    def __init__(self, host, user="default", password=None, address=None, timeout_s=15):
+        self.socket = socket.create_connection((address or host, 6379), 1)
+        self.socket.settimeout(timeout_s)
         if os.path.exists("/run/tls") and "PLAIN" not in os.environ:
             context = ssl.create_default_context(cafile="/run/tls/ca.crt")
             self.socket = context.wrap_socket(self.socket, server_hostname=host)
@@ -60,15 +60,16 @@ class Connection:
 class Client:
     """Follows MOVED and ASK, and remembers nothing of them."""
 
-    def __init__(self, seed):
+    def __init__(self, seed, connect=Connection):
         self.seed = seed
+        self.connect = connect
         self.connections = {}
 
     def call(self, *words):
         host, is_asking = self.seed, False
         for _ in range(5):
             if host not in self.connections:
-                self.connections[host] = Connection(host)
+                self.connections[host] = self.connect(host)
             try:
                 if is_asking:
                     self.connections[host].call("ASKING")
@@ -86,8 +87,10 @@ def value_of(number):
 
 
 def write(host):
-    client, connected_s, number, acknowledged = Client(host), time.monotonic(), 0, 0
-    with RECORD.open("w", buffering=1) as record:
+    earlier = RECORD.read_text().splitlines() if RECORD.exists() else []
+    number = int(earlier[-1].split()[0]) if earlier else 0
+    client, connected_s, acknowledged = Client(host), time.monotonic(), len(earlier)
+    with RECORD.open("a", buffering=1) as record:
         while True:
             number += 1
             if time.monotonic() - connected_s > RECONNECT_S:
@@ -104,12 +107,12 @@ def write(host):
                 time.sleep(0.1)
 
 
-def read_all(host, numbers):
+def read_all(host, numbers, prefix="k:"):
     """In pipelines. Any error but MOVED ends the program, and the caller tries again."""
     connection, values, moved = Connection(host), {}, {}
     for start in range(0, len(numbers), 200):
         for number in numbers[start : start + 200]:
-            connection.send("GET", f"k:{number}")
+            connection.send("GET", f"{prefix}{number}")
         for number in numbers[start : start + 200]:
             try:
                 values[number] = connection.read()
@@ -118,15 +121,22 @@ def read_all(host, numbers):
                     raise
                 moved.setdefault(str(error).split()[2].rpartition(":")[0], []).append(number)
     for other, rest in moved.items():
-        values |= read_all(other, rest)
+        values |= read_all(other, rest, prefix)
     return values
+
+
+def own_keys(pod):
+    connection = Connection(pod)
+    if any(connection.call("CONFIG", "GET", "group-members")[1:]):
+        connection.call("READONLY")  # or a member forwards the command to the primary
+    return connection.call("KEYS", "k:*")
 
 
 def verify(host, *pods):
     rows = [line.split() for line in RECORD.read_text().split("\n")[:-1]]
     values = read_all(host, [int(number) for number, _ in rows])
     lost = sorted(number for number, value in values.items() if value != value_of(number))
-    copies = Counter(key for pod in pods for key in Connection(pod).call("KEYS", "k:*"))
+    copies = Counter(key for pod in pods for key in own_keys(pod))
     kept = {int(number) for number, _ in rows} - set(lost)
     fewest = min((copies[f"k:{number}"] for number in kept), default=0)
     print(json.dumps({"times": [float(at) for _, at in rows], "lost": lost, "copies": fewest}))

@@ -17,7 +17,7 @@ from support.servers import wait_until
 
 PROJECT = Path(__file__).resolve().parents[3]
 CHART = PROJECT / "deploy" / "helm" / "gossamer"
-RELEASED = "9758c4f"
+RELEASED = "01fcf96c"  # 0.3.0
 WAIT_LIMIT_S = 600
 SMALL = {"requests": {"cpu": "20m", "memory": "64Mi"}}  # so that any topology fits on two cores
 
@@ -39,9 +39,12 @@ class Kube:
     prefix: Sequence[str] = ()
     programs: Path | None = None
     namespace: str = "default"
+    helm: Path | None = None  # instead of the usual one
 
     def run(self, program: str, *words: object, text: str | None = None) -> str:
         path = self.programs / program if self.programs else program
+        if program == "helm" and self.helm:
+            path = self.helm
         command = [*self.prefix, path, "--kubeconfig", self.kubeconfig, "--namespace", self.namespace, *words]
         environment = {
             name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")
@@ -135,13 +138,20 @@ class Release:
     values: dict[str, Any]
     password: str = ""
     lost: set[int] = field(default_factory=set)  # by earlier scenarios
+    lost_at_s: set[float] = field(default_factory=set)  # the same for the probes, by time of acknowledgement
     longest_gap_s: float = 0.0  # between two acknowledged writes, in the last one
 
     @property
     def topology(self) -> str:
         return self.values["topology"]
 
+    @property
+    def is_quorum(self) -> bool:
+        return self.topology == "group" or self.values.get("durability") == "quorum"
+
     def copies(self) -> int:
+        if self.topology == "group":
+            return self.values.get("group", {}).get("members", 3)
         default = {"standalone": 0, "sentinel": 2, "cluster": 1}[self.topology]
         return 1 + self.values.get(self.topology, {}).get("replicas", default)
 
@@ -180,26 +190,38 @@ class Release:
             for pod in pods
         )
 
+    def servers(self) -> dict[str, dict[str, Any]]:
+        """The servers' pods by name, without those that are being deleted."""
+        pods = self.kube.get("pods", "-l", f"app={self.name}")["items"]
+        return {pod["metadata"]["name"]: pod for pod in pods if "deletionTimestamp" not in pod["metadata"]}
+
+    def nodes(self) -> dict[str, str]:
+        """By pod."""
+        return {name: pod["spec"].get("nodeName", "") for name, pod in self.servers().items()}
+
     def owns(self, item: dict[str, Any]) -> bool:
         app = item["metadata"].get("labels", {}).get("app")
         return app in (self.name, f"{self.name}-sentinel", f"{self.name}-agent")
 
     # -- the client -----------------------------------------------------------------------------------------
 
-    def start_client(self) -> None:
-        name = f"{self.name}-client"
-        source = Path(__file__).with_name("client.py").read_text()
-        self.kube.apply(resource("ConfigMap", name, data={"client.py": source}))
-        volumes = {"/client": {"configMap": {"name": name}}}
+    def client_spec(self, program: str) -> dict[str, Any]:
+        """A pod in which `program` writes. Its records outlast a restart of its node."""
+        volumes = {"/client": {"configMap": {"name": f"{self.name}-client"}}, "/tmp": {"emptyDir": {}}}
         if self.values.get("tls"):
             volumes["/run/tls"] = {"secret": {"secretName": f"{self.name}-tls"}}
-        command = ["python", "/client/client.py", "write", self.name]
-        self.kube.apply(resource("Pod", name, spec=pod_spec(self.image, command, volumes)))
+        return pod_spec(self.image, ["python", f"/client/{program}", "write", self.name], volumes)
+
+    def start_client(self) -> None:
+        name = f"{self.name}-client"
+        sources = {file: Path(__file__).with_name(file).read_text() for file in ("client.py", "probe.py")}
+        self.kube.apply(resource("ConfigMap", name, data=sources))
+        self.kube.apply(resource("Pod", name, spec=self.client_spec("client.py")))
         wait(lambda: self.set_password(self.secret("REDISCLI_AUTH")) or True, "the client")
 
-    def set_password(self, password: str) -> None:
+    def set_password(self, password: str, pod: str = "") -> None:
         script = "cat > /tmp/new && mv /tmp/new /tmp/password"
-        self.kube("exec", "-i", f"{self.name}-client", "--", "sh", "-c", script, text=password)
+        self.kube("exec", "-i", pod or f"{self.name}-client", "--", "sh", "-c", script, text=password)
         self.password = password
 
     def client(self, *words: object) -> str:
@@ -208,8 +230,25 @@ class Release:
     def call(self, pod: str, *words: object) -> str:
         return self.client("call", self.host(pod), "default", self.password, *words)
 
+    def is_primary(self, pod: str) -> bool:
+        return self.call(pod, "ROLE").startswith("['master'")
+
     def primary(self) -> str:
-        return next(pod for pod in self.pods() if self.call(pod, "ROLE").startswith("['master'"))
+        return next(filter(self.is_primary, self.pods()))
+
+    def hand_over(self, pod: str) -> None:
+        """Make the pod a primary."""
+        if self.is_primary(pod):
+            return
+        if self.topology == "cluster":
+            assert self.call(pod, "CLUSTER", "FAILOVER") == "OK"
+        else:
+            is_group = self.topology == "group"
+            target = f"{self.name}:6379" if is_group else f"sentinel://{self.name}-sentinels/mymaster"
+            options = ["--yes", "--to", self.host(pod), f"--pass={self.password}"]
+            options += ["--cacert=/run/tls/ca.crt"] if self.values.get("tls") else []
+            self.kube("exec", f"{self.name}-client", "--", "gossamer", "failover", target, *options)
+        wait(lambda: self.is_primary(pod), f"{pod} to be a primary")
 
     def settle(self) -> None:
         wait(lambda: self.is_rolled_out() and float(self.client("last")) < 1, "all pods, and writes")

@@ -1,7 +1,7 @@
 """`make kubernetes`: the chart's scenarios on real Kubernetes, under a client whose acknowledged writes are read back.
 
-By default it builds the image, and starts a node in namespaces of its own. With --kubeconfig it uses that cluster
-instead, where it creates and deletes namespaces named gossamer-*.
+By default it builds the image, and starts three nodes in namespaces of their own. With --kubeconfig it uses that
+cluster instead, where it creates and deletes namespaces named gossamer-*, and skips the faults of nodes.
 """
 
 from __future__ import annotations
@@ -11,15 +11,22 @@ import os
 import secrets
 import sys
 import time
-from contextlib import nullcontext
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, nullcontext
+from functools import partial
+from itertools import compress
 from pathlib import Path
 
-from campaigns.kubernetes import local_node, scenarios
-from campaigns.kubernetes.kube import PROJECT, Kube, Release
+from campaigns.kubernetes import faults, local_nodes, scenarios
+from campaigns.kubernetes.faults import FAULTS
+from campaigns.kubernetes.kube import PROJECT, RELEASED, Kube, Release
 from campaigns.kubernetes.scenarios import Setting
 
 VARIANTS = {
     "standalone": {"topology": "standalone"},
+    "group": {"topology": "group"},
+    "group-tls": {"topology": "group", "tls": {"enabled": True}},
     "sentinel": {"topology": "sentinel"},
     "cluster": {"topology": "cluster"},
     "sentinel-quorum": {"topology": "sentinel", "durability": "quorum", "tls": {"enabled": True}},
@@ -30,9 +37,13 @@ VARIANTS = {
         "tls": {"enabled": True},
     },
 }
-SCENARIOS = """delete_primary delete_all delete_all_and_volume torn_aof rolling_restart scale rotate_password
-replace_password renew_certificate reinstall metrics restore upgrade""".split()
-NEED_REPLICAS = ("delete_all_and_volume", "scale")
+SCENARIOS = (
+    """placement delete_primary delete_all delete_all_and_volume torn_aof rolling_restart scale rotate_password
+replace_password renew_certificate reinstall metrics restore convert scale_with_helm_3 upgrade""".split()
+    + list(FAULTS)
+)
+NEED_REPLICAS = ("delete_all_and_volume", "scale", "scale_with_helm_3")
+OWN_RELEASE = ("convert", "scale_with_helm_3", "upgrade")
 
 
 def options() -> argparse.Namespace:
@@ -40,14 +51,19 @@ def options() -> argparse.Namespace:
     parser.add_argument("--variants", default=",".join(VARIANTS))
     parser.add_argument("--scenarios", default=",".join(SCENARIOS), help="`install` precedes them")
     parser.add_argument("--repeat", type=int, default=5, help="runs of delete_all_and_volume")
+    parser.add_argument("--together", action="store_true", help="all variants share each fault of a node")
     parser.add_argument("--wheel", help="install this wheel in the image instead of compiling")
     parser.add_argument("--interpreted", action="store_true", help="compile nothing")
-    parser.add_argument("--attach", action="store_true", help="use the node that --node-only runs")
-    parser.add_argument("--node-only", action="store_true", help="start the node, and wait for Ctrl-C")
+    parser.add_argument("--attach", action="store_true", help="use the nodes that --node-only runs")
+    parser.add_argument(
+        "--reload", action="store_true", help="with --attach: take ops/ and cli/ from the working tree"
+    )
+    parser.add_argument("--node-only", action="store_true", help="start the nodes, and wait for Ctrl-C")
     parser.add_argument("--kubeconfig", type=Path, help="use this cluster; needs helm, kubectl and --image")
     parser.add_argument("--image", default="gossamer:current")
     parser.add_argument("--released-image", default="", help="with --kubeconfig, for `upgrade`")
     parser.add_argument("--store", default="", help="with --kubeconfig, for `restore`; $AWS_* is passed on")
+    parser.add_argument("--helm-3", type=Path, help="the program for `scale_with_helm_3`")
     given = parser.parse_args()
     for names, known in ((given.variants, VARIANTS), (given.scenarios, [*SCENARIOS, "install"])):
         if unknown := set(names.split(",")) - set(known):
@@ -55,33 +71,78 @@ def options() -> argparse.Namespace:
     return given
 
 
-def run_in_namespace(kube: Kube, variant: str, names: list[str], image: str, setting: Setting) -> bool:
-    """Stops at the first failure, and keeps the pods' logs."""
+@contextmanager
+def new_release(kube: Kube, variant: str, image: str) -> Iterator[Release]:
     kube = kube.new_namespace(f"gossamer-{variant}-{secrets.token_hex(2)}")
-    release = Release(kube, "redis", image, VARIANTS[variant])
     try:
-        for name in names:
-            started_s = time.monotonic()
-            try:
-                figures = getattr(scenarios, name)(release, setting)
-            except AssertionError as error:
-                path = PROJECT / "build" / f"{kube.namespace}.log"
-                path.parent.mkdir(exist_ok=True)
-                path.write_text(release.logs())
-                print(f"{variant} {name}: FAILED: {error}\nlogs: {path}", flush=True)
-                return False
-            print(f"{variant} {name}: {figures} ({time.monotonic() - started_s:.0f} s)", flush=True)
-        return True
+        yield Release(kube, "redis", image, VARIANTS[variant])
     finally:
         kube("delete", "namespace", kube.namespace)
+
+
+def report(variant: str, name: str, release: Release, scenario: Callable[[], str]) -> bool:
+    """Prints the figures, or the failure; then it keeps the pods' logs."""
+    started_s = time.monotonic()
+    try:
+        figures = scenario()
+    except AssertionError as error:
+        path = PROJECT / "build" / f"{release.kube.namespace}-{name}.log"
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(release.logs())
+        print(f"{variant} {name}: FAILED: {error}\nlogs: {path}", flush=True)
+        return False
+    print(f"{variant} {name}: {figures} ({time.monotonic() - started_s:.0f} s)", flush=True)
+    return True
+
+
+def run_in_namespace(kube: Kube, variant: str, names: list[str], image: str, setting: Setting) -> bool:
+    """Stops at the first failure."""
+    with new_release(kube, variant, image) as release:
+        return all(
+            report(variant, name, release, partial(getattr(scenarios, name), release, setting))
+            for name in names
+        )
+
+
+def run_faults(kube: Kube, variants: list[str], names: list[str], image: str, setting: Setting) -> bool:
+    """The variants go through each fault together."""
+    with ExitStack() as stack, ThreadPoolExecutor(len(variants)) as pool:
+        releases = {variant: stack.enter_context(new_release(kube, variant, image)) for variant in variants}
+
+        def for_each(name: str, scenario: Callable[[Release], str]) -> list[bool]:
+            return list(
+                pool.map(
+                    lambda each: report(each, name, releases[each], partial(scenario, releases[each])),
+                    releases,
+                )
+            )
+
+        results = for_each("install", partial(scenarios.install, setting=setting))
+        releases = dict(compress(releases.items(), results))
+        for release in releases.values():
+            faults.start_probes(release)
+        for name in names if releases else ():
+            try:
+                outage = faults.cause(FAULTS[name], list(releases.values()))
+            except AssertionError as error:
+                for_each(name, partial(fail, error))
+                return False
+            results += for_each(name, partial(faults.judge, outage=outage))
+        return all(results)
+
+
+def fail(error: AssertionError, release: Release) -> str:
+    raise error
 
 
 def applies(name: str, variant: str) -> bool:
     if name == "renew_certificate":
         return "tls" in VARIANTS[variant]
-    if name == "upgrade":  # the last release has no quorum; the other variants switch to it after the upgrade
-        return "durability" not in VARIANTS[variant]
-    return name != "install" and not (variant == "standalone" and name in NEED_REPLICAS)
+    if name == "upgrade":  # the other variants switch to quorum after the upgrade
+        return variant in ("standalone", "sentinel", "cluster")
+    if name in ("convert", "placement"):
+        return VARIANTS[variant]["topology"] == ("sentinel" if name == "convert" else "cluster")
+    return name not in ("install", *FAULTS) and not (variant == "standalone" and name in NEED_REPLICAS)
 
 
 def run_variant(kube: Kube, variant: str, given: argparse.Namespace, setting: Setting) -> bool:
@@ -89,11 +150,16 @@ def run_variant(kube: Kube, variant: str, given: argparse.Namespace, setting: Se
     for name in given.scenarios.split(","):
         if name == "restore" and not setting.store or name == "upgrade" and not setting.released_image:
             print(f"{variant} {name}: skipped without --store or --released-image")
+        elif name == "scale_with_helm_3" and not setting.helm_3:
+            print(f"{variant} {name}: skipped without --helm-3")
         elif applies(name, variant):
             names += [name] * (given.repeat if name == "delete_all_and_volume" else 1)
-    runs = (
-        [["install", *(name for name in names if name != "upgrade")]] if given.scenarios != "upgrade" else []
-    )
+    shared = [name for name in names if name not in OWN_RELEASE]
+    runs = [["install", *shared]] if shared or "install" in given.scenarios.split(",") else []
+    if "convert" in names:
+        runs.append(["install", "convert"])
+    if "scale_with_helm_3" in names:
+        runs.append(["scale_with_helm_3"])
     if "upgrade" in names:
         runs.append(["upgrade"] if variant == "standalone" else ["upgrade", "adopt", "switch_durability"])
     return all([run_in_namespace(kube, variant, each, given.image, setting) for each in runs])
@@ -101,19 +167,21 @@ def run_variant(kube: Kube, variant: str, given: argparse.Namespace, setting: Se
 
 def main() -> int:
     given = options()
-    setting = Setting("gossamer:released", "s3://backups", local_node.S3)
+    setting = Setting(
+        f"gossamer:{RELEASED}", "s3://backups", local_nodes.S3, given.helm_3 or local_nodes.HELM_3
+    )
     if given.kubeconfig:
         environment = {name: value for name, value in os.environ.items() if name.startswith("AWS_")}
-        setting = Setting(given.released_image, given.store, environment)
+        setting = Setting(given.released_image, given.store, environment, given.helm_3)
         cluster = nullcontext(Kube(given.kubeconfig))
     elif given.attach:
-        cluster = nullcontext(local_node.running_node())
-    elif reason := local_node.why_impossible():
+        cluster = nullcontext(local_nodes.running())
+    elif reason := local_nodes.why_impossible():
         print(f"skipped: {reason}. --kubeconfig runs the scenarios on a cluster of yours, such as kind's.")
         return 0
     else:
-        local_node.prepare(given.wheel, not given.interpreted)
-        cluster = local_node.node()
+        local_nodes.prepare(given.wheel, not given.interpreted)
+        cluster = local_nodes.started()
     with cluster as kube:
         if given.node_only:
             print(
@@ -121,9 +189,19 @@ def main() -> int:
                 flush=True,
             )
             time.sleep(86400)
-        return (
-            0 if all([run_variant(kube, each, given, setting) for each in given.variants.split(",")]) else 1
-        )
+        if given.reload:
+            local_nodes.reload()
+        if not given.kubeconfig and "upgrade" in given.scenarios.split(","):
+            local_nodes.load_released(not given.interpreted)
+        variants = given.variants.split(",")
+        results = [run_variant(kube, each, given, setting) for each in variants]
+        names = [name for name in given.scenarios.split(",") if name in FAULTS]
+        if names and given.kubeconfig:
+            print(f"{', '.join(names)}: skipped with --kubeconfig, since they break nodes")
+        elif names:
+            for batch in [variants] if given.together else [[each] for each in variants]:
+                results.append(run_faults(kube, batch, names, given.image, setting))
+        return 0 if all(results) else 1
 
 
 if __name__ == "__main__":

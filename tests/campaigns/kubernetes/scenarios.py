@@ -9,7 +9,7 @@ import shutil
 import subprocess
 import tempfile
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from campaigns.kubernetes.kube import (
@@ -46,12 +46,11 @@ class Setting:
     released_image: str
     store: str
     store_environment: dict[str, str]
+    helm_3: Path | None
 
 
 def unplanned_loss(release: Release) -> int:
-    return (
-        0 if release.topology == "standalone" or release.values.get("durability") == "quorum" else CRASH_LOSS
-    )
+    return 0 if release.topology == "standalone" or release.is_quorum else CRASH_LOSS
 
 
 def install(release: Release, setting: Setting) -> str:
@@ -120,26 +119,80 @@ def torn_aof(release: Release, setting: Setting) -> str:
 def scale(release: Release, setting: Setting) -> str:
     """Up, and down again with a primary on a pod that is removed; in a cluster, the shards and then the replicas."""
     started_s = time.time()
-    name = "shards" if release.topology == "cluster" else "replicas"
-    usual = 3 if release.topology == "cluster" else release.copies() - 1
-    release.helm({release.topology: {name: usual + 1}})
+    name, usual = {
+        "cluster": ("shards", 3),
+        "group": ("members", release.copies()),
+        "sentinel": ("replicas", release.copies() - 1),
+    }[release.topology]
+    resize(release, name, usual + 1)
     release.verify(started_s)
-    if release.topology == "sentinel":
-        target = f"sentinel://{release.name}-sentinels/mymaster"
-        options = ["--yes", "--to", release.host(release.pods()[-1]), f"--pass={release.password}"]
-        options += ["--cacert=/run/tls/ca.crt"] if release.values.get("tls") else []
-        release.kube("exec", f"{release.name}-client", "--", "gossamer", "failover", target, *options)
-    release.helm({release.topology: {name: usual}})
+    if release.topology != "cluster":
+        release.hand_over(release.pods()[-1])
+    resize(release, name, usual)
     if release.topology == "cluster":
         replicas = release.copies() - 1
         for count in (replicas + 1, replicas):
             release.verify(started_s)
-            release.helm({"cluster": {"replicas": count}})
+            resize(release, "replicas", count)
     figures = release.verify(started_s)
     release.test()
-    if release.values.get("durability") == "quorum":
+    if release.is_quorum:
         check_members(release)
     return figures
+
+
+def resize(release: Release, name: str, count: int) -> None:
+    """When Helm returns, the new pods are ready, and the others are gone or stopping."""
+    before = set(release.pods())
+    release.helm({release.topology: {name: count}})
+    servers, what = release.servers(), f"Helm did not wait for {name}={count}"
+    assert set(servers) == set(release.pods()), f"{what}: the pods are {sorted(servers)}"
+    for pod in set(servers) - before:
+        statuses = servers[pod]["status"].get("containerStatuses", [{"ready": False}])
+        assert all(status["ready"] for status in statuses), f"{what}: {pod} is not ready"
+
+
+def scale_with_helm_3(release: Release, setting: Setting) -> str:
+    release.kube = replace(release.kube, helm=setting.helm_3)
+    assert release.kube.run("helm", "version", "--short").startswith("v3.")
+    install(release, setting)
+    return scale(release, setting)
+
+
+def convert(release: Release, setting: Setting) -> str:
+    """From Sentinels to a group, which then replaces a primary by itself."""
+    started_s = time.time()
+    release.helm({"topology": "group"})
+    figures = release.verify(started_s)
+    release.test()
+    check_members(release)
+    wait(lambda: not release.kube.get("pods", "-l", f"app={release.name}-sentinel")["items"], "no Sentinels")
+    return f"{figures}; without the primary: {delete_primary(release, setting)}"
+
+
+def shards(release: Release) -> list[list[str]]:
+    """The pods of each shard of a cluster."""
+    members: dict[str, list[str]] = {}
+    for line in release.call(release.pods()[0], "CLUSTER", "NODES").splitlines():
+        identity, address, _, primary = line.split()[:4]
+        pod = address.split(",")[1].partition(".")[0]
+        members.setdefault(identity if primary == "-" else primary, []).append(pod)
+    return list(members.values())
+
+
+def crowded_shards(release: Release) -> list[dict[str, str]]:
+    """Those with two members on one node, as nodes by pod."""
+    nodes = release.nodes()
+    placed = [{pod: nodes.get(pod, "") for pod in shard} for shard in shards(release)]
+    return [shard for shard in placed if len(set(shard.values())) < len(shard)]
+
+
+def placement(release: Release, setting: Setting) -> str:
+    if len(release.kube.get("nodes")["items"]) < release.copies():
+        return "skipped: a shard has more members than there are nodes"
+    crowded = crowded_shards(release)
+    assert not crowded, f"members of a shard share a node: {crowded}"
+    return "the members of each shard are on different nodes"
 
 
 def check_members(release: Release) -> None:

@@ -6,6 +6,7 @@ mkdir -p "${W:?}/dl"
 cd "$W"
 conda() { [ -x "$1/bin/$2" ] || micromamba create -q -y -p "$W/$1" -c conda-forge "${@:3}" </dev/null; }
 conda k8s kubelet kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2 etcd
+conda helm3 helm kubernetes-helm=3.19
 conda dns coredns coredns
 conda s3 weed seaweedfs=4.18
 

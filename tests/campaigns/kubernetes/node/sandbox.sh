@@ -68,8 +68,10 @@ for controller in $controllers unified; do
     if [ $controller = cpuset ]; then
         cat "$parent/cpuset.cpus" >"$cgroup/cpuset.cpus"
         cat "$parent/cpuset.mems" >"$cgroup/cpuset.mems"
+    elif [ $controller = cpu ]; then
+        echo 8192 >"$cgroup/cpu.shares" # with the weight of one process, the API server times out on a busy machine
     elif [ $controller = memory ]; then
-        echo 8G >"$cgroup/memory.limit_in_bytes"
+        echo 12G >"$cgroup/memory.limit_in_bytes"
     fi
 done
 (

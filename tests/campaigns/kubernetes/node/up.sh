@@ -1,22 +1,34 @@
 #!/bin/bash
-# up.sh, as PID 1 of the sandbox: Kubernetes on one node, and an S3 server. Logs are in /k/log; /k/ready appears at the end.
+# up.sh, as PID 1 of the sandbox: a control plane, DNS and an S3 server on 10.200.0.1, and three nodes (node.sh) on the
+# bridge `lan`. Logs are in /k/log; /k/ready appears at the end.
 set -eu
 ip=10.200.0.1
 pki=/etc/kubernetes/pki
-rm -rf /k /etc/kubernetes /var/lib/kubelet /var/lib/cni /var/lib/containerd /var/log/pods
-mkdir -p /k/log /k/s3 /etc/cni/net.d
+rm -rf /k /etc/kubernetes
+mkdir -p /k/log /k/s3 /etc/cni/net.d /var/lib/{kubelet,cni,containerd} /var/log/{pods,containers}
 cd /k
 background() { "${@:2}" >"log/$1" 2>&1 & }
 
-printf '127.0.0.1 localhost\n%s node\n' $ip >/etc/hosts
+printf '127.0.0.1 localhost\n%s control\n' $ip >/etc/hosts
 : >resolv.conf
 [ -s /etc/machine-id ] || openssl rand -hex 16 >/etc/machine-id
-ip link add lan type bridge # without ports: the default route leads nowhere
+ip link add lan type bridge
 ip addr add $ip/24 dev lan
-ip link set lan up
-ip route add default dev lan
-echo 1 >/proc/sys/net/ipv4/ip_forward # both belong to the network namespace
-echo 1 >/proc/sys/net/bridge/bridge-nf-call-iptables
+ip link set lan address 02:00:00:00:00:01 up
+ip route add default dev lan # leads nowhere
+echo 1 >/proc/sys/net/bridge/bridge-nf-call-iptables # of this network namespace: partitions are FORWARD rules
+for n in 1 2 3; do
+    echo "10.200.0.1$n n$n" >>/etc/hosts
+    ip netns add n$n
+    ip link add v$n type veth peer name eth0 netns n$n
+    ip link set v$n master lan up
+    ip -n n$n link set lo up
+    ip -n n$n addr add 10.200.0.1$n/24 dev eth0
+    ip -n n$n link set eth0 up
+    ip -n n$n route add default dev eth0
+    ip route add 10.244.$n.0/24 via 10.200.0.1$n
+    for other in 1 2 3; do [ $other = $n ] || ip -n n$n route add 10.244.$other.0/24 via 10.200.0.1$other; done
+done
 
 cat >containerd.toml <<END
 version = 2
@@ -28,23 +40,12 @@ version = 2
     bin_dir = "/usr/lib/cni"
     conf_dir = "/etc/cni/net.d"
 END
-# 61 addresses, so that they are soon reused.
-cat >/etc/cni/net.d/10-pods.conflist <<END
-{"cniVersion": "1.0.0", "name": "pods", "plugins": [{"type": "bridge", "bridge": "cni0", "isDefaultGateway": true,
- "hairpinMode": true, "ipam": {"type": "host-local", "subnet": "10.244.0.0/26"}}]}
-END
-background containerd containerd -c containerd.toml
-(
-    until ctr version; do sleep 0.5; done
-    for image in /images/*.tar; do ctr -n k8s.io images import "$image"; done
-) >log/import 2>&1 &
-import=$!
 
 cat >kubeadm.yaml <<END
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 localAPIEndpoint: {advertiseAddress: $ip}
-nodeRegistration: {name: node, criSocket: "unix:///run/containerd/containerd.sock"}
+nodeRegistration: {name: control, criSocket: "unix:///run/containerd/containerd.sock"}
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
@@ -54,19 +55,6 @@ END
 for phase in certs kubeconfig; do kubeadm init phase $phase all --config kubeadm.yaml >>log/kubeadm 2>&1; done
 cp /etc/kubernetes/super-admin.conf admin.conf
 export KUBECONFIG=/k/admin.conf
-
-background etcd etcd --data-dir /run/etcd --listen-peer-urls http://127.0.0.1:2380 \
-    --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379
-background apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $ip \
-    --service-cluster-ip-range 10.96.0.0/16 --authorization-mode Node,RBAC --client-ca-file $pki/ca.crt \
-    --tls-cert-file $pki/apiserver.crt --tls-private-key-file $pki/apiserver.key \
-    --service-account-key-file $pki/sa.pub --service-account-signing-key-file $pki/sa.key \
-    --service-account-issuer https://kubernetes.default.svc --kubelet-preferred-address-types InternalIP \
-    --kubelet-client-certificate $pki/apiserver-kubelet-client.crt --kubelet-client-key $pki/apiserver-kubelet-client.key
-until kubectl get --raw /readyz >/dev/null 2>&1; do sleep 1; done
-background controller kube-controller-manager --kubeconfig admin.conf --leader-elect=false --secure-port 0 \
-    --service-account-private-key-file $pki/sa.key --root-ca-file $pki/ca.crt
-background scheduler kube-scheduler --kubeconfig admin.conf --leader-elect=false --secure-port 0
 
 cat >kubelet.yaml <<END
 apiVersion: kubelet.config.k8s.io/v1beta1
@@ -87,16 +75,23 @@ clusterDNS: [$ip]
 clusterDomain: cluster.local
 resolvConf: /k/resolv.conf
 END
-# Private files with the values that the kubelet wants, so that it does not try to set them on the host.
-for setting in vm/overcommit_memory=1 kernel/panic=10 kernel/panic_on_oops=1; do
-    file=/k/sysctl-$(basename ${setting%=*})
-    echo ${setting#*=} >"$file"
-    mount --bind -o ro "$file" /proc/sys/${setting%=*}
-done
-background kubelet kubelet --config kubelet.yaml --kubeconfig /etc/kubernetes/kubelet.conf --node-ip $ip
-background proxy kube-proxy --kubeconfig admin.conf --cluster-cidr 10.244.0.0/24 --proxy-mode iptables --oom-score-adj 0 \
-    --conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0 \
-    --iptables-localhost-nodeports=false
+# A node that is killed starts again, unless it is switched off.
+keep_node() { while :; do [ -e n$1.off ] || bash /scripts/node.sh $1 || true; sleep 1; done; }
+for n in 1 2 3; do background n$n keep_node $n; done
+
+background etcd etcd --data-dir /run/etcd --listen-peer-urls http://127.0.0.1:2380 \
+    --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379
+background apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $ip \
+    --service-cluster-ip-range 10.96.0.0/16 --authorization-mode Node,RBAC --client-ca-file $pki/ca.crt \
+    --tls-cert-file $pki/apiserver.crt --tls-private-key-file $pki/apiserver.key \
+    --service-account-key-file $pki/sa.pub --service-account-signing-key-file $pki/sa.key \
+    --service-account-issuer https://kubernetes.default.svc --kubelet-preferred-address-types InternalIP \
+    --kubelet-client-certificate $pki/apiserver-kubelet-client.crt --kubelet-client-key $pki/apiserver-kubelet-client.key
+until kubectl get --raw /readyz >/dev/null 2>&1; do sleep 1; done
+touch control-plane
+background controller kube-controller-manager --kubeconfig admin.conf --leader-elect=false --secure-port 0 \
+    --service-account-private-key-file $pki/sa.key --root-ca-file $pki/ca.crt
+background scheduler kube-scheduler --kubeconfig admin.conf --leader-elect=false --secure-port 0
 
 # The cache of 30 s exposes stale addresses. The root zone answers NXDOMAIN, as an upstream resolver would.
 echo '. 30 IN SOA ns. root. 1 1 1 1 30' >root.zone
@@ -119,11 +114,11 @@ echo '{"identities": [{"name": "test", "credentials": [{"accessKey": "test", "se
 background s3 weed server -dir /k/s3 -ip $ip -master.telemetry=false -master.volumeSizeLimitMB 64 -volume.max 50 \
     -s3 -s3.config /k/s3.json
 
-# `local` volumes honour fsGroup, unlike hostPath. Each is used once.
+# `local` volumes honour fsGroup, unlike hostPath. Each is used once. Any node can mount it, like network storage.
 {
     echo '{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "kubernetes.io/no-provisioner",
       "metadata": {"name": "local", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}}'
-    for number in $(seq 300); do
+    for number in $(seq 400); do
         mkdir -p /k/pv/$number
         echo '{"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pv'$number'"}, "spec": {
           "storageClassName": "local", "capacity": {"storage": "4Gi"}, "accessModes": ["ReadWriteOnce"],
@@ -131,8 +126,7 @@ background s3 weed server -dir /k/s3 -ip $ip -master.telemetry=false -master.vol
           [{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}]}}}}'
     done
 } | kubectl create -f - >/dev/null
-until kubectl get node node 2>/dev/null | grep -qw Ready; do sleep 1; done
-wait $import
+until [ "$(kubectl get nodes 2>/dev/null | grep -cw Ready)" = 3 ]; do sleep 1; done
 echo 's3.bucket.create -name backups' | weed shell -master $ip:9333 >log/bucket 2>&1
 touch ready
 wait

@@ -1,4 +1,4 @@
-"""A real Kubernetes node in namespaces of its own, with the images of this checkout and of the last release."""
+"""Three real Kubernetes nodes in namespaces of their own, with the images of this checkout and of the last release."""
 
 from __future__ import annotations
 
@@ -8,14 +8,19 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from campaigns.kubernetes.kube import PROJECT, Kube, export_released
+from campaigns.kubernetes.kube import PROJECT, RELEASED, Kube, export_released
+from campaigns.kubernetes.overlay import write_overlay
 from support.servers import wait_until
 
+NODES = ("n1", "n2", "n3")
 SCRIPTS = Path(__file__).parent / "node"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "gossamer" / "kubernetes"
+IMAGES = CACHE / "root/images"
+PID_FILE = CACHE / "control.pid"
+HELM_3 = CACHE / "helm3/bin/helm"
 ENVIRONMENT = os.environ | {"W": str(CACHE), "PROJECT": str(PROJECT), "PYTHON": sys.executable}
 CONTEXT = (
     "LICENSE",
@@ -63,7 +68,7 @@ def build_image(tag: str, wheel: str | None, is_compiled: bool) -> None:
     context = CACHE / "build" / tag
     shutil.rmtree(context, ignore_errors=True)
     context.mkdir(parents=True)
-    if tag == "released":
+    if tag == RELEASED:
         export_released(context)
     else:
         subprocess.run(["cp", "-a", *CONTEXT, context], cwd=PROJECT, check=True)
@@ -79,29 +84,55 @@ def build_image(tag: str, wheel: str | None, is_compiled: bool) -> None:
 
 def prepare(wheel: str | None, is_compiled: bool) -> None:
     subprocess.run([SCRIPTS / "fetch.sh"], env=ENVIRONMENT, check=True)
-    if not (CACHE / "root/images/released.tar").exists():
-        build_image("released", None, is_compiled and not wheel)
     build_image("current", wheel, is_compiled)
 
 
-def running_node() -> Kube:
-    enter = ["nsenter", "--target", (CACHE / "node.pid").read_text().strip(), "--net"]
-    return Kube(CACHE / "root/k/admin.conf", enter, CACHE / "k8s/bin")
+def enter(*namespaces: str) -> list[str]:
+    return ["nsenter", "--target", PID_FILE.read_text().strip(), *namespaces]
+
+
+def control(*words: str) -> None:
+    """An action of node/control.sh."""
+    inside = enter("--net", "--mount", "--pid", "--uts", "--ipc", "--cgroup")
+    command = [*inside, "env", "-i", "PATH=/usr/sbin:/usr/bin", "bash", "/scripts/control.sh", *words]
+    subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
+
+
+def load_released(is_compiled: bool) -> str:
+    """Returns the image's name."""
+    if not (IMAGES / f"{RELEASED}.tar").exists():
+        build_image(RELEASED, None, is_compiled)
+    control("load", RELEASED)
+    return f"gossamer:{RELEASED}"
+
+
+def reload() -> None:
+    """Containers that start from now on have the working tree's uncompiled packages."""
+    write_overlay(IMAGES / "current.tar", "docker.io/library/gossamer:current", IMAGES / "overlay.tar")
+    control("load", "overlay")
+
+
+def running() -> Kube:
+    if not PID_FILE.exists():
+        raise SystemExit("no nodes are running: start them with --node-only")
+    return Kube(CACHE / "root/k/admin.conf", enter("--net"), CACHE / "k8s/bin")
 
 
 @contextmanager
-def node() -> Iterator[Kube]:
-    ready, pid_file = CACHE / "root/k/ready", CACHE / "node.pid"
-    if pid_file.exists():
-        raise SystemExit(f"a node is running already; if not, remove {pid_file}")
+def started() -> Iterator[Kube]:
+    ready = CACHE / "root/k/ready"
+    if PID_FILE.exists():
+        raise SystemExit(f"the nodes are running already; if not, remove {PID_FILE}")
     ready.unlink(missing_ok=True)
     with subprocess.Popen(
-        [SCRIPTS / "sandbox.sh", "node", "bash", "/scripts/up.sh"], env=ENVIRONMENT
+        [SCRIPTS / "sandbox.sh", PID_FILE.stem, "bash", "/scripts/up.sh"], env=ENVIRONMENT
     ) as sandbox:
         try:
-            wait_until(lambda: ready.exists() or sandbox.poll() is not None, 900, "the node", pause_s=1)
-            assert sandbox.poll() is None, f"the node did not start: see {CACHE}/root/k/log"
-            yield running_node()
+            wait_until(lambda: ready.exists() or sandbox.poll() is not None, 900, "the nodes", pause_s=1)
+            assert sandbox.poll() is None, f"the nodes did not start: see {CACHE}/root/k/log"
+            yield running()
         finally:
-            if pid_file.exists():
-                os.kill(int(pid_file.read_text()), signal.SIGKILL)
+            if PID_FILE.exists():
+                with suppress(subprocess.CalledProcessError):
+                    control("heal")  # a frozen process cannot be killed
+                os.kill(int(PID_FILE.read_text()), signal.SIGKILL)
