@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import itertools
 import secrets
-from dataclasses import replace
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
-from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs
-from gossamer.ops.common.discovery import read_cluster
+from gossamer.ops.cluster.host_loss import Place, announced_place, risks
+from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
+from gossamer.ops.common.discovery import parse_nodes, read_cluster
+from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Access, Address
@@ -21,6 +24,16 @@ from gossamer.ops.kubernetes.release import Release, ReleaseError, StatusLog, co
 
 RETRY_S: Final = 2.0
 KEY_TTL_MS: Final = 10_000
+
+
+@dataclass(frozen=True)
+class CheckedServer:
+    """A server that has passed its own checks."""
+
+    place: Place
+    shard: str  # in a cluster, the node ID of its primary
+    is_primary: bool
+    quorum: QuorumStatus
 
 
 def write_and_read(connection: Connection, slots: range | None = None) -> None:
@@ -54,7 +67,7 @@ def check_rules(connection: Connection, name: str, rules: str) -> None:
         connection.call("ACL", "DELUSER", model)
 
 
-def check_server(release: Release, connection: Connection) -> None:
+def check_server(release: Release, connection: Connection) -> CheckedServer:
     status = status_of(connection)
     peer = with_status(Peer(""), status)
     if peer.role != "master" and not peer.is_in_sync:
@@ -63,18 +76,51 @@ def check_server(release: Release, connection: Connection) -> None:
         raise Stop(f"{connection.address} has not switched to durability {release.durability()}")
     for name, rules in release.setting("users").items():
         check_rules(connection, name, rules)
+    shard = shard_of(connection) if release.topology == "cluster" else ""
+    return CheckedServer(announced_place(connection), shard, status.is_primary, status.quorum)
 
 
-def check_once(release: Release, service: Address) -> None:
+def shard_of(connection: Connection) -> str:
+    nodes = parse_nodes(text_of(connection.call("CLUSTER", "NODES")), connection.address)
+    return next(node.primary or node.node_id for node in nodes if "myself" in node.flags)
+
+
+def check_members(servers: Sequence[CheckedServer]) -> None:
+    """Check that the quorum consists of exactly these servers, which means that a scaling has ended."""
+    status = next((server.quorum for server in servers if server.quorum.is_serving), None)
+    if status is None:
+        raise Stop("the quorum has no primary that serves")
+    if status.offline() or status.member_ids() != {server.quorum.member_id for server in servers}:
+        raise Stop(f"the quorum does not consist of the release's {len(servers)} servers: {status.summary()}")
+
+
+def placement_warnings(servers: Sequence[CheckedServer]) -> Iterator[str]:
+    """A line for each Kubernetes node whose loss would stop a shard."""
+    for shard in dict.fromkeys(server.shard for server in servers):
+        own = sorted((each for each in servers if each.shard == shard), key=lambda each: not each.is_primary)
+        what = f"servers of the shard of {own[0].place.name}" if shard else "servers"
+        for risk in risks([each.place for each in own], needs_majority=bool(own[0].quorum.state)):
+            yield f"WARNING: The loss of one node would stop writes. {risk.describe(what)} {risk.remedy()}"
+
+
+def check_once(release: Release, service: Address) -> list[CheckedServer]:
     credentials = Credentials(release)
     access: Access = replace(credentials.access(), user="")
+    servers = []
     for address in release.server_addresses() + release.sentinel_addresses():
         with connect(address, credentials.access()) as connection:
             if address.port == release.servers.port:
-                check_server(release, connection)
+                servers.append(check_server(release, connection))
         for name in release.setting("users"):
             password = credentials.passwords(f"USER_{name}")[0]
             connect(address, replace(access, user=name, password=password)).close()
+    if release.topology in ("group", "sentinel") and release.durability() == "quorum":
+        check_members(servers)
+    check_writes(release, service, access)
+    return servers
+
+
+def check_writes(release: Release, service: Address, access: Access) -> None:
     with connect(service, access) as connection:
         if release.topology != "cluster":
             write_and_read(connection)
@@ -91,10 +137,12 @@ def run_test(release: Release, service: Address, wait_s: float) -> int:
     log_problem = StatusLog()
     for _ in attempts(wait_s, RETRY_S):
         try:
-            check_once(release, service)
+            servers = check_once(release, service)
         except (Unreachable, Refused, Stop) as error:
             log_problem(f"not yet: {error}")
         else:
+            for warning in placement_warnings(servers):
+                print(warning, flush=True)
             log(f"passed: every pod accepts the passwords, replicas are in sync, and {service} takes writes")
             return 0
     log(f"failed after {wait_s:.0f} s")
