@@ -6,11 +6,14 @@ from collections import Counter
 
 import pytest
 
+from gossamer.ops.cluster.agent import STABLE_S, Agent, JoinOptions
+from gossamer.ops.cluster.dns_lookup import Lookup
 from gossamer.ops.cluster.placement import roles_step, spread_step
 from gossamer.ops.cluster.spread import distribute, interleave
 from gossamer.ops.cluster.steps import Attach, DesiredLayout, Promote, State, Wait
 from gossamer.ops.cluster.view import Member, replicas_of, serving
 from gossamer.ops.common.discovery import DiscoveredNode
+from gossamer.ops.common.session import Session, SessionOptions, Stop
 from gossamer.ops.common.targets import Address
 
 TWO_ZONES = {"a": "east", "b": "east", "c": "west", "d": "west", "e": "west"}
@@ -182,3 +185,17 @@ def test_a_repair_waits_for_a_quiet_cluster():
     assert spread_step(State(nodes), nodes, wanted) is None
     nodes[0].named_machine = ""
     assert spread_step(State(nodes, is_stable=True), nodes, wanted) is None
+
+
+def test_a_repair_that_fails_waits_for_another_quiet_time(monkeypatch):
+    def refuse(step):
+        raise Stop("the replica has diverged")
+
+    agent = Agent(Session(SessionOptions(yes=True)), JoinOptions(Lookup("localhost"), DesiredLayout(3, 1)))
+    agent.since["roles", "unchanged"] = -2 * STABLE_S
+    monkeypatch.setattr("gossamer.ops.cluster.agent.next_step", lambda *_: Promote("a replica", "1"))
+    monkeypatch.setattr(agent, "read_state", lambda: None)
+    monkeypatch.setattr(agent, "act", refuse)
+    with pytest.raises(Stop):
+        agent.round()
+    assert agent.lasting("roles", ["unchanged"]) == {"unchanged": 0}
