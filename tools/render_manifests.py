@@ -23,7 +23,14 @@ VALUES = (
     "auth.existingSecret=redis,cluster.agentScales=false,"
     "backup.mode=scheduled,backup.suspend=true,backup.store=s3://backups/redis,backup.existingSecret=redis-backup"
 )
-HELM_ONLY = ("checksum/config", "gossamer/tls", "gossamer/persistence", "gossamer/primary-name")
+HELM_ONLY = (
+    "checksum/config",
+    "gossamer/tls",
+    "gossamer/persistence",
+    "gossamer/primary-name",
+    "gossamer/chart",
+    "gossamer/pod-checksum",
+)
 FILES = {"cluster": {"servers.yaml": "nodes.yaml"}, "sentinel": {}}
 KUSTOMIZATION = """\
 # See docs/kubernetes.md.
@@ -109,7 +116,9 @@ def render(helm: str, topology: str) -> dict[str, str]:
         "--set",
         f"topology={topology},{VALUES}",
     ]
-    done = subprocess.run(command, capture_output=True, text=True)
+    done = subprocess.run(
+        command, capture_output=True, text=True, env=os.environ | {"KUBECONFIG": os.devnull}
+    )
     if done.returncode:
         raise SystemExit(done.stderr)
     resources: dict[str, list[Any]] = {}

@@ -3,29 +3,23 @@
 from __future__ import annotations
 
 import base64
-import json
 import re
-import runpy
 import shutil
 import subprocess
-from pathlib import Path
 
 import pytest
 
 import gossamer
 from gossamer.cli import pod
 from gossamer.cli.tools import all_subcommands
+from support.helm_chart import CHART, PROJECT, RENDERER, documents_of, helm, yaml
 
 kubernetes_validate = pytest.importorskip(
     "kubernetes_validate", reason="kubernetes-validate is not installed"
 )
-yaml = pytest.importorskip("yaml", reason="PyYAML is not installed")
 
 pytestmark = pytest.mark.sources
 
-PROJECT = Path(__file__).resolve().parents[2]
-RENDERER = runpy.run_path(str(PROJECT / "tools" / "render_manifests.py"))
-CHART = RENDERER["CHART"]
 MANIFESTS = PROJECT / "deploy" / "kubernetes"
 KUSTOMIZATIONS = ("cluster", "sentinel")
 SUBCOMMANDS = all_subcommands() | {each.name: each for each in pod.SUBCOMMANDS}
@@ -49,6 +43,7 @@ EVERYTHING = {
 VARIANTS = [
     {"topology": "standalone", "persistence": {"enabled": False}},
     {"topology": "standalone"} | EVERYTHING,
+    {"topology": "group"} | EVERYTHING,
     {"topology": "sentinel", "durability": "quorum"} | EVERYTHING,
     {"topology": "cluster"} | EVERYTHING | {"backup": {"mode": "scheduled", "store": "gs://b"}},
 ]
@@ -58,24 +53,6 @@ def releases():
     """The last three."""
     major, minor = map(int, kubernetes_validate.latest_version().split(".")[:2])
     return [f"{major}.{minor - back}" for back in range(3)]
-
-
-@pytest.fixture
-def helm():
-    program = RENDERER["find_helm"]()
-    if program is None:
-        pytest.skip("helm is not installed")
-
-    def run(values, *words, chart=CHART):
-        command = [program, *(words or ("template", "orders")), chart, "-f", "-"]
-        return subprocess.run(command, input=json.dumps(values), capture_output=True, text=True)
-
-    return run
-
-
-def documents_of(done):
-    assert done.returncode == 0, done.stderr
-    return [document for document in yaml.safe_load_all(done.stdout) if document]
 
 
 def pod_specs(node):
@@ -110,7 +87,7 @@ def check_pods(documents):
 
 @pytest.mark.peers
 @pytest.mark.parametrize("values", VARIANTS, ids=lambda values: values["topology"])
-def test_the_chart_lints_and_renders_valid_objects(helm, values):
+def test_the_chart_lints_and_renders_valid_objects(values):
     done = helm(values, "lint", "--strict")
     assert done.returncode == 0, done.stdout
     documents = documents_of(helm(values))
@@ -142,37 +119,13 @@ def test_the_chart_lints_and_renders_valid_objects(helm, values):
         ({"fullnameOverride": "no"}, "as text"),
     ],
 )
-def test_values_that_cannot_work_are_refused_with_the_reason(helm, values, reason):
+def test_values_that_cannot_work_are_refused_with_the_reason(values, reason):
     done = helm(values)
     assert done.returncode and reason in done.stderr, done.stderr
 
 
 @pytest.mark.peers
-@pytest.mark.parametrize(
-    ("installed", "wanted", "is_same"),
-    [
-        ("64Mi", "64Mi", True),
-        ("1536Mi", "1.5Gi", True),
-        ("107374182400m", "0.1Gi", True),
-        ("64Mi", "1Gi", False),
-        ("64Mi", "64M", False),
-    ],
-)
-def test_an_upgrade_cannot_resize_the_sentinels_volumes(helm, tmp_path, installed, wanted, is_same):
-    """The API server, whose answer replaces `lookup` here, respells quantities."""
-    claim = {"spec": {"resources": {"requests": {"storage": installed}}}}
-    found = json.dumps({"orders-sentinel": {"spec": {"volumeClaimTemplates": [claim]}}})
-    checks = shutil.copytree(CHART, tmp_path / "chart") / "templates" / "checks.yaml"
-    lookup = 'lookup "apps/v1" "StatefulSet" .Release.Namespace'
-    checks.write_text(checks.read_text().replace(lookup, f"get (fromJson `{found}`)"))
-    values = {"fullnameOverride": "orders", "topology": "sentinel", "sentinel": {"storageSize": wanted}}
-    done = helm(values, chart=tmp_path / "chart")
-    assert done.returncode == 0 if is_same else "cannot change sentinel.storageSize" in done.stderr, (
-        done.stderr
-    )
-
-
-def test_passwords_and_directives_arrive_unchanged(helm):
+def test_passwords_and_directives_arrive_unchanged():
     password, config = 'a "b\\ #: {{ é', 'notify-keyspace-events "Ex"\n  # a: b\nsave ""'
     found = {
         each["kind"]: each for each in documents_of(helm({"auth": {"password": password}, "config": config}))
@@ -183,7 +136,7 @@ def test_passwords_and_directives_arrive_unchanged(helm):
 
 @pytest.mark.peers
 @pytest.mark.parametrize(("topology", "change"), [("sentinel", {"replicas": 4}), ("cluster", {"shards": 5})])
-def test_scaling_and_a_new_password_restart_no_server(helm, topology, change):
+def test_scaling_and_a_new_password_restart_no_server(topology, change):
     def servers(values):
         documents = documents_of(helm({"topology": topology} | values))
         return next(
@@ -201,7 +154,9 @@ def test_scaling_and_a_new_password_restart_no_server(helm, topology, change):
 
 @pytest.mark.peers
 @pytest.mark.parametrize("name", KUSTOMIZATIONS)
-def test_the_kustomize_directories_are_rendered_from_the_chart(helm, name):
+def test_the_kustomize_directories_are_rendered_from_the_chart(name):
+    if RENDERER["find_helm"]() is None:
+        pytest.skip("helm is not installed")
     files = {
         path.name: path.read_text() for path in (MANIFESTS / name).iterdir() if path.name != "secret.env"
     }

@@ -1,13 +1,21 @@
-# docs/kubernetes.md describes the common tasks.
+# README.md has examples, and values.schema.json describes every value.
 
 # standalone, group, sentinel or cluster. An installed release can change only from sentinel to group.
 topology: sentinel
-# The name of the StatefulSet and of the clients' Service, and the prefix of all others. Default: the release's name.
+# The name of the StatefulSet and of the clients' Service, and the prefix of all others.
+# Default: RELEASE, or RELEASE-ALIAS in a subchart. An installed release cannot change it.
 fullnameOverride: ""
+nameOverride: "" # makes that name RELEASE-nameOverride
+commonLabels: {} # of all objects and pods
+commonAnnotations: {} # of all objects
+# Set it where the chart is rendered without a cluster, as by Argo CD. Nothing is generated, and a restore is not a hook.
+templateOnly: false
 
 image:
+  registry: "" # precedes the repository, or replaces the registry in it
   repository: gossamer # built by deploy/Containerfile
   tag: "" # default: the chart's appVersion
+  digest: "" # sha256:...
   pullPolicy: IfNotPresent
   pullSecrets: [] # names
 
@@ -46,7 +54,8 @@ cluster:
   shards: 3
   replicas: 1 # of each shard
   # The agent sets the number of pods, and removes pods only when they are empty. With false the manifest has the
-  # number, the agent needs no access to the API, and you must empty the pods before you lower it.
+  # number, the agent needs no access to the API, and you must empty and remove the pods before you lower it.
+  # It cannot be changed in an installed release.
   agentScales: true
   agentResources:
     requests: {cpu: 20m, memory: 40Mi}
@@ -55,8 +64,9 @@ cluster:
 auth:
   # A Secret with the keys REDISCLI_AUTH, and USER_<name> for each user; for the metrics, GOSSAMER_STAT_PASSWORD and
   # GOSSAMER_STAT_USER (any name).
-  # KEY_PREVIOUS is a second valid password. Needed where the chart is rendered without a cluster, as by Argo CD.
+  # KEY_PREVIOUS is a second valid password.
   existingSecret: ""
+  existingSecretKey: "" # instead of REDISCLI_AUTH
   password: "" # of the user `default`; generated once if empty
   previousPassword: ""
   users: {}
@@ -68,11 +78,27 @@ auth:
 tls:
   enabled: false # to change it, uninstall the release and install it again
   existingSecret: "" # with ca.crt, tls.crt and tls.key, as cert-manager writes it; else a CA is generated once
+  issuerRef: {} # or have cert-manager issue the certificate: {name: my-ca, kind: ClusterIssuer}
   authClients: false # require client certificates
 clusterDomain: cluster.local # for the generated certificate
 
-service:
+service: # the clients' Service; except for nodePort, also the default of services.replicas
   type: ClusterIP
+  labels: {}
+  annotations: {}
+  nodePort: 0 # 0: Kubernetes chooses
+  externalTrafficPolicy: ""
+  loadBalancerSourceRanges: []
+  loadBalancerClass: ""
+  ipFamilies: []
+  ipFamilyPolicy: ""
+services:
+  replicas: {} # the keys of `service`
+  metrics: {}
+  nodes: {} # headless, so only labels and annotations
+  sentinels: {}
+serviceAccount: # of the servers under Sentinels, or of a cluster's agent
+  labels: {}
   annotations: {}
 
 metrics:
@@ -115,11 +141,17 @@ networkPolicy:
 
 podDisruptionBudget:
   enabled: true
+# With OnDelete, a server or Sentinel changes only when you delete its pod.
+updateStrategy: RollingUpdate
 # Half of it is for a primary's handover, the rest for writing the data.
 terminationGracePeriodSeconds: 120
 # ScheduleAnyway or DoNotSchedule, if pods cannot be spread evenly. Default: the latter for a group or a cluster.
 whenUnsatisfiable: ""
 topologyKey: kubernetes.io/hostname
+zoneKey: topology.kubernetes.io/zone # pods prefer different zones; "" ignores them
+onePodPerNode: false # never put two servers, or two Sentinels, on one node
+
+# For all pods.
 podSecurityContext: # on OpenShift, set the three numbers to null
   runAsNonRoot: true
   runAsUser: 999
@@ -127,9 +159,24 @@ podSecurityContext: # on OpenShift, set the three numbers to null
   fsGroup: 999
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
+containerSecurityContext: {} # merged into one that meets Pod Security's `restricted` level
 podAnnotations: {}
 podLabels: {}
 nodeSelector: {}
 tolerations: []
-affinity: {}
+affinity: {} # its podAntiAffinity applies only to the servers
 priorityClassName: ""
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# For one kind of pod. A role takes the values for all pods: a map is merged by key, anything else is replaced.
+# It also takes sidecars, initContainers, topologySpreadConstraints, the timings of readinessProbe and livenessProbe,
+# and the labels and annotations of its StatefulSet, Deployment or job.
+roles:
+  server: {}
+  sentinel: {}
+  agent: {}
+  metrics: {}
+  backup: {} # and a restore
+  task: {} # `helm test`, and the hooks of an upgrade

@@ -18,26 +18,20 @@ spec:
       labels:
         app: redis-agent
     spec:
-      enableServiceLinks: false
-      securityContext:
-        fsGroup: 999
-        fsGroupChangePolicy: OnRootMismatch
-        runAsGroup: 999
-        runAsNonRoot: true
-        runAsUser: 999
-        seccompProfile:
-          type: RuntimeDefault
       automountServiceAccountToken: false
       containers:
-        - name: agent
-          image: gossamer
-          imagePullPolicy: IfNotPresent
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop:
-                - ALL
+        - args:
+            - --topology=cluster
+            - --user=gossamer.$(NAME).$(POD_NAMESPACE)
+            - --servers=$(NAME)-{}.$(NODES_SERVICE).$(POD_NAMESPACE).svc
+            - --ip=$(POD_IP)
+            - --dns=$(NODES_SERVICE):6379
+            - --shards=3
+            - --replicas=1
+          command:
+            - gossamer
+            - pod
+            - agent
           env:
             - name: PYTHONUNBUFFERED
               value: '1'
@@ -57,52 +51,59 @@ spec:
               value: redis
             - name: NODES_SERVICE
               value: redis-nodes
-          command:
-            - gossamer
-            - pod
-            - agent
-          args:
-            - --topology=cluster
-            - --user=gossamer.$(NAME).$(POD_NAMESPACE)
-            - --servers=$(NAME)-{}.$(NODES_SERVICE).$(POD_NAMESPACE).svc
-            - --ip=$(POD_IP)
-            - --dns=$(NODES_SERVICE):6379
-            - --shards=3
-            - --replicas=1
-          ports:
-            - name: status
-              containerPort: 9379
-          readinessProbe:
-            httpGet:
-              path: /ready
-              port: status
-            periodSeconds: 3
-            timeoutSeconds: 5
-            failureThreshold: 2
+          image: gossamer
+          imagePullPolicy: IfNotPresent
           livenessProbe:
+            failureThreshold: 6
             httpGet:
               path: /live
               port: status
             periodSeconds: 20
             timeoutSeconds: 10
-            failureThreshold: 6
+          name: agent
+          ports:
+            - containerPort: 9379
+              name: status
+          readinessProbe:
+            failureThreshold: 2
+            httpGet:
+              path: /ready
+              port: status
+            periodSeconds: 3
+            timeoutSeconds: 5
           resources:
             limits:
               memory: 256Mi
             requests:
               cpu: 20m
               memory: 40Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+                - ALL
+            readOnlyRootFilesystem: true
           volumeMounts:
-            - name: config
-              mountPath: /etc/gossamer
+            - mountPath: /etc/gossamer
+              name: config
               readOnly: true
-            - name: secret
-              mountPath: /run/secret
+            - mountPath: /run/secret
+              name: secret
               readOnly: true
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 999
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 999
+        runAsNonRoot: true
+        runAsUser: 999
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: default
       volumes:
-        - name: config
-          configMap:
+        - configMap:
             name: redis
+          name: config
         - name: secret
           secret:
             secretName: redis

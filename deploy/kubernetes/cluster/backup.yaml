@@ -17,27 +17,18 @@ spec:
           labels:
             app: redis-backup
         spec:
-          enableServiceLinks: false
-          securityContext:
-            fsGroup: 999
-            fsGroupChangePolicy: OnRootMismatch
-            runAsGroup: 999
-            runAsNonRoot: true
-            runAsUser: 999
-            seccompProfile:
-              type: RuntimeDefault
           automountServiceAccountToken: false
-          restartPolicy: Never
           containers:
-            - name: backup
-              image: gossamer
-              imagePullPolicy: IfNotPresent
-              securityContext:
-                allowPrivilegeEscalation: false
-                readOnlyRootFilesystem: true
-                capabilities:
-                  drop:
-                    - ALL
+            - args:
+                - backup
+                - $(NAME):6379
+                - s3://backups/redis
+                - --system=$(POD_NAMESPACE).$(NAME)
+                - --keep=daily=7,weekly=4
+                - --user=gossamer.$(NAME).$(POD_NAMESPACE)
+                - --password-file=/run/secret/REDISCLI_AUTH
+              command:
+                - gossamer
               env:
                 - name: PYTHONUNBUFFERED
                   value: '1'
@@ -60,35 +51,45 @@ spec:
               envFrom:
                 - secretRef:
                     name: redis-backup
-              command:
-                - gossamer
-              args:
-                - backup
-                - $(NAME):6379
-                - s3://backups/redis
-                - --system=$(POD_NAMESPACE).$(NAME)
-                - --keep=daily=7,weekly=4
-                - --user=gossamer.$(NAME).$(POD_NAMESPACE)
-                - --password-file=/run/secret/REDISCLI_AUTH
+              image: gossamer
+              imagePullPolicy: IfNotPresent
+              name: backup
               resources:
                 requests:
                   cpu: 50m
                   memory: 128Mi
+              securityContext:
+                allowPrivilegeEscalation: false
+                capabilities:
+                  drop:
+                    - ALL
+                readOnlyRootFilesystem: true
               volumeMounts:
-                - name: config
-                  mountPath: /etc/gossamer
+                - mountPath: /etc/gossamer
+                  name: config
                   readOnly: true
-                - name: secret
-                  mountPath: /run/secret
+                - mountPath: /run/secret
+                  name: secret
                   readOnly: true
-                - name: tmp
-                  mountPath: /tmp
+                - mountPath: /tmp
+                  name: tmp
+          enableServiceLinks: false
+          restartPolicy: Never
+          securityContext:
+            fsGroup: 999
+            fsGroupChangePolicy: OnRootMismatch
+            runAsGroup: 999
+            runAsNonRoot: true
+            runAsUser: 999
+            seccompProfile:
+              type: RuntimeDefault
+          serviceAccountName: default
           volumes:
-            - name: config
-              configMap:
+            - configMap:
                 name: redis
+              name: config
             - name: secret
               secret:
                 secretName: redis
-            - name: tmp
-              emptyDir: {}
+            - emptyDir: {}
+              name: tmp

@@ -11,6 +11,10 @@ spec:
   serviceName: redis-nodes
   replicas: 6
   podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      partition: 0
   minReadySeconds: 5
   selector:
     matchLabels:
@@ -20,35 +24,37 @@ spec:
       labels:
         app: redis
     spec:
-      enableServiceLinks: false
-      securityContext:
-        fsGroup: 999
-        fsGroupChangePolicy: OnRootMismatch
-        runAsGroup: 999
-        runAsNonRoot: true
-        runAsUser: 999
-        seccompProfile:
-          type: RuntimeDefault
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: DoNotSchedule
-          nodeTaintsPolicy: Honor
-          labelSelector:
-            matchLabels:
-              app: redis
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - podAffinityTerm:
+                labelSelector:
+                  matchLabels:
+                    app: redis
+                topologyKey: kubernetes.io/hostname
+              weight: 50
+            - podAffinityTerm:
+                labelSelector:
+                  matchLabels:
+                    app: redis
+                topologyKey: topology.kubernetes.io/zone
+              weight: 10
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 120
       containers:
-        - name: redis
-          image: gossamer
-          imagePullPolicy: IfNotPresent
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop:
-                - ALL
+        - args:
+            - --topology=cluster
+            - --user=gossamer.$(NAME).$(POD_NAMESPACE)
+            - --servers=$(NAME)-{}.$(NODES_SERVICE).$(POD_NAMESPACE).svc
+            - --name=$(POD_NAME).$(NODES_SERVICE).$(POD_NAMESPACE).svc
+            - --ip=$(POD_IP)
+            - --node=$(NODE_NAME)
+            - --memory-limit=$(MEMORY_LIMIT)
+            - --maxmemory-percent=50
+            - --stop-within=60s
+          command:
+            - gossamer
+            - pod
+            - server
           env:
             - name: PYTHONUNBUFFERED
               value: '1'
@@ -71,8 +77,8 @@ spec:
             - name: REDISCLI_AUTH
               valueFrom:
                 secretKeyRef:
-                  name: redis
                   key: REDISCLI_AUTH
+                  name: redis
             - name: NODE_NAME
               valueFrom:
                 fieldRef:
@@ -80,67 +86,81 @@ spec:
             - name: MEMORY_LIMIT
               valueFrom:
                 resourceFieldRef:
-                  resource: limits.memory
                   divisor: '1'
-          command:
-            - gossamer
-            - pod
-            - server
-          args:
-            - --topology=cluster
-            - --user=gossamer.$(NAME).$(POD_NAMESPACE)
-            - --servers=$(NAME)-{}.$(NODES_SERVICE).$(POD_NAMESPACE).svc
-            - --name=$(POD_NAME).$(NODES_SERVICE).$(POD_NAMESPACE).svc
-            - --ip=$(POD_IP)
-            - --node=$(NODE_NAME)
-            - --memory-limit=$(MEMORY_LIMIT)
-            - --maxmemory-percent=50
-            - --stop-within=60s
-          ports:
-            - name: redis
-              containerPort: 6379
-            - name: bus
-              containerPort: 16379
-            - name: status
-              containerPort: 9379
-          readinessProbe:
-            httpGet:
-              path: /ready
-              port: status
-            periodSeconds: 3
-            timeoutSeconds: 5
-            failureThreshold: 2
+                  resource: limits.memory
+          image: gossamer
+          imagePullPolicy: IfNotPresent
           livenessProbe:
+            failureThreshold: 6
             httpGet:
               path: /live
               port: status
             periodSeconds: 20
             timeoutSeconds: 10
-            failureThreshold: 6
+          name: redis
+          ports:
+            - containerPort: 6379
+              name: redis
+            - containerPort: 16379
+              name: bus
+            - containerPort: 9379
+              name: status
+          readinessProbe:
+            failureThreshold: 2
+            httpGet:
+              path: /ready
+              port: status
+            periodSeconds: 3
+            timeoutSeconds: 5
           resources:
             limits:
               memory: 1536Mi
             requests:
               cpu: 250m
               memory: 1Gi
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+                - ALL
+            readOnlyRootFilesystem: true
           volumeMounts:
-            - name: data
-              mountPath: /data
-            - name: run
-              mountPath: /run/gossamer
-            - name: config
-              mountPath: /etc/gossamer
+            - mountPath: /data
+              name: data
+            - mountPath: /run/gossamer
+              name: run
+            - mountPath: /etc/gossamer
+              name: config
               readOnly: true
-            - name: secret
-              mountPath: /run/secret
+            - mountPath: /run/secret
+              name: secret
               readOnly: true
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 999
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 999
+        runAsNonRoot: true
+        runAsUser: 999
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: default
+      terminationGracePeriodSeconds: 120
+      topologySpreadConstraints:
+        - labelSelector:
+            matchLabels:
+              app: redis
+          maxSkew: 1
+          nodeTaintsPolicy: Honor
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: DoNotSchedule
       volumes:
-        - name: run
-          emptyDir:
+        - emptyDir:
             medium: Memory
-        - name: config
-          configMap:
+          name: run
+        - configMap:
             name: redis
+          name: config
         - name: secret
           secret:
             secretName: redis

@@ -19,14 +19,14 @@ metadata:
     app: redis-nodes
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true
-  selector:
-    app: redis
   ports:
     - name: redis
       port: 6379
     - name: bus
       port: 16379
+  publishNotReadyAddresses: true
+  selector:
+    app: redis
 ---
 apiVersion: v1
 kind: Service
@@ -35,9 +35,9 @@ metadata:
   labels:
     app: redis
 spec:
-  type: ClusterIP
-  selector:
-    app: redis
   ports:
     - name: redis
       port: 6379
+  selector:
+    app: redis
+  type: ClusterIP

@@ -9,6 +9,10 @@ spec:
   serviceName: redis-sentinels
   replicas: 3
   podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      partition: 0
   minReadySeconds: 5
   selector:
     matchLabels:
@@ -18,35 +22,36 @@ spec:
       labels:
         app: redis-sentinel
     spec:
-      enableServiceLinks: false
-      securityContext:
-        fsGroup: 999
-        fsGroupChangePolicy: OnRootMismatch
-        runAsGroup: 999
-        runAsNonRoot: true
-        runAsUser: 999
-        seccompProfile:
-          type: RuntimeDefault
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
-          nodeTaintsPolicy: Honor
-          labelSelector:
-            matchLabels:
-              app: redis-sentinel
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - podAffinityTerm:
+                labelSelector:
+                  matchLabels:
+                    app: redis-sentinel
+                topologyKey: kubernetes.io/hostname
+              weight: 50
+            - podAffinityTerm:
+                labelSelector:
+                  matchLabels:
+                    app: redis-sentinel
+                topologyKey: topology.kubernetes.io/zone
+              weight: 10
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 120
       containers:
-        - name: sentinel
-          image: gossamer
-          imagePullPolicy: IfNotPresent
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop:
-                - ALL
+        - args:
+            - --topology=sentinel
+            - --user=gossamer.$(NAME).$(POD_NAMESPACE)
+            - --servers=$(NAME)-{}.$(NODES_SERVICE).$(POD_NAMESPACE).svc
+            - --sentinels=$(SENTINEL_NAME)-{}.$(SENTINEL_SERVICE).$(POD_NAMESPACE).svc
+            - --name=$(POD_NAME).$(SENTINEL_SERVICE).$(POD_NAMESPACE).svc
+            - --ip=$(POD_IP)
+            - --run-dir=/run/gossamer
+            - --stop-within=60s
+          command:
+            - gossamer
+            - pod
+            - sentinel
           env:
             - name: PYTHONUNBUFFERED
               value: '1'
@@ -73,64 +78,78 @@ spec:
             - name: REDISCLI_AUTH
               valueFrom:
                 secretKeyRef:
-                  name: redis
                   key: REDISCLI_AUTH
-          command:
-            - gossamer
-            - pod
-            - sentinel
-          args:
-            - --topology=sentinel
-            - --user=gossamer.$(NAME).$(POD_NAMESPACE)
-            - --servers=$(NAME)-{}.$(NODES_SERVICE).$(POD_NAMESPACE).svc
-            - --sentinels=$(SENTINEL_NAME)-{}.$(SENTINEL_SERVICE).$(POD_NAMESPACE).svc
-            - --name=$(POD_NAME).$(SENTINEL_SERVICE).$(POD_NAMESPACE).svc
-            - --ip=$(POD_IP)
-            - --run-dir=/run/gossamer
-            - --stop-within=60s
-          ports:
-            - name: sentinel
-              containerPort: 26379
-            - name: status
-              containerPort: 9379
-          readinessProbe:
-            httpGet:
-              path: /ready
-              port: status
-            periodSeconds: 3
-            timeoutSeconds: 5
-            failureThreshold: 2
+                  name: redis
+          image: gossamer
+          imagePullPolicy: IfNotPresent
           livenessProbe:
+            failureThreshold: 6
             httpGet:
               path: /live
               port: status
             periodSeconds: 20
             timeoutSeconds: 10
-            failureThreshold: 6
+          name: sentinel
+          ports:
+            - containerPort: 26379
+              name: sentinel
+            - containerPort: 9379
+              name: status
+          readinessProbe:
+            failureThreshold: 2
+            httpGet:
+              path: /ready
+              port: status
+            periodSeconds: 3
+            timeoutSeconds: 5
           resources:
             limits:
               memory: 192Mi
             requests:
               cpu: 50m
               memory: 96Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+                - ALL
+            readOnlyRootFilesystem: true
           volumeMounts:
-            - name: data
-              mountPath: /data
-            - name: run
-              mountPath: /run/gossamer
-            - name: config
-              mountPath: /etc/gossamer
+            - mountPath: /data
+              name: data
+            - mountPath: /run/gossamer
+              name: run
+            - mountPath: /etc/gossamer
+              name: config
               readOnly: true
-            - name: secret
-              mountPath: /run/secret
+            - mountPath: /run/secret
+              name: secret
               readOnly: true
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 999
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 999
+        runAsNonRoot: true
+        runAsUser: 999
+        seccompProfile:
+          type: RuntimeDefault
+      terminationGracePeriodSeconds: 120
+      topologySpreadConstraints:
+        - labelSelector:
+            matchLabels:
+              app: redis-sentinel
+          maxSkew: 1
+          nodeTaintsPolicy: Honor
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
       volumes:
-        - name: run
-          emptyDir:
+        - emptyDir:
             medium: Memory
-        - name: config
-          configMap:
+          name: run
+        - configMap:
             name: redis
+          name: config
         - name: secret
           secret:
             secretName: redis

@@ -11,6 +11,10 @@ spec:
   serviceName: redis-nodes
   replicas: 3
   podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      partition: 0
   minReadySeconds: 5
   selector:
     matchLabels:
@@ -20,36 +24,39 @@ spec:
       labels:
         app: redis
     spec:
-      enableServiceLinks: false
-      securityContext:
-        fsGroup: 999
-        fsGroupChangePolicy: OnRootMismatch
-        runAsGroup: 999
-        runAsNonRoot: true
-        runAsUser: 999
-        seccompProfile:
-          type: RuntimeDefault
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
-          nodeTaintsPolicy: Honor
-          labelSelector:
-            matchLabels:
-              app: redis
-      serviceAccountName: redis
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - podAffinityTerm:
+                labelSelector:
+                  matchLabels:
+                    app: redis
+                topologyKey: kubernetes.io/hostname
+              weight: 50
+            - podAffinityTerm:
+                labelSelector:
+                  matchLabels:
+                    app: redis
+                topologyKey: topology.kubernetes.io/zone
+              weight: 10
       automountServiceAccountToken: true
-      terminationGracePeriodSeconds: 120
       containers:
-        - name: redis
-          image: gossamer
-          imagePullPolicy: IfNotPresent
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop:
-                - ALL
+        - args:
+            - --topology=sentinel
+            - --user=gossamer.$(NAME).$(POD_NAMESPACE)
+            - --servers=$(NAME)-{}.$(NODES_SERVICE).$(POD_NAMESPACE).svc
+            - --sentinels=$(SENTINEL_NAME)-{}.$(SENTINEL_SERVICE).$(POD_NAMESPACE).svc
+            - --name=$(POD_NAME).$(NODES_SERVICE).$(POD_NAMESPACE).svc
+            - --ip=$(POD_IP)
+            - --node=$(NODE_NAME)
+            - --memory-limit=$(MEMORY_LIMIT)
+            - --maxmemory-percent=50
+            - --stop-within=60s
+            - --role-label=gossamer/role
+          command:
+            - gossamer
+            - pod
+            - server
           env:
             - name: PYTHONUNBUFFERED
               value: '1'
@@ -76,8 +83,8 @@ spec:
             - name: REDISCLI_AUTH
               valueFrom:
                 secretKeyRef:
-                  name: redis
                   key: REDISCLI_AUTH
+                  name: redis
             - name: NODE_NAME
               valueFrom:
                 fieldRef:
@@ -85,67 +92,79 @@ spec:
             - name: MEMORY_LIMIT
               valueFrom:
                 resourceFieldRef:
-                  resource: limits.memory
                   divisor: '1'
-          command:
-            - gossamer
-            - pod
-            - server
-          args:
-            - --topology=sentinel
-            - --user=gossamer.$(NAME).$(POD_NAMESPACE)
-            - --servers=$(NAME)-{}.$(NODES_SERVICE).$(POD_NAMESPACE).svc
-            - --sentinels=$(SENTINEL_NAME)-{}.$(SENTINEL_SERVICE).$(POD_NAMESPACE).svc
-            - --name=$(POD_NAME).$(NODES_SERVICE).$(POD_NAMESPACE).svc
-            - --ip=$(POD_IP)
-            - --node=$(NODE_NAME)
-            - --memory-limit=$(MEMORY_LIMIT)
-            - --maxmemory-percent=50
-            - --stop-within=60s
-            - --role-label=gossamer/role
-          ports:
-            - name: redis
-              containerPort: 6379
-            - name: status
-              containerPort: 9379
-          readinessProbe:
-            httpGet:
-              path: /ready
-              port: status
-            periodSeconds: 3
-            timeoutSeconds: 5
-            failureThreshold: 2
+                  resource: limits.memory
+          image: gossamer
+          imagePullPolicy: IfNotPresent
           livenessProbe:
+            failureThreshold: 6
             httpGet:
               path: /live
               port: status
             periodSeconds: 20
             timeoutSeconds: 10
-            failureThreshold: 6
+          name: redis
+          ports:
+            - containerPort: 6379
+              name: redis
+            - containerPort: 9379
+              name: status
+          readinessProbe:
+            failureThreshold: 2
+            httpGet:
+              path: /ready
+              port: status
+            periodSeconds: 3
+            timeoutSeconds: 5
           resources:
             limits:
               memory: 1536Mi
             requests:
               cpu: 250m
               memory: 1Gi
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+                - ALL
+            readOnlyRootFilesystem: true
           volumeMounts:
-            - name: data
-              mountPath: /data
-            - name: run
-              mountPath: /run/gossamer
-            - name: config
-              mountPath: /etc/gossamer
+            - mountPath: /data
+              name: data
+            - mountPath: /run/gossamer
+              name: run
+            - mountPath: /etc/gossamer
+              name: config
               readOnly: true
-            - name: secret
-              mountPath: /run/secret
+            - mountPath: /run/secret
+              name: secret
               readOnly: true
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 999
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 999
+        runAsNonRoot: true
+        runAsUser: 999
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: redis
+      terminationGracePeriodSeconds: 120
+      topologySpreadConstraints:
+        - labelSelector:
+            matchLabels:
+              app: redis
+          maxSkew: 1
+          nodeTaintsPolicy: Honor
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
       volumes:
-        - name: run
-          emptyDir:
+        - emptyDir:
             medium: Memory
-        - name: config
-          configMap:
+          name: run
+        - configMap:
             name: redis
+          name: config
         - name: secret
           secret:
             secretName: redis

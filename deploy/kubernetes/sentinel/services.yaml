@@ -31,12 +31,12 @@ metadata:
     app: redis-nodes
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true
-  selector:
-    app: redis
   ports:
     - name: redis
       port: 6379
+  publishNotReadyAddresses: true
+  selector:
+    app: redis
 ---
 apiVersion: v1
 kind: Service
@@ -45,14 +45,14 @@ metadata:
   labels:
     app: redis
 spec:
-  type: ClusterIP
+  ports:
+    - name: redis
+      port: 6379
   publishNotReadyAddresses: true
   selector:
     app: redis
     gossamer/role: primary
-  ports:
-    - name: redis
-      port: 6379
+  type: ClusterIP
 ---
 apiVersion: v1
 kind: Service
@@ -61,13 +61,13 @@ metadata:
   labels:
     app: redis-replicas
 spec:
-  type: ClusterIP
-  selector:
-    app: redis
-    gossamer/role: replica
   ports:
     - name: redis
       port: 6379
+  selector:
+    app: redis
+    gossamer/role: replica
+  type: ClusterIP
 ---
 apiVersion: v1
 kind: Service
@@ -77,9 +77,9 @@ metadata:
     app: redis-sentinels
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true
-  selector:
-    app: redis-sentinel
   ports:
     - name: sentinel
       port: 26379
+  publishNotReadyAddresses: true
+  selector:
+    app: redis-sentinel

@@ -1,13 +1,68 @@
+{{/*
+Names and metadata. `helm upgrade --reuse-values` ignores this chart's values.yaml, so every template must accept the
+absence of a value that chart 0.3.0 did not have.
+*/}}
+
+{{- define "gossamer.isSubchart" -}}
+{{- if contains "/charts/" .Template.BasePath }}true{{ end -}}
+{{- end -}}
+
+{{/* It is stored in the root context, because finding it can take requests to the API server. */}}
 {{- define "gossamer.name" -}}
-{{- .Values.fullnameOverride | default .Release.Name -}}
+{{- if not (hasKey . "ObjectName") -}}
+{{- $name := .Release.Name -}}
+{{- if .Values.fullnameOverride -}}
+{{- $name = .Values.fullnameOverride -}}
+{{- else if .Values.nameOverride -}}
+{{- $name = printf "%s-%s" $name .Values.nameOverride -}}
+{{- else if include "gossamer.isSubchart" . -}}
+{{- $name = include "gossamer.subchartName" . -}}
+{{- end -}}
+{{- $_ := set . "ObjectName" $name -}}
+{{- end -}}
+{{- .ObjectName -}}
+{{- end -}}
+
+{{/* RELEASE-ALIAS, unless the subchart is installed under the release's name, or has left its Secret there. */}}
+{{- define "gossamer.subchartName" -}}
+{{- $name := printf "%s-%s" .Release.Name (.Chart.Name | lower | replace "_" "-") -}}
+{{- if not (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) -}}
+{{- range list (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name) (lookup "v1" "Secret" .Release.Namespace .Release.Name) -}}
+{{- if and (include "gossamer.isOfRelease" (list $ .)) (eq (dig "metadata" "annotations" "gossamer/chart" $.Chart.Name .) $.Chart.Name) -}}
+{{- $name = $.Release.Name -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- $name -}}
+{{- end -}}
+
+{{/* A list: the root context, and an installed object. */}}
+{{- define "gossamer.isOfRelease" -}}
+{{- $labels := dig "metadata" "labels" dict (last .) -}}
+{{- if and (eq (get $labels "app.kubernetes.io/name") "gossamer") (eq (get $labels "app.kubernetes.io/instance") (first .).Release.Name) }}true{{ end -}}
 {{- end -}}
 
 {{- define "gossamer.secret" -}}
 {{- .Values.auth.existingSecret | default (include "gossamer.name" .) -}}
 {{- end -}}
 
+{{- define "gossamer.secretKey" -}}
+{{- .Values.auth.existingSecretKey | default "REDISCLI_AUTH" -}}
+{{- end -}}
+
 {{- define "gossamer.tlsSecret" -}}
 {{- .Values.tls.existingSecret | default (printf "%s-tls" (include "gossamer.name" .)) -}}
+{{- end -}}
+
+{{/* The names in the certificate, as a JSON list. */}}
+{{- define "gossamer.hosts" -}}
+{{- $hosts := list "localhost" -}}
+{{- range $service := list "%s" "%s-replicas" "%s-sentinels" "*.%s-nodes" "*.%s-sentinels" -}}
+{{- $host := printf $service (include "gossamer.name" $) -}}
+{{- $long := printf "%s.%s.svc" $host $.Release.Namespace -}}
+{{- $hosts = concat $hosts (list $host (trimSuffix ".svc" $long) $long (printf "%s.%s" $long $.Values.clusterDomain)) -}}
+{{- end -}}
+{{- toJson $hosts -}}
 {{- end -}}
 
 {{- define "gossamer.groupName" -}}
@@ -27,274 +82,53 @@
 {{- end -}}
 {{- end -}}
 
-{{/* What an upgrade cannot change, as annotations of the StatefulSet. */}}
-{{- define "gossamer.fixed" -}}
-{{- $volumes := .Values.persistence -}}
-gossamer/topology: {{ .Values.topology }}
-gossamer/tls: {{ .Values.tls.enabled | quote }}
-gossamer/persistence: {{ ternary (trim (printf "%s %s" $volumes.size $volumes.storageClass)) "none" $volumes.enabled | quote }}
-{{- if eq .Values.topology "sentinel" }}
-gossamer/primary-name: {{ .Values.sentinel.primaryName | quote }}
-{{- end }}
+{{/* Whether all servers form one quorum. */}}
+{{- define "gossamer.isOneQuorum" -}}
+{{- if or (eq .Values.topology "group") (and (eq .Values.topology "sentinel") (eq .Values.durability "quorum")) }}true{{ end -}}
 {{- end -}}
 
-{{/* A quantity in bytes. The API server respells quantities: 1.5Gi becomes 1536Mi. */}}
-{{- define "gossamer.bytes" -}}
+{{/* A quantity as a number. The API server respells quantities: 1.5Gi becomes 1536Mi. */}}
+{{- define "gossamer.number" -}}
 {{- $units := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 -}}
-{{- mulf (regexFind "^[0-9.]+" .) (get $units (regexFind "[A-Za-z]*$" .)) | ceil -}}
+{{- mulf (regexFind "^[0-9.]+([eE][-+]?[0-9]+)?" (toString .)) (get $units (regexFind "[A-Za-z]*$" (toString .))) -}}
 {{- end -}}
 
-{{/* The following take a list: the root context, and the suffix of a component's name, such as "-sentinel". */}}
+{{/* A list of settings, as one JSON object. Of two maps, the keys are merged; otherwise the later value wins. */}}
+{{- define "gossamer.merged" -}}
+{{- $result := dict -}}
+{{- range compact . -}}
+{{- range $key, $value := deepCopy . -}}
+{{- if and (kindIs "map" $value) (kindIs "map" (get $result $key)) -}}
+{{- range $inner, $each := $value }}{{ $_ := set (get $result $key) $inner $each }}{{ end -}}
+{{- else -}}
+{{- $_ := set $result $key $value -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- toJson $result -}}
+{{- end -}}
 
-{{- define "gossamer.labels" -}}
+{{/*
+The labels and annotations of an object or a pod. A list: the root context, the suffix of a component's name, such as
+"-sentinel", and any number of settings that may have `labels` and `annotations`.
+*/}}
+{{- define "gossamer.marks" -}}
 {{- $ := first . -}}
-app: {{ include "gossamer.name" $ }}{{ last . }}
-app.kubernetes.io/name: gossamer
-app.kubernetes.io/instance: {{ $.Release.Name | quote }}
-app.kubernetes.io/managed-by: {{ $.Release.Service }}
+{{- $given := include "gossamer.merged" (prepend (slice . 2) (dict "labels" $.Values.commonLabels)) | fromJson -}}
+{{- $labels := $given.labels | default dict -}}
+{{- range list "app" "gossamer/role" "app.kubernetes.io/name" "app.kubernetes.io/instance" -}}
+{{- if hasKey $labels . }}{{ fail (printf "the label `%s` is set by the chart" .) }}{{ end -}}
+{{- end -}}
+{{- $own := dict "app" (print (include "gossamer.name" $) (index . 1)) "app.kubernetes.io/name" "gossamer" "app.kubernetes.io/instance" $.Release.Name "app.kubernetes.io/managed-by" $.Release.Service -}}
+labels: {{- merge $labels $own | toYaml | nindent 2 }}
+{{- with $given.annotations }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
 {{- end -}}
 
+{{/* The metadata of an object. It takes the same list. */}}
 {{- define "gossamer.metadata" -}}
-name: {{ include "gossamer.name" (first .) }}{{ last . }}
-labels: {{- include "gossamer.labels" . | nindent 2 }}
-{{- end -}}
-
-{{- define "gossamer.podLabels" -}}
-{{- include "gossamer.labels" . }}
-{{- with (first .).Values.podLabels }}
-{{ toYaml . }}
-{{- end }}
-{{- end -}}
-
-{{- define "gossamer.spread" -}}
 {{- $ := first . -}}
-topologySpreadConstraints:
-  - maxSkew: 1
-    topologyKey: {{ $.Values.topologyKey }}
-    whenUnsatisfiable: {{ $.Values.whenUnsatisfiable | default (has $.Values.topology (list "group" "cluster") | ternary "DoNotSchedule" "ScheduleAnyway") }}
-    nodeTaintsPolicy: Honor
-    labelSelector:
-      matchLabels: {app: {{ include "gossamer.name" $ }}{{ last . }}}
+name: {{ include "gossamer.name" $ }}{{ index . 1 }}
+{{ include "gossamer.marks" (concat (list $ (index . 1) (dict "annotations" $.Values.commonAnnotations)) (slice . 2)) }}
 {{- end -}}
-
-{{/* What all pods have in common. */}}
-
-{{- define "gossamer.pod" -}}
-enableServiceLinks: false
-securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
-{{- with .Values.image.pullSecrets }}
-imagePullSecrets:
-  {{- range . }}
-  - name: {{ . | quote }}
-  {{- end }}
-{{- end }}
-{{- range $key := list "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
-{{- with get $.Values $key }}
-{{ $key }}: {{- toYaml . | nindent 2 }}
-{{- end }}
-{{- end }}
-{{- end -}}
-
-{{/* Each name of an object is a whole value here, and nowhere else in a pod, so that kustomize can rename it. */}}
-{{- define "gossamer.container" -}}
-{{- $name := include "gossamer.name" . -}}
-image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-imagePullPolicy: {{ .Values.image.pullPolicy }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
-env:
-  - {name: PYTHONUNBUFFERED, value: "1"}
-  - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-  - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-  - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
-  - {name: NAME, value: {{ $name }}}
-  - {name: NODES_SERVICE, value: {{ $name }}-nodes}
-  {{- if eq .Values.topology "sentinel" }}
-  - {name: SENTINEL_NAME, value: {{ $name }}-sentinel}
-  - {name: SENTINEL_SERVICE, value: {{ $name }}-sentinels}
-  {{- end }}
-{{- end -}}
-
-{{/* For `kubectl exec POD -- gossamer cli`. It keeps the password that the pod started with. */}}
-{{- define "gossamer.shellEnv" -}}
-- {name: REDISCLI_AUTH, valueFrom: {secretKeyRef: {name: {{ include "gossamer.secret" . }}, key: REDISCLI_AUTH}}}
-{{- end -}}
-
-{{- define "gossamer.probes" -}}
-readinessProbe:
-  httpGet: {path: /ready, port: status}
-  periodSeconds: {{ eq .Values.topology "group" | ternary 1 3 }}
-  timeoutSeconds: 5
-  failureThreshold: 2
-livenessProbe:
-  httpGet: {path: /live, port: status}
-  periodSeconds: 20
-  timeoutSeconds: 10
-  failureThreshold: 6
-{{- end -}}
-
-{{- define "gossamer.mounts" -}}
-- {name: config, mountPath: /etc/gossamer, readOnly: true}
-- {name: secret, mountPath: /run/secret, readOnly: true}
-{{- if .Values.tls.enabled }}
-- {name: tls, mountPath: /run/tls, readOnly: true}
-{{- end }}
-{{- end -}}
-
-{{- define "gossamer.volumes" -}}
-- {name: config, configMap: {name: {{ include "gossamer.name" . }}}}
-- {name: secret, secret: {secretName: {{ include "gossamer.secret" . }}}}
-{{- if .Values.tls.enabled }}
-- {name: tls, secret: {secretName: {{ include "gossamer.tlsSecret" . }}}}
-{{- end }}
-{{- end -}}
-
-{{/* A list: the root context, and the size. */}}
-{{- define "gossamer.claim" -}}
-{{- $ := first . -}}
-volumeClaimTemplates:
-  - metadata: {name: data}
-    spec:
-      accessModes: [ReadWriteOnce]
-      {{- with $.Values.persistence.storageClass }}
-      storageClassName: {{ . | quote }}
-      {{- end }}
-      resources:
-        requests: {storage: {{ last . | quote }}}
-{{- end -}}
-
-{{/* The options of `gossamer pod`. */}}
-{{- define "gossamer.podArgs" -}}
-- --topology={{ .Values.topology }}
-- --user=gossamer.$(NAME).$(POD_NAMESPACE)
-- --servers=$(NAME)-{}.$(NODES_SERVICE).$(POD_NAMESPACE).svc
-{{- if eq .Values.topology "sentinel" }}
-- --sentinels=$(SENTINEL_NAME)-{}.$(SENTINEL_SERVICE).$(POD_NAMESPACE).svc
-{{- end }}
-{{- if .Values.tls.enabled }}
-- --tls=/run/tls
-{{- end }}
-{{- end -}}
-
-{{/* The target and the connection options of the other tools. */}}
-{{- define "gossamer.target" -}}
-{{- if eq .Values.topology "sentinel" -}}
-sentinel://{{ range $i := until 3 }}{{ if $i }},{{ end }}$(SENTINEL_NAME)-{{ $i }}.$(SENTINEL_SERVICE){{ end }}/{{ .Values.sentinel.primaryName }}
-{{- else -}}
-$(NAME):6379
-{{- end -}}
-{{- end -}}
-
-{{- define "gossamer.toolArgs" -}}
-- --user=gossamer.$(NAME).$(POD_NAMESPACE)
-- --password-file=/run/secret/REDISCLI_AUTH
-{{- if .Values.tls.enabled }}
-- --cacert=/run/tls/ca.crt
-- --cert=/run/tls/tls.crt
-- --key=/run/tls/tls.key
-{{- end }}
-{{- end -}}
-
-{{/* A container that ends when the release works. */}}
-{{- define "gossamer.testContainer" -}}
-- name: test
-  {{- include "gossamer.container" . | nindent 2 }}
-  command: [gossamer, pod, test]
-  args:
-    {{- include "gossamer.podArgs" . | nindent 4 }}
-    - --service=$(NAME)
-  resources: {{- toYaml .Values.metrics.resources | nindent 4 }}
-  volumeMounts: {{- include "gossamer.mounts" . | nindent 4 }}
-{{- end -}}
-
-{{/* The pod of a backup or a restore. A list: the root context, the suffix, and the arguments of `gossamer`. */}}
-{{- define "gossamer.storePod" -}}
-{{- $ := first . -}}
-{{- $suffix := index . 1 -}}
-metadata:
-  labels: {{- include "gossamer.podLabels" (list $ $suffix) | nindent 4 }}
-  annotations: {{- toYaml $.Values.podAnnotations | nindent 4 }}
-spec:
-  {{- include "gossamer.pod" $ | nindent 2 }}
-  automountServiceAccountToken: false
-  {{- with $.Values.backup.serviceAccountName }}
-  serviceAccountName: {{ . | quote }}
-  {{- end }}
-  {{- if or (eq $suffix "-restore") (eq $.Values.backup.mode "scheduled") }}
-  restartPolicy: Never
-  {{- end }}
-  {{- if eq $suffix "-restore" }}
-  initContainers: {{- include "gossamer.testContainer" $ | nindent 4 }}
-  {{- end }}
-  containers:
-    - name: {{ trimPrefix "-" $suffix }}
-      {{- include "gossamer.container" $ | nindent 6 }}
-      {{- with $.Values.backup.existingSecret }}
-      envFrom:
-        - secretRef: {name: {{ . | quote }}}
-      {{- end }}
-      command: [gossamer]
-      args:
-        {{- last . | toYaml | nindent 8 }}
-        {{- include "gossamer.toolArgs" $ | nindent 8 }}
-        {{- if $.Values.backup.encryptionSecret }}
-        - --key-file=/run/encryption/key
-        {{- end }}
-      resources: {{- toYaml $.Values.backup.resources | nindent 8 }}
-      volumeMounts:
-        {{- include "gossamer.mounts" $ | nindent 8 }}
-        - {name: tmp, mountPath: /tmp}
-        {{- if $.Values.backup.encryptionSecret }}
-        - {name: encryption, mountPath: /run/encryption, readOnly: true}
-        {{- end }}
-  volumes:
-    {{- include "gossamer.volumes" $ | nindent 4 }}
-    - {name: tmp, emptyDir: {}}
-    {{- with $.Values.backup.encryptionSecret }}
-    - {name: encryption, secret: {secretName: {{ . | quote }}}}
-    {{- end }}
-{{- end -}}
-
-{{- define "gossamer.serverConf" -}}
-{{- if .Values.persistence.enabled -}}
-appendonly yes
-{{- else -}}
-save ""
-{{- end }}
-{{- if or (eq .Values.durability "quorum") (eq .Values.topology "group") }}
-durability quorum
-{{- end }}
-{{- if eq .Values.topology "group" }}
-group-name {{ include "gossamer.groupName" . }}
-{{- end }}
-{{- if eq .Values.topology "cluster" }}
-cluster-node-timeout 5000
-{{- if .Values.tls.enabled }}
-cluster-preferred-endpoint-type hostname
-{{- end }}
-{{- end }}
-{{- if .Values.tls.enabled }}
-tls-auth-clients {{ ternary "yes" "no" .Values.tls.authClients }}
-{{- end }}
-{{- with .Values.config }}
-{{ trim . }}
-{{- end }}
-{{ end -}}
-
-{{- define "gossamer.sentinelConf" -}}
-{{- $group := .Values.sentinel.primaryName -}}
-sentinel resolve-hostnames yes
-sentinel announce-hostnames yes
-# The pod replaces PRIMARY.
-sentinel monitor {{ $group }} PRIMARY 6379 {{ add1 (div .Values.sentinel.sentinels 2) }}
-sentinel down-after-milliseconds {{ $group }} 5000
-sentinel failover-timeout {{ $group }} 10000
-{{- if .Values.tls.enabled }}
-tls-auth-clients {{ ternary "yes" "no" .Values.tls.authClients }}
-{{- end }}
-{{- with .Values.sentinel.config }}
-{{ trim . }}
-{{- end }}
-{{ end -}}

@@ -7,42 +7,6 @@
 {{- if has $name (list "y" "n" "yes" "no" "on" "off" "true" "false" "null") }}
 {{- fail (printf "YAML does not read the name %q as text: set fullnameOverride" $name) }}
 {{- end }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- $installed := dig "metadata" "annotations" "gossamer/topology" $v.topology . }}
-{{- $isConversion := and (eq $installed "sentinel") (eq $v.topology "group") }}
-{{- if $isConversion }}
-{{- $primary := dig "metadata" "annotations" "gossamer/primary-name" $v.sentinel.primaryName . }}
-{{- if or (ne (include "gossamer.servers" $ | int) (int .spec.replicas)) (ne (include "gossamer.groupName" $) $primary) }}
-{{- fail (printf "a group begins with the installed servers, at least three, and their name: set group.members=%d,group.name=%s" (int .spec.replicas) $primary) }}
-{{- end }}
-{{- else if ne $installed $v.topology }}
-{{- fail (printf "the release has the topology %s: install a new one, and copy the data with `gossamer restore`" $installed) }}
-{{- end }}
-{{- $reinstall := "uninstall the release and install it again, which keeps the volumes and the passwords" }}
-{{- $advice := dict "gossamer/tls" (printf "tls.enabled cannot change while pods run, as they could not reach each other: %s" $reinstall) }}
-{{- $_ := set $advice "gossamer/persistence" "Kubernetes cannot change persistence in a StatefulSet: to enlarge the volumes, edit their claims" }}
-{{- $_ := set $advice "gossamer/primary-name" "sentinel.primaryName cannot be changed: the Sentinels' state is stored under it" }}
-{{- $annotations := .metadata.annotations | default dict }}
-{{- range $key, $wanted := omit (include "gossamer.fixed" $ | fromYaml) "gossamer/topology" }}
-{{- if ne (dig $key $wanted $annotations) $wanted }}
-{{- fail (printf "%s (installed: %s)" (get $advice $key) (get $annotations $key)) }}
-{{- end }}
-{{- end }}
-{{- if and (eq $v.topology "sentinel") (eq $v.durability "quorum") (le (mul 2 (add1 $v.sentinel.replicas)) (int .spec.replicas)) }}
-{{- fail "a quorum needs more than half of its present members: lower sentinel.replicas in smaller steps" }}
-{{- end }}
-{{- if and (eq $v.topology "group") (le (mul 2 (include "gossamer.servers" $)) (int .spec.replicas)) }}
-{{- fail "a quorum needs more than half of its present members: lower group.members in smaller steps" }}
-{{- end }}
-{{- end }}
-{{- if eq $v.topology "sentinel" }}
-{{- range dig "spec" "volumeClaimTemplates" list (lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-sentinel" $name)) }}
-{{- $installed := .spec.resources.requests.storage }}
-{{- if ne (include "gossamer.bytes" $installed) (include "gossamer.bytes" $v.sentinel.storageSize) }}
-{{- fail (printf "Kubernetes cannot change sentinel.storageSize in a StatefulSet: to enlarge the volumes, edit their claims (installed: %s)" $installed) }}
-{{- end }}
-{{- end }}
-{{- end }}
 {{- if eq $v.topology "group" }}
 {{- if eq $v.durability "async" }}
 {{- fail "a group cannot have durability async: set durability=quorum" }}
@@ -66,10 +30,41 @@
 {{- fail (printf "config: `%s` is set by the chart" (trim .)) }}
 {{- end }}
 {{- end }}
-{{- range $key := list "app" "gossamer/role" "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
-{{- if hasKey $v.podLabels $key }}
-{{- fail (printf "podLabels: `%s` is set by the chart" $key) }}
+{{- $needed := list "acl" "auth" "client" "config" "info" "ping" }}
+{{- if ne $v.topology "standalone" }}
+{{- $needed = concat $needed (list "psync" "replconf") }}
 {{- end }}
+{{- if eq $v.topology "cluster" }}
+{{- $needed = append $needed "cluster" }}
+{{- else if eq $v.topology "sentinel" }}
+{{- $needed = concat $needed (list "role" "sentinel") }}
+{{- /* Only the Sentinels send these, and they can be told the new names. */}}
+{{- range list "slaveof" "multi" "exec" "publish" "subscribe" }}
+{{- if not (regexMatch (printf "(?mi)^[ \t]*sentinel[ \t]+rename-command[ \t]+\\S+[ \t]+%s[ \t]" .) $v.sentinel.config) }}
+{{- $needed = append $needed . }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- with regexFind (printf "(?mi)^[ \t]*rename-command[ \t]+[\"']?(%s)[\"']?[ \t]" (join "|" $needed)) (print $v.config "\n" $v.sentinel.config) }}
+{{- fail (printf "config: `%s`: the pods need this command; deny it to your applications in auth.users" (trim .)) }}
+{{- end }}
+{{- if and (hasKey $v "enabled") (not $v.enabled) }}
+{{- fail "enabled=false works only as the `condition` of a dependency in a parent chart" }}
+{{- end }}
+{{- if and $v.nameOverride $v.fullnameOverride }}
+{{- fail "set either nameOverride or fullnameOverride" }}
+{{- end }}
+{{- if and $v.auth.existingSecretKey (not $v.auth.existingSecret) }}
+{{- fail "auth.existingSecretKey needs auth.existingSecret" }}
+{{- end }}
+{{- if and $v.tls.issuerRef (or $v.tls.existingSecret (not $v.tls.enabled)) }}
+{{- fail "tls.issuerRef needs tls.enabled, and no tls.existingSecret" }}
+{{- end }}
+{{- if and $v.templateOnly (not $v.auth.existingSecret) }}
+{{- fail "with templateOnly, each rendering would generate new passwords: set auth.existingSecret" }}
+{{- end }}
+{{- if and $v.templateOnly $v.tls.enabled (not (or $v.tls.existingSecret $v.tls.issuerRef)) }}
+{{- fail "with templateOnly, each rendering would generate a new CA: set tls.existingSecret or tls.issuerRef" }}
 {{- end }}
 {{- if $v.auth.existingSecret }}
 {{- range $user := append (values $v.auth.users) $v.auth }}

@@ -6,6 +6,16 @@ metadata: {{- include "gossamer.metadata" (list . "") | nindent 2 }}
 spec:
   podSelector:
     matchLabels: {{ toJson $own }}
+    {{- if include "gossamer.isSubchart" . }}
+    {{- /* The release can have this chart under other aliases too. */}}
+    matchExpressions:
+      - key: app
+        operator: In
+        values:
+          {{- range list "" "-sentinel" "-agent" "-metrics" "-backup" "-restore" "-test" "-convert" "-scale" }}
+          - {{ include "gossamer.name" $ }}{{ . }}
+          {{- end }}
+    {{- end }}
   policyTypes: [Ingress]
   ingress:
     - from:

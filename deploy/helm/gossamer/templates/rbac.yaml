@@ -3,7 +3,7 @@
 {{- if or $isSentinel (and (eq .Values.topology "cluster") .Values.cluster.agentScales) }}
 apiVersion: v1
 kind: ServiceAccount
-metadata: {{- include "gossamer.metadata" (list . "") | nindent 2 }}
+metadata: {{- include "gossamer.metadata" (list . "" .Values.serviceAccount) | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

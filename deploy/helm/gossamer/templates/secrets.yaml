@@ -1,4 +1,6 @@
 {{- $name := include "gossamer.name" . }}
+{{- /* Like the volumes, the Secrets outlive the release. */}}
+{{- $kept := dict "annotations" (dict "helm.sh/resource-policy" "keep" "gossamer/chart" .Chart.Name) }}
 {{- if not .Values.auth.existingSecret }}
 {{- $installed := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
 {{- $logins := dict "REDISCLI_AUTH" .Values.auth "GOSSAMER_STAT_PASSWORD" dict }}
@@ -7,9 +9,7 @@
 {{- end }}
 apiVersion: v1
 kind: Secret
-metadata:
-  {{- include "gossamer.metadata" (list . "") | nindent 2 }}
-  annotations: {helm.sh/resource-policy: keep} # like the volumes
+metadata: {{- include "gossamer.metadata" (list . "" $kept) | nindent 2 }}
 data:
   GOSSAMER_STAT_USER: {{ b64enc "prometheus" }}
   {{- range $key, $login := $logins }}
@@ -19,26 +19,30 @@ data:
   {{- end }}
   {{- end }}
 {{- end }}
-{{- if and .Values.tls.enabled (not .Values.tls.existingSecret) }}
+{{- if .Values.tls.issuerRef }}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata: {{- include "gossamer.metadata" (list . "-tls") | nindent 2 }}
+spec:
+  secretName: {{ include "gossamer.tlsSecret" . }}
+  issuerRef: {{ toJson .Values.tls.issuerRef }}
+  commonName: {{ $name }}
+  dnsNames: {{ include "gossamer.hosts" . }}
+  ipAddresses: [127.0.0.1]
+  usages: [digital signature, key encipherment, server auth, client auth]
+{{- else if and .Values.tls.enabled (not .Values.tls.existingSecret) }}
 ---
 apiVersion: v1
 kind: Secret
-metadata:
-  {{- include "gossamer.metadata" (list . "-tls") | nindent 2 }}
-  annotations: {helm.sh/resource-policy: keep}
+metadata: {{- include "gossamer.metadata" (list . "-tls" $kept) | nindent 2 }}
 type: kubernetes.io/tls
 data:
   {{- with (lookup "v1" "Secret" .Release.Namespace (include "gossamer.tlsSecret" .)).data }}
   {{- toYaml . | nindent 2 }}
   {{- else }}
-  {{- $hosts := list "localhost" }}
-  {{- range $service := list "%s" "%s-replicas" "%s-sentinels" "*.%s-nodes" "*.%s-sentinels" }}
-  {{- $host := printf $service $name }}
-  {{- $long := printf "%s.%s.svc" $host $.Release.Namespace }}
-  {{- $hosts = concat $hosts (list $host (trimSuffix ".svc" $long) $long (printf "%s.%s" $long $.Values.clusterDomain)) }}
-  {{- end }}
   {{- $ca := genCA (printf "%s CA" $name) 3650 }}
-  {{- $certificate := genSignedCert $name (list "127.0.0.1") $hosts 3650 $ca }}
+  {{- $certificate := genSignedCert $name (list "127.0.0.1") (include "gossamer.hosts" . | fromJsonArray) 3650 $ca }}
   ca.crt: {{ b64enc $ca.Cert }}
   tls.crt: {{ b64enc $certificate.Cert }}
   tls.key: {{ b64enc $certificate.Key }}

@@ -1,12 +1,6 @@
+{{- $pod := include "gossamer.pod" (list . "task" "-test" (include "gossamer.taskPod" (list . "test" "--service=$(NAME)"))) | fromYaml }}
+{{- $metadata := include "gossamer.metadata" (list . "-test" (.Values.roles).task (dict "annotations" (dict "helm.sh/hook" "test"))) | fromYaml }}
 apiVersion: v1
 kind: Pod
-metadata:
-  name: {{ include "gossamer.name" . }}-test
-  labels: {{- include "gossamer.podLabels" (list . "-test") | nindent 4 }}
-  annotations: {helm.sh/hook: test}
-spec:
-  {{- include "gossamer.pod" . | nindent 2 }}
-  automountServiceAccountToken: false
-  restartPolicy: Never
-  containers: {{- include "gossamer.testContainer" . | nindent 4 }}
-  volumes: {{- include "gossamer.volumes" . | nindent 4 }}
+metadata: {{- merge $metadata $pod.metadata | toYaml | nindent 2 }}
+spec: {{- toYaml $pod.spec | nindent 2 }}
