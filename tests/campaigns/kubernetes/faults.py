@@ -16,6 +16,7 @@ from campaigns.kubernetes.scenarios import CRASH_LOSS, crowded_shards, unplanned
 HOLD_S = 35  # the shortest fault
 RESUMED_S = 12  # clients on healthy nodes must write within this last part of a fault
 GROUP_PAUSE_S = 5  # plus the time until Kubernetes drops the endpoint
+SENTINEL_REST_S = 20  # Sentinels begin no failover for this long after the last one
 FENCE_S = 8  # a primary that is cut off stops acknowledging within this time
 
 
@@ -91,7 +92,8 @@ def gather_primaries(releases: Sequence[Release]) -> str:
         assert pods, f"{release.kube.namespace} has no server on {node}"
         if not any(map(release.is_primary, pods)):
             release.hand_over(pods[0])
-            time.sleep(HOLD_S)  # Sentinels do not begin a failover soon after the last one
+            time.sleep(SENTINEL_REST_S if release.topology == "sentinel" else 2)
+            release.settle()
     return node
 
 
