@@ -243,7 +243,7 @@ queues: setup $(STAMPS)/test-tools ## RQ, Celery and BullMQ behind nginx while a
 pods: setup $(STAMPS)/test-tools ## pods without Kubernetes: servers that come and go behind a DNS name; RUNS=... ARGS="--seed 7"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.pods --runs $(or $(RUNS),50) --parallel $(PARALLEL) $(ARGS)
 
-kubernetes: setup $(STAMPS)/test-tools ## the image and the chart on a real Kubernetes node, under a writing client; ARGS="--variants sentinel"
+kubernetes: setup $(STAMPS)/test-tools ## the image and the chart on three real Kubernetes nodes, under a writing client; ARGS="--variants sentinel"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.kubernetes.run $(ARGS)
 
 ##@ Benchmarks
