@@ -91,6 +91,15 @@ def test_a_release_without_a_checksum_counts_as_changed(cluster):
     }
 
 
+def test_the_only_ready_pods_are_not_removed(cluster):
+    cluster.install({})
+    fewer = {"sentinel": {"replicas": 1}}
+    cluster.set_pod("orders-0", is_ready=False)
+    objects_of(cluster.upgrade(fewer))
+    cluster.set_pod("orders-1", is_ready=False)
+    assert_refused(cluster.upgrade(fewer), "the only ready pods")
+
+
 def test_a_shrinking_quorum_keeps_its_majority(cluster):
     cluster.install(GROUP | {"group": {"members": 5}})
     objects_of(cluster.upgrade(GROUP))

@@ -88,6 +88,9 @@ ordinal down, and waits only for higher ones.
 {{- fail (printf "this upgrade would restart %s while these pods are not ready: %s. Wait for them, or set updateStrategy=OnDelete and delete the pods yourself, those that are not ready first" $name (join ", " $down)) -}}
 {{- end -}}
 {{- end -}}
+{{- if and $removesReady (eq (len $down) $kept) -}}
+{{- fail (printf "this upgrade would remove the only ready pods: wait for one of %s" (join ", " $down)) -}}
+{{- end -}}
 {{- $left := sub $kept (max (len $down) (ternary 1 0 .restarts)) -}}
 {{- if and $removesReady (eq .role "server") (include "gossamer.isOneQuorum" .root) (le (mul 2 $left) .installed) -}}
 {{- fail (printf "this upgrade would leave %d of the quorum's %d members running: remove members in smaller steps, while the others are ready, and in an upgrade that restarts no pod" $left .installed) -}}
