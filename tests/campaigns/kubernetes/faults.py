@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from campaigns.kubernetes.kube import WAIT_LIMIT_S, Kube, Release, resource, wait
 from campaigns.kubernetes.local_nodes import NODES, control
-from campaigns.kubernetes.scenarios import CRASH_LOSS, crowded_shards, unplanned_loss
+from campaigns.kubernetes.scenarios import CRASH_LOSS, crowded_shards, has_spread_primaries, unplanned_loss
 
 HOLD_S = 35  # the shortest fault
 RESUMED_S = 12  # clients on healthy nodes must write within this last part of a fault
@@ -66,7 +66,7 @@ def start_probes(release: Release) -> None:
 
 
 def spread_evenly(release: Release) -> None:
-    """Kubernetes does not move pods back after a drain."""
+    """Kubernetes does not move pods back after a drain, and a cluster's agent repairs only after a quiet time."""
     for app in (release.name, f"{release.name}-sentinel"):
         for _ in range(len(release.pods())):
             pods = release.kube.get("pods", "-l", f"app={app}")["items"]
@@ -78,6 +78,7 @@ def spread_evenly(release: Release) -> None:
             release.settle()
     if release.topology == "cluster":
         wait(lambda: not crowded_shards(release), "the members of each shard to be on different nodes")
+        wait(lambda: has_spread_primaries(release), "the agent to spread the primaries")
 
 
 def gather_primaries(releases: Sequence[Release]) -> str:

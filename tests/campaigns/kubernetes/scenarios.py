@@ -187,12 +187,19 @@ def crowded_shards(release: Release) -> list[dict[str, str]]:
     return [shard for shard in placed if len(set(shard.values())) < len(shard)]
 
 
+def has_spread_primaries(release: Release) -> bool:
+    """Otherwise one node has a majority of a cluster's votes, and no failover follows its loss."""
+    nodes = [node for pod, node in release.nodes().items() if release.is_primary(pod)]
+    return 2 * max(map(nodes.count, nodes)) < len(nodes)
+
+
 def placement(release: Release, setting: Setting) -> str:
     if len(release.kube.get("nodes")["items"]) < release.copies():
         return "skipped: a shard has more members than there are nodes"
     crowded = crowded_shards(release)
     assert not crowded, f"members of a shard share a node: {crowded}"
-    return "the members of each shard are on different nodes"
+    assert has_spread_primaries(release), "one node has most of the primaries"
+    return "the primaries, and the members of each shard, are on different nodes"
 
 
 def check_members(release: Release) -> None:
