@@ -109,6 +109,19 @@ def test_pods_are_compared_by_their_nodes(machines: str, members: int, kinds: li
     assert list(on_nodes(machines, members)) == kinds
 
 
+@pytest.mark.parametrize(
+    ("shards", "is_found"),
+    [("ab bc ca", False), ("ab ac ba", True), ("ab ab ba ba", True), ("aa aa aa", False), ("a a b", False)],
+)
+def test_a_host_with_the_deciding_votes_of_a_cluster_is_found(shards: str, is_found: bool) -> None:
+    nodes = []
+    for shard, hosts in enumerate(shards.split(), 1):
+        for number, host in enumerate(hosts):
+            nodes.append(node(f"{host}:{shard}{number}", REPLICA if number else PRIMARY))
+            nodes[-1].shard, nodes[-1].slots = shard, [] if number else [(shard, shard)]
+    assert ("primaries-same-host" in findings(*nodes, kind="cluster")) == is_found
+
+
 def test_the_pod_to_move_is_named() -> None:
     found = on_nodes("aba", 3)["quorum-same-host"]
     assert found.severity == WARNING and found.why == "2 of the 3 members are on the node a: pod-0, pod-2."

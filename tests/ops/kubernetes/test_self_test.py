@@ -28,8 +28,10 @@ def warnings_on(pods, service, machines):
     [
         (["a"], "", 0),
         (["aab"], "", 0),
-        (["aa", "ab", "bb"], "", 2),
-        (["abc", "abc"], "serving", 0),
+        (["aa", "cb", "bb"], "", 2),
+        (["abc", "bca", "cab"], "serving", 0),
+        (["abc", "abc", "cab"], "serving", 1),  # two of the three primaries
+        (["aa", "aa", "aa"], "", 3),
         (["abb", "bcc", "caa"], "serving", 3),
         ([["", "", ""]], "serving", 0),
     ],
@@ -37,7 +39,7 @@ def warnings_on(pods, service, machines):
 def test_each_shard_is_judged_by_itself(shards, state, count):
     servers = [
         CheckedServer(
-            Place(f"p{n}", machine, True), str(shard), n == 0, QuorumStatus({"quorum_state": state})
+            Place(f"p{shard}{n}", machine, True), str(shard), n == 0, QuorumStatus({"quorum_state": state})
         )
         for shard, machines in enumerate(shards)
         for n, machine in enumerate(machines)

@@ -15,7 +15,7 @@ from typing import Final
 
 from gossamer.ops.admin.config import differences
 from gossamer.ops.admin.finding import Finding
-from gossamer.ops.admin.host_findings import shared_hosts
+from gossamer.ops.admin.host_findings import crowded_primaries, shared_hosts
 from gossamer.ops.admin.powerful_users import powerful_users
 from gossamer.ops.admin.quorum_findings import QUORUM_KINDS, quorum_findings
 from gossamer.ops.admin.replication_login import StaleLogin, stale_logins
@@ -69,7 +69,7 @@ KINDS: Final = (
     *REMEDIES, "failover", "no-maxmemory", "persistence-off", "no-password", "no-config", "open-slots", "short-backlog",
     "no-replica", "same-host", "no-sentinel", "slow-fork", "no-room-to-fork", "no-quorum", "few-sentinels", "versions",
     "config-differs", "masterauth", "encodings", "clock-skew", "users-differ", "no-failover", "powerful-user",
-    *QUORUM_KINDS,
+    "primaries-same-host", *QUORUM_KINDS,
 )  # fmt: skip
 
 
@@ -201,7 +201,7 @@ def examine(evidence: Evidence) -> list[Finding]:
             findings += [*backlog(node, evidence), *replicas(node, nodes, evidence)]
     findings += [*room_to_fork(nodes), *sentinels(evidence), *unlike(nodes, evidence)]
     findings += powerful_users(evidence.reading.sample.nodes, evidence.users, evidence.settings)
-    findings += quorum_findings(nodes, evidence.settings)
+    findings += [*quorum_findings(nodes, evidence.settings), *crowded_primaries(nodes, evidence.settings)]
     findings += [
         Finding(
             WARNING, "masterauth", str(stale.server), "Its masterauth is missing or out of date", str(stale),

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from gossamer.ops.admin.finding import Finding
-from gossamer.ops.cluster.host_loss import NODE_NAME, Place, place_in, risks
+from gossamer.ops.cluster.host_loss import ELECTION_REMEDY, NODE_NAME, Place, election_risks, place_in, risks
 from gossamer.ops.common.targets import parse_address
 from gossamer.ops.monitor.alerts import WARNING
-from gossamer.ops.monitor.samples import NodeSample
+from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample
 
 
 def place_of(node: NodeSample, settings: Mapping[str, Mapping[str, str]]) -> Place:
@@ -43,4 +43,22 @@ def shared_hosts(
             yield Finding(
                 WARNING, "quorum-same-host", primary.address, "The failure of one host stops writes",
                 risk.describe("members"), risk.remedy(),
+            )  # fmt: skip
+
+
+def crowded_primaries(
+    nodes: Sequence[NodeSample], settings: Mapping[str, Mapping[str, str]]
+) -> Iterator[Finding]:
+    """Find a machine that has so many of a cluster's primaries that the others cannot elect replacements."""
+    for system in dict.fromkeys(node.system for node in nodes):
+        own = [node for node in nodes if node.system == system]
+        shards = [
+            [primary, *(node for node in own if node.shard == primary.shard and node.role == REPLICA)]
+            for primary in own
+            if primary.role == PRIMARY and primary.slots
+        ]
+        for risk in election_risks([[place_of(node, settings) for node in shard] for shard in shards]):
+            yield Finding(
+                WARNING, "primaries-same-host", system, "No failover follows the failure of one host",
+                risk.describe("primaries"), ELECTION_REMEDY,
             )  # fmt: skip

@@ -12,6 +12,9 @@ from typing import Final
 from gossamer.ops.common.client import Connection, text_of
 
 NODE_NAME: Final = "cluster-announce-human-nodename"
+ELECTION_REMEDY: Final = (
+    "Fail one of them over to a replica elsewhere. The chart's agent does that by itself."
+)
 
 
 @dataclass(frozen=True)
@@ -67,3 +70,14 @@ def risks(places: Sequence[Place], needs_majority: bool) -> Iterator[Risk]:
         lost = [place for place in places if place.machine == machine]
         if len(lost) > 1 and len(places) - len(lost) < needed:
             yield Risk(lost, len(places))
+
+
+def election_risks(shards: Sequence[Sequence[Place]]) -> Iterator[Risk]:
+    """The machines whose loss leaves a cluster no majority of its primaries, which a replica needs to take over.
+
+    Each shard lists its primary first. Without a replica on another machine, none could take over anyway.
+    """
+    for risk in risks([shard[0] for shard in shards], needs_majority=True):
+        replicas = [replica for shard in shards if shard[0] in risk.lost for replica in shard[1:]]
+        if any(replica.machine != risk.lost[0].machine for replica in replicas):
+            yield risk

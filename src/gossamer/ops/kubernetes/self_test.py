@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
-from gossamer.ops.cluster.host_loss import Place, announced_place, risks
+from gossamer.ops.cluster.host_loss import ELECTION_REMEDY, Place, announced_place, election_risks, risks
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import parse_nodes, read_cluster
 from gossamer.ops.common.quorum import QuorumStatus
@@ -96,11 +96,15 @@ def check_members(servers: Sequence[CheckedServer]) -> None:
 
 def placement_warnings(servers: Sequence[CheckedServer]) -> Iterator[str]:
     """A line for each Kubernetes node whose loss would stop a shard."""
+    shards = []
     for shard in dict.fromkeys(server.shard for server in servers):
         own = sorted((each for each in servers if each.shard == shard), key=lambda each: not each.is_primary)
         what = f"servers of the shard of {own[0].place.name}" if shard else "servers"
         for risk in risks([each.place for each in own], needs_majority=bool(own[0].quorum.state)):
             yield f"WARNING: The loss of one node would stop writes. {risk.describe(what)} {risk.remedy()}"
+        shards.append([each.place for each in own])
+    for risk in election_risks(shards):
+        yield f"WARNING: No failover would follow the loss of one node. {risk.describe('primaries')} {ELECTION_REMEDY}"
 
 
 def check_once(release: Release, service: Address) -> list[CheckedServer]:
