@@ -10,6 +10,7 @@ from gossamer.ops.cluster.dns_lookup import Lookup
 from gossamer.ops.cluster.steps import DesiredLayout
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.session import Session, SessionOptions
+from gossamer.ops.common.targets import parse_address
 from support.data_path import at, fails, succeeds, tool
 from support.quorum import AOF, QUORUM, Writer, await_group, await_log
 from support.servers import PACKAGE_ROOT, free_port, wait_until
@@ -220,3 +221,29 @@ def test_the_agent_spreads_shards_again_after_their_pods_have_moved(nodes):
         await_group(primary)
         assert not writer.lost_on(primary)
         assert len(writer.acknowledged) == max(writer.acknowledged) + 1, "a write was refused"
+
+
+@pytest.mark.parametrize("layout", [DesiredLayout(2, 2, grace_s=0), DesiredLayout(1, 5, grace_s=0)])
+def test_the_agent_uses_the_primary_of_a_removed_shard_again(nodes, layout):
+    first = nodes.shard()
+    assert first[0].value("SET", "k", "v") == b"OK"
+    *others, former = sorted((nodes.start() for _ in range(3)), key=lambda node: node.port)
+    for node in others:
+        bus_port = former.value("CONFIG", "GET", "cluster-port")[1]
+        assert node.value("CLUSTER", "MEET", "127.0.0.1", former.port, bus_port) == b"OK"
+        wait_until(lambda node=node: node.value("CLUSTER", "REPLICATE", node_id(former)) == b"OK")
+    await_group(former)
+    for node in others:
+        assert node.value("CLUSTER", "RESET", "SOFT") == b"OK"
+    for node in others:
+        former.value("CLUSTER", "FORGET", node_id(node))
+    assert former.info()["quorum_group"]
+    lookup = Lookup(at(first[0]))
+    lookup.addresses = lambda: {parse_address(at(node)) for node in [*first, *others, former]}
+    agent = Agent(Session(SessionOptions(yes=True)), JoinOptions(lookup, layout))
+    wait_until(agent.round, 180, "the cluster", pause_s=0.3)
+    primaries = [node for node in [*first, *others, former] if node.info()["role"] == "master"]
+    assert [node.info()["quorum_members_online"] for node in primaries] == [
+        str(layout.replicas + 1)
+    ] * layout.shards
+    assert b"v" in [node.value("GET", "k") for node in primaries]

@@ -69,6 +69,11 @@ def found_groups(
     shards = shards_of(members, kept)
     primaries = {primary.node_id for primary in [*recipients, *serving(members)]}
     free = [m for m in kept if m.node_id not in primaries and m.me.primary not in primaries]
+    # A new primary would adopt the old group of any of its replicas, and wait for members that have left it.
+    for node in [*recipients, *free]:
+        has_group = node.node_id in state.quorums and state.quorums[node.node_id].group
+        if has_group and node.is_primary and not replicas_of(node.node_id, members):
+            return Release(f"{node}, whose former shard is gone", node.node_id)
     groups = [[p, *replicas_of(p.node_id, kept)] for p in [*recipients, *serving(members)]]
     planned = distribute(groups, free)
     spare = [
@@ -78,11 +83,9 @@ def found_groups(
         for m in replicas
     ]
     for index, recipient in enumerate(recipients):
-        status, replicas = state.quorums.get(recipient.node_id), replicas_of(recipient.node_id, members)
-        if status is None:
+        replicas = replicas_of(recipient.node_id, members)
+        if recipient.node_id not in state.quorums:
             continue
-        if status.group and not replicas:
-            return Release(f"{recipient}, whose former shard is gone", recipient.node_id)
         if len(replicas) < max(wanted.replicas, MEMBERS_MIN - 1) and (free or spare):
             own = [member for member, chosen in zip(free, planned, strict=True) if chosen == index]
             candidates: list[tuple[Member, list[Member]]] = [(member, []) for member in own or free] or spare
