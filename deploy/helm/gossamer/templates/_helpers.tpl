@@ -112,7 +112,7 @@ absence of a value that chart 0.3.0 did not have.
 The labels and annotations of an object or a pod. A list: the root context, the suffix of a component's name, such as
 "-sentinel", and any number of settings that may have `labels` and `annotations`.
 */}}
-{{- define "gossamer.marks" -}}
+{{- define "gossamer.labelsAndAnnotations" -}}
 {{- $ := first . -}}
 {{- $given := include "gossamer.merged" (prepend (slice . 2) (dict "labels" $.Values.commonLabels)) | fromJson -}}
 {{- $labels := $given.labels | default dict -}}
@@ -130,5 +130,5 @@ annotations: {{- toYaml . | nindent 2 }}
 {{- define "gossamer.metadata" -}}
 {{- $ := first . -}}
 name: {{ include "gossamer.name" $ }}{{ index . 1 }}
-{{ include "gossamer.marks" (concat (list $ (index . 1) (dict "annotations" $.Values.commonAnnotations)) (slice . 2)) }}
+{{ include "gossamer.labelsAndAnnotations" (concat (list $ (index . 1) (dict "annotations" $.Values.commonAnnotations)) (slice . 2)) }}
 {{- end -}}

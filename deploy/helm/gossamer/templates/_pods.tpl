@@ -55,7 +55,7 @@ component's name, and the YAML of what is particular to the pod. Its first conta
 {{- include "gossamer.extend" (list $spec "containers" "name" $role.sidecars) -}}
 {{- include "gossamer.extend" (list $spec "initContainers" "name" $role.initContainers) -}}
 
-metadata: {{- include "gossamer.marks" (list $ $suffix (dict "labels" $role.podLabels "annotations" $role.podAnnotations) $pod.metadata) | nindent 2 }}
+metadata: {{- include "gossamer.labelsAndAnnotations" (list $ $suffix (dict "labels" $role.podLabels "annotations" $role.podAnnotations) $pod.metadata) | nindent 2 }}
 spec: {{- toYaml $spec | nindent 2 }}
 {{- end -}}
 

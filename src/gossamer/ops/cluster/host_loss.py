@@ -26,6 +26,10 @@ class Place:
     is_pod: bool = False
 
 
+def node_name_for(pod: str, machine: str) -> str:
+    return f"{pod}_on_{machine}"
+
+
 def place_in(node_name: str) -> Place:
     pod, _, machine = node_name.partition("_on_")
     return Place(pod, machine, is_pod=True)

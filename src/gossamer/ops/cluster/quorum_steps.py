@@ -83,9 +83,9 @@ def found_groups(
         for m in replicas
     ]
     for index, recipient in enumerate(recipients):
-        replicas = replicas_of(recipient.node_id, members)
         if recipient.node_id not in state.quorums:
             continue
+        replicas = replicas_of(recipient.node_id, members)
         if len(replicas) < max(wanted.replicas, MEMBERS_MIN - 1) and (free or spare):
             own = [member for member, chosen in zip(free, planned, strict=True) if chosen == index]
             candidates: list[tuple[Member, list[Member]]] = [(member, []) for member in own or free] or spare

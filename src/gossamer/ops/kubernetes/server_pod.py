@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from gossamer.base.info import info_fields
+from gossamer.ops.cluster.host_loss import NODE_NAME, node_name_for
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import DiscoveredNode, parse_nodes
 from gossamer.ops.common.replication import status_of
@@ -64,7 +65,7 @@ class ServerPod(Supervisor):
             ("masteruser", self.release.user),
             ("masterauth", self.password),
             ("durability", self.release.durability()),
-            ("cluster-announce-human-nodename", f"{self.pod.name.partition('.')[0]}_on_{self.pod.node}"),
+            (NODE_NAME, node_name_for(self.pod.name.partition(".")[0], self.pod.node)),
             *self.directives(),
         ]
         path = self.pod.run_directory / "server.conf"
