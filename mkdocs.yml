@@ -10,6 +10,7 @@ nav:
   - Home: index.md
   - Start:
       - Installation: installation.md
+      - Platforms: platforms.md
       - Tutorial: tutorial.md
       - Limitations: limitations.md
       - Migrating: migrating.md
