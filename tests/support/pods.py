@@ -32,6 +32,7 @@ class Pods:
         self.topology = "sentinel"
         self.port, self.sentinel_port, self.status_port = free_port(), free_port(), free_port()
         self.processes = {}
+        self.nodes = {}  # of Kubernetes, by address
         self.password = AWKWARD
         self.write("secret/REDISCLI_AUTH", AWKWARD + "\n")
         self.configure()
@@ -53,8 +54,8 @@ class Pods:
         for ip in ips:
             for name in (f"data-{ip}", f"run-{ip}"):
                 (self.directory / name).mkdir(exist_ok=True)
-            line = "server --memory-limit 2000000000" if ip in ALL_SERVERS else "sentinel"
-            line += f" --name {ip} --ip {ip} --run-dir run-{ip} --dir {self.directory}/data-{ip}"
+            line = f"server --memory-limit 2000000000 --run-dir run-{ip}" if ip in ALL_SERVERS else "sentinel"
+            line += f" --name {ip} --ip {ip} --node={self.nodes.get(ip, '')} --dir {self.directory}/data-{ip}"
             self.processes[ip] = self.spawn(line, ip, ip)
 
     def spawn(self, line, name, ip=SERVERS[0]):

@@ -46,7 +46,7 @@ spec:
             - --sentinels=$(SENTINEL_NAME)-{}.$(SENTINEL_SERVICE).$(POD_NAMESPACE).svc
             - --name=$(POD_NAME).$(SENTINEL_SERVICE).$(POD_NAMESPACE).svc
             - --ip=$(POD_IP)
-            - --run-dir=/run/gossamer
+            - --node=$(NODE_NAME)
             - --stop-within=60s
           command:
             - gossamer
@@ -80,6 +80,10 @@ spec:
                 secretKeyRef:
                   key: REDISCLI_AUTH
                   name: redis
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
           image: gossamer
           imagePullPolicy: IfNotPresent
           livenessProbe:
@@ -117,8 +121,6 @@ spec:
           volumeMounts:
             - mountPath: /data
               name: data
-            - mountPath: /run/gossamer
-              name: run
             - mountPath: /etc/gossamer
               name: config
               readOnly: true
@@ -144,9 +146,6 @@ spec:
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
       volumes:
-        - emptyDir:
-            medium: Memory
-          name: run
         - configMap:
             name: redis
           name: config

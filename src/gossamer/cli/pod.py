@@ -41,6 +41,7 @@ IP: Final = Option("--ip", required=True, help="the pod's address")
 POD: Final = (
     IP,
     Option("--name", required=True, help="the pod's DNS name"),
+    Option("--node", default="", help="the Kubernetes node, for placement and its warnings"),
     Option("--dir", default="/data", metavar="DIRECTORY", help="the volume (/data)"),
     Option(
         "--stop-within", type=duration_s, default=60.0, metavar="DURATION", help="limit of a handover (60s)"
@@ -48,13 +49,9 @@ POD: Final = (
 )
 SERVER: Final = (
     Option("--run-dir", default="/run/gossamer", metavar="DIRECTORY", help="for the generated configuration"),
-    Option("--node", default="", help="the Kubernetes node, for the placement of a cluster's roles"),
     Option("--memory-limit", type=int, default=0, metavar="BYTES", help="of the container"),
     Option("--maxmemory-percent", type=int, default=50, metavar="N", help="its share for maxmemory (50)"),
     Option("--role-label", default="", metavar="KEY", help="label the pod `primary` or `replica`"),
-)
-SENTINEL: Final = (
-    Option("--run-dir", default="", metavar="DIRECTORY", help="for a copy of the pod's first sentinel.conf"),
 )
 AGENT: Final = (
     IP,
@@ -99,10 +96,8 @@ def server(given: Arguments) -> int:
 
     kinds = {"standalone": ServerPod, "group": MemberPod, "sentinel": MonitoredPod, "cluster": ClusterPod}
     maxmemory_bytes = given.memory_limit * given.maxmemory_percent // 100
-    directories = Path(given.dir), Path(given.run_dir)
-    pod = Pod(
-        given.name, given.ip, *directories, given.stop_within, given.node, maxmemory_bytes, given.role_label
-    )
+    own = Path(given.run_dir), maxmemory_bytes, given.role_label
+    pod = Pod(given.name, given.ip, Path(given.dir), given.stop_within, given.node, *own)
     with event_on("SIGTERM", "SIGINT") as stop:
         return kinds[given.topology](release_of(given), pod, stop).run()
 
@@ -110,7 +105,7 @@ def server(given: Arguments) -> int:
 def sentinel(given: Arguments) -> int:
     from gossamer.ops.kubernetes.sentinel_pod import SentinelPod
 
-    pod = Pod(given.name, given.ip, Path(given.dir), Path(given.run_dir or given.dir), given.stop_within)
+    pod = Pod(given.name, given.ip, Path(given.dir), given.stop_within, given.node)
     with event_on("SIGTERM", "SIGINT") as stop:
         return SentinelPod(release_of(given), pod, stop).run()
 
@@ -163,7 +158,7 @@ SUBCOMMANDS: Final = tuple(
         (
             sentinel,
             "start a Sentinel with the state on its volume",
-            (*POD, *SENTINEL),
+            POD,
             "--topology sentinel --sentinels 's-{}.sentinels.orders.svc' --name s-0.sentinels.orders.svc --ip 10.0.0.6",
         ),
         (

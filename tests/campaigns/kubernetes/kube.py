@@ -113,6 +113,10 @@ def pod_spec(image: str, command: list[str], volumes: dict[str, dict[str, Any]])
     }
 
 
+def is_ready(pod: dict[str, Any]) -> bool:
+    return all(status["ready"] for status in pod["status"].get("containerStatuses", [{"ready": False}]))
+
+
 def merged(base: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
     nested = {
         key: merged(base.get(key, {}), value) for key, value in changes.items() if isinstance(value, dict)
@@ -185,15 +189,16 @@ class Release:
                 return False
         servers = {pod["metadata"]["name"] for pod in pods if pod["metadata"]["labels"]["app"] == self.name}
         return servers == set(self.pods()) and all(
-            "deletionTimestamp" not in pod["metadata"]
-            and all(status["ready"] for status in pod["status"].get("containerStatuses", [{"ready": False}]))
-            for pod in pods
+            "deletionTimestamp" not in pod["metadata"] and is_ready(pod) for pod in pods
         )
 
     def servers(self) -> dict[str, dict[str, Any]]:
         """The servers' pods by name, without those that are being deleted."""
         pods = self.kube.get("pods", "-l", f"app={self.name}")["items"]
         return {pod["metadata"]["name"]: pod for pod in pods if "deletionTimestamp" not in pod["metadata"]}
+
+    def unready_pods(self) -> list[str]:
+        return [name for name, pod in self.servers().items() if not is_ready(pod)]
 
     def nodes(self) -> dict[str, str]:
         """By pod."""

@@ -38,8 +38,9 @@ VARIANTS = {
     },
 }
 SCENARIOS = (
-    """placement delete_primary delete_all delete_all_and_volume torn_aof rolling_restart scale rotate_password
-replace_password renew_certificate reinstall metrics restore convert scale_with_helm_3 upgrade""".split()
+    """placement delete_primary delete_all delete_all_and_volume torn_aof rolling_restart invalid_config on_delete
+scale rotate_password replace_password renew_certificate reinstall metrics restore convert scale_with_helm_3
+upgrade""".split()
     + list(FAULTS)
 )
 NEED_REPLICAS = ("delete_all_and_volume", "scale", "scale_with_helm_3")

@@ -18,6 +18,7 @@ from campaigns.kubernetes.kube import (
     WAIT_LIMIT_S,
     Release,
     export_released,
+    is_ready,
     pod_spec,
     resource,
     wait,
@@ -116,6 +117,41 @@ def torn_aof(release: Release, setting: Setting) -> str:
     return figures
 
 
+def invalid_config(release: Release, setting: Setting) -> str:
+    """The rollout stops at its first pod. Then the primary is deleted, and then the value is corrected."""
+    started_s, last = time.time(), release.pods()[-1]
+    release.helm({"config": "maxmemory-polizy noeviction"}, "--wait=hookOnly")
+    wait(lambda: "correct it, or roll back" in release.kube("logs", last), "the rollout to stop")
+    if release.copies() > 1:
+        release.kube.delete_pods(primary := release.primary())
+        wait(lambda: "pod: ready" in release.kube("logs", primary), "the deleted pod")
+        assert "that worked" in release.kube("logs", primary)
+        wait(lambda: float(release.client("last")) < 1, "writes")
+    wait(lambda: release.unready_pods() == [last], f"{last} alone to be unready")
+    release.helm({"config": "maxmemory-policy volatile-lfu"})
+    figures = release.verify(started_s)
+    for pod in release.pods():
+        assert "volatile-lfu" in release.call(pod, "CONFIG", "GET", "maxmemory-policy"), pod
+    return figures
+
+
+def on_delete(release: Release, setting: Setting) -> str:
+    """An upgrade with `updateStrategy: OnDelete` replaces no pod; the return to rolling updates does."""
+    started_s = time.time()
+
+    def pod_ids() -> set[str]:
+        return {pod["metadata"]["uid"] for pod in release.servers().values()}
+
+    before = pod_ids()
+    release.helm({"updateStrategy": "OnDelete", "podAnnotations": {"example.com/at": str(started_s)}})
+    time.sleep(10)
+    assert pod_ids() == before
+    release.helm({"updateStrategy": "RollingUpdate"})
+    figures = release.verify(started_s)
+    assert not pod_ids() & before
+    return figures
+
+
 def scale(release: Release, setting: Setting) -> str:
     """Up, and down again with a primary on a pod that is removed; in a cluster, the shards and then the replicas."""
     started_s = time.time()
@@ -129,6 +165,10 @@ def scale(release: Release, setting: Setting) -> str:
     if release.topology != "cluster":
         release.hand_over(release.pods()[-1])
     resize(release, name, usual)
+    if release.is_quorum:  # the second time, the new pods have the volumes of the removed ones
+        for count in (usual + 1, usual):
+            release.verify(started_s)
+            resize(release, name, count)
     if release.topology == "cluster":
         replicas = release.copies() - 1
         for count in (replicas + 1, replicas):
@@ -148,8 +188,7 @@ def resize(release: Release, name: str, count: int) -> None:
     servers, what = release.servers(), f"Helm did not wait for {name}={count}"
     assert set(servers) == set(release.pods()), f"{what}: the pods are {sorted(servers)}"
     for pod in set(servers) - before:
-        statuses = servers[pod]["status"].get("containerStatuses", [{"ready": False}])
-        assert all(status["ready"] for status in statuses), f"{what}: {pod} is not ready"
+        assert is_ready(servers[pod]), f"{what}: {pod} is not ready"
 
 
 def scale_with_helm_3(release: Release, setting: Setting) -> str:

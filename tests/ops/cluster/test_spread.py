@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from gossamer.ops.cluster.agent import STABLE_S, Agent, JoinOptions
+from gossamer.ops.cluster.agent import SETTLED_S, STABLE_S, Agent, JoinOptions
 from gossamer.ops.cluster.dns_lookup import Lookup
 from gossamer.ops.cluster.placement import roles_step, spread_step
 from gossamer.ops.cluster.spread import distribute, interleave
@@ -192,10 +192,27 @@ def test_a_repair_that_fails_waits_for_another_quiet_time(monkeypatch):
         raise Stop("the replica has diverged")
 
     agent = Agent(Session(SessionOptions(yes=True)), JoinOptions(Lookup("localhost"), DesiredLayout(3, 1)))
-    agent.since["roles", "unchanged"] = -2 * STABLE_S
+
+    def after(seconds, roles):
+        agent.roles_s -= seconds
+        agent.time_roles(roles)
+        return agent.state.is_settled, agent.state.is_stable
+
+    assert after(0, "first") == (False, False)
+    assert after(SETTLED_S + 1, "first") == (True, False)
     monkeypatch.setattr("gossamer.ops.cluster.agent.next_step", lambda *_: Promote("a replica", "1"))
     monkeypatch.setattr(agent, "read_state", lambda: None)
     monkeypatch.setattr(agent, "act", refuse)
     with pytest.raises(Stop):
         agent.round()
-    assert agent.lasting("roles", ["unchanged"]) == {"unchanged": 0}
+    assert after(SETTLED_S + 1, "first") == (False, False)
+    assert after(STABLE_S, "first") == (False, True)
+    assert after(0, "second") == (False, False)
+    assert after(SETTLED_S + 1, "second") == (True, False)
+
+
+def test_primaries_are_spread_before_replicas_may_be_exchanged():
+    wanted = DesiredLayout(3, 1)
+    for machines, step in (("aabbbc", Promote), ("abcabc", type(None))):
+        nodes = give_roles(nodes_on(machines, {}), 3, 3)
+        assert isinstance(spread_step(State(nodes, is_settled=True), nodes, wanted), step)

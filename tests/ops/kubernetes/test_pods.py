@@ -160,23 +160,58 @@ def test_a_directive_that_the_pod_sets_is_refused(pods):
     assert "`requirepass` is set by the pod" in pods.log(SERVERS[0])
 
 
-def test_an_invalid_configuration_stops_only_a_new_pod(pods):
+def reject_configuration(pods, ip, name, line):
+    """Replace a pod after a line has been added to its file in the ConfigMap."""
+    wait_until(lambda: list((pods.directory / f"data-{ip}").glob(f".*-{name}")), 60, "the copy")
+    path = f"config-{ip}/{name}"
+    pods.write(path, f"{(pods.directory / path).read_text()}\n{line}\n")
+    pods.replace(ip)
+    wait_until(lambda: "that worked" in pods.log(ip), 60, "the second start")
+
+
+@pytest.mark.parametrize("line", ["maxmemory-polizy noeviction", "databases 2", "dir /tmp"])
+def test_a_server_that_rejects_its_configuration_keeps_the_last_one_and_is_not_ready(pods, line):
     pods.topology, ip = "standalone", SERVERS[0]
-    pods.configure(servers=1, sentinels=0)
+    pods.configure(servers=1, sentinels=0, users={"shop": "~* +ping"})
+    pods.write("secret/USER_shop", "secret")
     pods.start(ip)
     pods.wait_ready()
     pods.call(ip, "SET", "key", "kept")
-    pods.write(f"config-{ip}/server.conf", "maxmemory-polizy noeviction\n")
-    pods.stop(ip)
-    pods.start(ip)  # its container restarts
-    pods.wait_ready()
-    assert pods.call(ip, "GET", "key") == b"kept"
+    pods.call(ip, "COPY", "key", "key", "DB", 5)
+    reject_configuration(pods, ip, "server.conf", line)
+    wait_until(lambda: "not ready: the start with the new server.conf" in pods.log(ip), 60, "the reason")
+    assert not pods.is_ready(ip) and pods.accepts(ip, "secret", "shop")
+    pods.write(f"config-{ip}/server.conf", f"bind {ip}\nappendonly yes\nmaxmemory-policy allkeys-lfu")
     pods.replace(ip)
+    pods.wait_ready()
+    assert pods.call(ip, "GET", "key") == b"kept" and b"db5:keys=1" in pods.call(ip, "INFO", "keyspace")
+    assert pods.call(ip, "CONFIG", "GET", "maxmemory-policy")[1] == b"allkeys-lfu"
+
+
+def test_an_invalid_configuration_on_a_new_volume_ends_the_pod(pods):
+    pods.topology, ip = "standalone", SERVERS[0]
+    pods.configure(servers=1, sentinels=0)
+    pods.write(f"config-{ip}/server.conf", "maxmemory-polizy noeviction\n")
+    pods.start(ip)
     assert pods.processes[ip].wait(60) == 1
     assert "maxmemory-polizy" in pods.log(ip)
-    pods.configure(servers=1, sentinels=0)
-    pods.start(ip)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("topology", ["group", "sentinel"])
+def test_an_invalid_configuration_makes_only_the_first_pod_of_the_rollout_unready(pods, topology):
+    pods.topology, is_group = topology, topology == "group"
+    ips, name = (SERVERS, "server.conf") if is_group else (SENTINELS, "sentinel.conf")
+    pods.configure(sentinels=0 if is_group else 3)
+    pods.start(*{*SERVERS, *ips})
     pods.wait_ready()
+    pods.call(pods.primary(), "SET", "key", "kept")
+    for ip in (ips[2], ips[0]):
+        reject_configuration(pods, ip, name, "no-such-directive 1")
+        wait_until(lambda: f"not ready: the start with the new {name}" in pods.log(ips[2]), 60, "the reason")
+    wait_until(lambda: pods.is_ready(ips[0]), 60, "the evicted pod")
+    assert not pods.is_ready(ips[2])
+    assert pods.call(pods.primary(), "APPEND", "key", "!") == 5
 
 
 def test_a_pod_whose_server_could_not_save_stops_once_it_can(pods):

@@ -66,6 +66,7 @@ def test_a_quorum_passes_only_with_exactly_its_members(pods, topology):
             pods.write(path, (pods.directory / path).read_text() + "\ndurability quorum")
 
     pods.topology, sentinels = topology, SENTINELS if topology == "sentinel" else []
+    pods.nodes = dict(zip(SENTINELS, "abc", strict=True))
     configure(5)
     pods.start(*ALL_SERVERS, *sentinels)
     pods.wait_ready()
@@ -82,3 +83,9 @@ def test_a_quorum_passes_only_with_exactly_its_members(pods, topology):
     assert "quorum_member3" not in pods.info(pods.primary())
     (warning,) = warnings_on(pods, service, "abb")
     assert "2 of the 3 servers are on the node b" in warning
+    if sentinels:
+        pods.nodes[SENTINELS[2]] = "a"
+        pods.replace(SENTINELS[2])
+        pods.wait_ready()
+        (warning,) = warnings_on(pods, pods.primary(), "abc")
+        assert "No failover" in warning and "2 of the 3 Sentinels are on the node a" in warning

@@ -9,12 +9,13 @@ spec:
     - name: sentinel
       {{- include "gossamer.container" . | nindent 6 }}
         {{- include "gossamer.shellEnv" . | nindent 8 }}
+        - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
       command: [gossamer, pod, sentinel]
       args:
         {{- include "gossamer.podArgs" . | nindent 8 }}
         - --name=$(POD_NAME).$(SENTINEL_SERVICE).$(POD_NAMESPACE).svc
         - --ip=$(POD_IP)
-        - --run-dir=/run/gossamer
+        - --node=$(NODE_NAME)
         - --stop-within={{ div .Values.terminationGracePeriodSeconds 2 }}s
       ports:
         - {name: sentinel, containerPort: 26379}
@@ -23,10 +24,8 @@ spec:
       resources: {{- toYaml .Values.sentinel.resources | nindent 8 }}
       volumeMounts:
         - {name: data, mountPath: /data}
-        - {name: run, mountPath: /run/gossamer}
         {{- include "gossamer.mounts" . | nindent 8 }}
   volumes:
-    - {name: run, emptyDir: {medium: Memory}}
     {{- include "gossamer.volumes" . | nindent 4 }}
     {{- if not .Values.persistence.enabled }}
     - {name: data, emptyDir: {}}

@@ -60,7 +60,8 @@ THREADS: Final = 32  # most of them wait on addresses that no longer have a node
 REASONS_SHOWN: Final = 3
 NAME: Final = "gossamer-join"
 T = TypeVar("T")
-STABLE_S: Final = 90.0  # longer than a pod takes to step down and terminate
+SETTLED_S: Final = 10.0  # before a failover for placement: longer than a pod stays after it has stepped down
+STABLE_S: Final = 90.0  # before an exchange of replicas, and before another attempt at a repair
 STALE_ADDRESS_S: Final = 1.0
 WARN_AFTER_S: Final = 30.0  # nodes that are not connected after this time cannot reach each other
 
@@ -90,6 +91,9 @@ class Agent:
         self.members: dict[Address, Member] = {}
         self.state = State([])
         self.since: dict[tuple[str, object], float] = {}  # since when a condition has been true
+        self.roles: object = None
+        self.roles_s = 0.0  # when they last changed, or the agent last ran a step
+        self.has_acted = False  # since they last changed
         self.last_report = ""
         self.has_warned = False  # whether it has warned that nodes cannot reach each other
         self.problems: dict[Address, str] = {}  # why an address from DNS did not answer
@@ -129,16 +133,21 @@ class Agent:
         self.state.syncing = frozenset(
             i for i, status in statuses.items() if not members[i].is_primary and not status.is_linked
         )
-        roles = frozenset((m.node_id, m.me.primary, m.machine) for m in members.values())
-        self.state.is_stable = self.lasting("roles", [roles])[roles] > min(
-            STABLE_S, self.joining.wanted.grace_s
-        )
+        self.time_roles(frozenset((m.node_id, m.me.primary, m.machine) for m in members.values()))
         misaddressed = self.lasting(
             "astray", [i for i in self.state.syncing if self.has_stale_primary_address(members[i])]
         )
         self.state.misaddressed = frozenset(
             node_id for node_id, for_s in misaddressed.items() if for_s > STALE_ADDRESS_S
         )
+
+    def time_roles(self, roles: object) -> None:
+        """Record whether the roles and machines have stayed the same for long enough to repair the placement."""
+        if roles != self.roles:
+            self.roles, self.roles_s, self.has_acted = roles, time.monotonic(), False
+        unchanged_s = time.monotonic() - self.roles_s
+        self.state.is_stable = unchanged_s > min(STABLE_S, self.joining.wanted.grace_s)
+        self.state.is_settled = unchanged_s > SETTLED_S and not self.has_acted
 
     def has_stale_primary_address(self, member: Member) -> bool:
         """Whether a replica looks for its primary at an address where the primary no longer is.
@@ -325,7 +334,7 @@ class Agent:
                 step = next_step(self.state, self.joining.wanted)
                 if step is not None and not isinstance(step, Wait):
                     self.report(f">>> {type(step).__name__}: {step.why}")
-                    self.lasting("roles", [])  # a repair that fails is not tried again at once
+                    self.roles_s, self.has_acted = time.monotonic(), True  # a failed repair must wait
                     self.act(step)
             finally:
                 self.release_lock()

@@ -58,7 +58,8 @@ class Risk:
         return f"{share} {what} are on {'the node ' if first.is_pod else ''}{first.machine}: {names}."
 
     def remedy(self) -> str:
-        last = self.lost[-1]
+        """It spares the first, and does not depend on the order of the others."""
+        last = max(self.lost[1:], key=lambda place: place.name)
         if last.is_pod:
             return f"Once another node has room for it, delete the pod {last.name}."
         return f"Move {last.name} to another host."

@@ -135,10 +135,12 @@ def spread_step(state: State, members: Sequence[Member], wanted: DesiredLayout) 
     each exchange lowers the crowding, and the repair ends.
     """
     shards = [[primary, *replicas] for primary, replicas in shards_of(members, staying(members, wanted))]
-    if not state.is_stable or state.open_s or not all(m.named_machine for shard in shards for m in shard):
+    if not (state.is_stable or state.is_settled) or state.open_s:
         return None
-    is_full = all(len(shard) > wanted.replicas for shard in shards)
-    if is_full and (move := improving_move(shards, lambda shard: can_spare_one(state, shard, wanted))):
+    if not all(m.named_machine for shard in shards for m in shard):
+        return None
+    may_exchange = state.is_stable and all(len(shard) > wanted.replicas for shard in shards)
+    if may_exchange and (move := improving_move(shards, lambda shard: can_spare_one(state, shard, wanted))):
         why = f"{move[0]} to {move[1]}, to spread the shards over machines and zones"
         return once_in_sync(state, members, Attach(why, move[0].node_id, move[1].node_id))
     if replica := improving_promotion(shards):

@@ -42,6 +42,7 @@ class State:
     misaddressed: frozenset[str] = frozenset()  # ids of replicas that use an old address of their primary
     syncing: frozenset[str] = frozenset()  # ids of replicas without a working link to their primary
     is_stable: bool = False  # no role or machine has changed lately, so no drain is under way
+    is_settled: bool = False  # the same for a shorter time: a pod that has stepped down to stop is gone
     absent_s: dict[str, float] = field(default_factory=dict)  # id of a node -> how long it has not answered
     statuses: dict[str, ReplicationStatus] = field(default_factory=dict)  # by node id
     quorums: dict[str, QuorumStatus] = field(default_factory=dict)  # id of a node -> its quorum status

@@ -35,6 +35,7 @@ class Peer:
     is_outdated: bool = False  # a primary that has found a replica with more data
     is_serving: bool = False  # a primary that accepts writes and replicas
     durability: str = ""  # async or quorum
+    node: str = ""  # of Kubernetes
 
     def has_data(self) -> bool:
         return self.copy.keys > 0 or self.copy.offset > 1

@@ -84,7 +84,7 @@ class Observer:
             status = json.loads(connection.getresponse().read(STATUS_MAX_BYTES))
             if status["name"] != (address.hostname or address.host):
                 return None
-            return Peer(status["name"], status["phase"], status["has_files"])
+            return Peer(status["name"], status["phase"], status["has_files"], node=status.get("node", ""))
         except ConnectionRefusedError:  # a pod from the manifests of Gossamer 0.2.0 has no status port
             return Peer("")
         except (OSError, http.client.HTTPException, ValueError, KeyError, TypeError):

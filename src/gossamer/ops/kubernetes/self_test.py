@@ -19,11 +19,12 @@ from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.kubernetes.credentials import Credentials, rule_words
 from gossamer.ops.kubernetes.decisions import Peer
-from gossamer.ops.kubernetes.peers import with_status
+from gossamer.ops.kubernetes.peers import Observer, with_status
 from gossamer.ops.kubernetes.release import Release, ReleaseError, StatusLog, connect, log
 
 RETRY_S: Final = 2.0
 KEY_TTL_MS: Final = 10_000
+NO_FAILOVER: Final = "WARNING: No failover would follow the loss of one node."
 
 
 @dataclass(frozen=True)
@@ -104,7 +105,15 @@ def placement_warnings(servers: Sequence[CheckedServer]) -> Iterator[str]:
             yield f"WARNING: The loss of one node would stop writes. {risk.describe(what)} {risk.remedy()}"
         shards.append([each.place for each in own])
     for risk in election_risks(shards):
-        yield f"WARNING: No failover would follow the loss of one node. {risk.describe('primaries')} {ELECTION_REMEDY}"
+        yield f"{NO_FAILOVER} {risk.describe('primaries')} {ELECTION_REMEDY}"
+
+
+def sentinel_warnings(release: Release) -> Iterator[str]:
+    """A line for each Kubernetes node whose loss would leave no majority of the Sentinels."""
+    peers = Observer(Credentials(release)).pods(release.sentinel_addresses())
+    places = [Place(name.partition(".")[0], peer.node if peer else "", True) for name, peer in peers.items()]
+    for risk in risks(places, needs_majority=True):
+        yield f"{NO_FAILOVER} {risk.describe('Sentinels')} {risk.remedy()}"
 
 
 def check_once(release: Release, service: Address) -> list[CheckedServer]:
@@ -145,7 +154,7 @@ def run_test(release: Release, service: Address, wait_s: float) -> int:
         except (Unreachable, Refused, Stop) as error:
             log_problem(f"not yet: {error}")
         else:
-            for warning in placement_warnings(servers):
+            for warning in [*placement_warnings(servers), *sentinel_warnings(release)]:
                 print(warning, flush=True)
             log(f"passed: every pod accepts the passwords, replicas are in sync, and {service} takes writes")
             return 0

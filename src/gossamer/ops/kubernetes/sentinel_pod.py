@@ -27,6 +27,8 @@ SLOT_S: Final = 15  # Sentinels reset or restart one at a time, each in its own 
 class SentinelPod(Supervisor):
     """One of the Sentinels."""
 
+    config_name = "sentinel.conf"
+
     def __init__(self, release: Release, pod: Pod, stop: threading.Event) -> None:
         super().__init__(release, pod, release.sentinels, stop)
         self.path = pod.data_directory / "sentinel.conf"
@@ -51,8 +53,7 @@ class SentinelPod(Supervisor):
             ("sentinel", "auth-pass", group, self.password),
             *([self.qualified(word) for word in words] for words in state),
         ]
-        template = self.read_template("sentinel.conf")
-        write_private(self.path, sentinel_file(template, str(self.qualified(primary)), own))
+        write_private(self.path, sentinel_file(self.template, str(self.qualified(primary)), own))
         return ["sentinel", str(self.path)]
 
     def qualified(self, word: str | int) -> str | int:

@@ -41,6 +41,8 @@ def has_data_files(directory: Path) -> bool:
 class ServerPod(Supervisor):
     """A server without peers."""
 
+    config_name = "server.conf"
+
     def __init__(self, release: Release, pod: Pod, stop: threading.Event) -> None:
         super().__init__(release, pod, release.servers, stop)
         self.status.has_files = has_data_files(pod.data_directory)
@@ -69,7 +71,7 @@ class ServerPod(Supervisor):
             *self.directives(),
         ]
         path = self.pod.run_directory / "server.conf"
-        write_private(path, server_file(self.defaults(), self.read_template("server.conf"), own))
+        write_private(path, server_file(self.defaults(), self.template, own))
         return ["serve", str(path)]
 
     def me(self) -> Peer:

@@ -25,6 +25,7 @@ class Status:
     """What the endpoint reports."""
 
     name: str
+    node: str = ""
     has_files: bool = False
     phase: str = WAITING
     unready: str = "starting"  # why the pod is not ready
@@ -39,7 +40,9 @@ class Status:
         if path == "/live":  # only silence counts: loading, and waiting for peers, may take any time
             return (503, silence) if silent_s > HUNG_S else (200, "alive")
         if path == "/status":
-            return 200, json.dumps({"name": self.name, "phase": self.phase, "has_files": self.has_files})
+            return 200, json.dumps(
+                {key: getattr(self, key) for key in ("name", "node", "phase", "has_files")}
+            )
         return 404, "not found"
 
 

@@ -48,15 +48,17 @@ class Pod:
     name: str  # its DNS name
     ip: str
     data_directory: Path
-    run_directory: Path
     stop_within_s: float
     node: str = ""
+    run_directory: Path = Path()  # this and the rest are a server's
     maxmemory_bytes: int = 0
     role_label: str = ""
 
 
 class Supervisor:
     """The main process of a pod."""
+
+    config_name: str  # the child's file in the ConfigMap
 
     def __init__(self, release: Release, pod: Pod, pods: Pods, stop: threading.Event) -> None:
         if pods.ordinal(pod.name) < 0:
@@ -68,14 +70,16 @@ class Supervisor:
         self.local = Address(pod.ip, pods.port)
         self.credentials = Credentials(release)
         self.observer = Observer(self.credentials)
-        self.status = Status(pod.name)
+        self.status = Status(pod.name, pod.node)
         self.connection: Connection | None = None
         self.users: Users = {}  # the ACL users that the child has now
         self.password = ""  # the password with which the child logs in to its peers
-        self.has_answered = False
+        self.has_started = False  # the child has accepted its configuration, and has loaded its data
         self.defers_users = False  # if set, the applications' users are added only once the child runs
         self.certificate = b""
-        self.templates: dict[Path, str] = {}  # to be kept once the child has answered
+        self.template = ""  # the directives from the ConfigMap, as the child has them
+        self.working_config = pod.data_directory / f".{release.topology}-{self.config_name}"
+        self.is_config_rejected = False  # if set, the child starts with `working_config`
         self.files_read_s = 0.0
         self.negotiated_s = time.monotonic()
         self.log_problem = StatusLog()
@@ -103,23 +107,32 @@ class Supervisor:
 
     def run(self) -> int:
         serve_status(self.status, self.pod.ip, self.release.status_port)
-        status = self.supervise()
-        if status == 1 and not self.has_answered and not self.stop.is_set() and len(self.users) > 2:
-            log("starting again without auth.users, in case one has an invalid rule; the others follow")
-            self.status.phase, self.defers_users = WAITING, True
-            status = self.supervise()
+        while (status := self.supervise()) == 1 and not self.has_started and not self.stop.is_set():
+            if not self.defers_users and len(self.users) > 2:
+                log("starting again without auth.users, in case one has an invalid rule; the others follow")
+                self.defers_users = True
+            elif not self.is_config_rejected and self.read_working_config() not in (None, self.template):
+                log(f"starting again with the last {self.config_name} that worked")
+                self.is_config_rejected, self.defers_users = True, False
+            else:
+                break
+            self.status.phase = WAITING
         return status
 
     def supervise(self) -> int:
         """Run the child until it ends, and return its exit status."""
-        if not self.start():
-            return 0
+        try:
+            if not self.start():
+                return 0
+        except ReleaseError as error:
+            log(str(error))
+            return 1
         log_readiness = StatusLog()
         while self.child.poll() is None and not self.stop.wait(TICK_S):
             try:
                 if time.monotonic() - self.files_read_s > FILES_EVERY_S:
                     self.follow_files()
-                self.status.unready = self.check()
+                self.status.unready = self.check() or self.rollout_problem()
             except (Unreachable, Refused, ReleaseError) as error:
                 if not (isinstance(error, Refused) and error.code() == "BUSY"):
                     self.status.unready = str(error)
@@ -163,22 +176,28 @@ class Supervisor:
         if self.defers_users:
             self.users = {name: self.users[name] for name in ("default", self.release.user)}
         self.certificate = self.release.certificate()
+        earlier = self.read_working_config() if self.is_config_rejected else None
+        self.template = self.release.config_text(self.config_name) if earlier is None else earlier
         self.child = subprocess.Popen([sys.executable, "-m", "gossamer", *self.prepare()])
         self.status.answered_s = time.monotonic()
         self.status.phase = RUNNING
 
-    def read_template(self, name: str) -> str:
-        """A file of the ConfigMap, as it was when this pod first ran.
+    def read_working_config(self) -> str | None:
+        """The last directives from the ConfigMap with which the child has started on this volume."""
+        try:
+            return self.working_config.read_bytes().decode("utf-8", "surrogateescape")
+        except FileNotFoundError:
+            return None
 
-        A changed file is for the pods of the next revision. If it is invalid, this pod's container can still restart.
+    def rollout_problem(self) -> str:
+        """Stops the rollout of an invalid configuration at its first pod, which has the highest ordinal.
+
+        The others get that configuration too when they are evicted or restart. They must keep serving.
         """
-        if self.pod.run_directory == self.pod.data_directory:  # a copy would outlive the pod
-            return self.release.config_text(name)
-        path = self.pod.run_directory / f"{name}.template"
-        if path.exists():
-            return path.read_text("utf-8", "surrogateescape")
-        self.templates[path] = self.release.config_text(name)
-        return self.templates[path]
+        count = self.release.number("servers" if self.pods is self.release.servers else "sentinels")
+        if self.is_config_rejected and self.pods.ordinal(self.pod.name) >= count - 1:
+            return f"the start with the new {self.config_name} has failed: correct it, or roll back"
+        return ""
 
     def common_directives(self) -> list[Directive]:
         """The directives that the pod sets for a server and a Sentinel alike."""
@@ -207,12 +226,10 @@ class Supervisor:
 
     def follow_files(self) -> None:
         """Apply changes of the Secrets and of the users. If they are not usable, the child keeps what it has."""
-        self.call("PING")
+        self.has_started |= not isinstance(self.call("PING"), ErrorReply)
         self.files_read_s = time.monotonic()
         assert self.connection is not None
         try:
-            while self.templates:
-                write_private(*self.templates.popitem())
             problem = apply_users(self.connection, self.users, self.wanted_users())
             is_due = self.status.unready and time.monotonic() - self.negotiated_s > NEGOTIATE_EVERY_S
             if is_due or not self.credentials.is_current():
@@ -225,6 +242,8 @@ class Supervisor:
             if self.certificate != self.release.certificate():
                 self.use_new_certificate()
             self.follow_configuration()
+            if self.has_started and self.read_working_config() != self.template:
+                write_private(self.working_config, self.template)
             self.log_problem(problem or self.credentials.lacking)
         except (ReleaseError, Refused, OSError) as error:
             self.log_problem(f"a change is not applied: {error}")
@@ -242,7 +261,7 @@ class Supervisor:
             if was_connected:
                 return self.call(*words)
             raise
-        self.status.answered_s, self.has_answered = time.monotonic(), True
+        self.status.answered_s = time.monotonic()
         if isinstance(reply, ErrorReply) and words[0] != "PING":
             raise Refused(self.local, reply)
         return reply
