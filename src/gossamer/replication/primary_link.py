@@ -28,6 +28,7 @@ from gossamer.replication.position import ID_BYTES, NO_OFFSET, is_replication_id
 from gossamer.replication.replica import SEND_KEY_COUNT, STOPS_AT_ERRORS
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.sync_guard import CONNECT_TIMEOUT_US, SyncGuard
+from gossamer.resp.errors import without_quoted_arguments
 from gossamer.resp.writer import ReplyWriter
 
 NO_PRIMARY: Final = 0
@@ -293,7 +294,7 @@ class PrimaryLink:
         if self.asked[0] == ASKED_NODE_ID and line == b"$%d" % ID_BYTES:
             return  # the ID is on the next line
         what: i64 = self.asked.pop(0)
-        text = line.decode("utf-8", "replace")
+        text = without_quoted_arguments(line).decode("utf-8", "replace")
         if what == ASKED_PING:
             # A primary without a quorum fails PING, and needs its replicas to regain one.
             if not line.startswith(

@@ -66,3 +66,8 @@ def wrong_shape(subcommand: bytes, container: bytes) -> bytes:
         + container
         + b" HELP."
     )
+
+
+def without_quoted_arguments(message: bytes) -> bytes:
+    """A peer's error without the arguments that it quotes for an unknown command. They may be a password, or data."""
+    return message.partition(b", with args")[0]

@@ -26,6 +26,7 @@ from gossamer.ops.common.read_commands import first_write
 from gossamer.ops.common.refusals import is_denial, is_login_error
 from gossamer.ops.common.suppress import SuppressIf, cleanup_on_error
 from gossamer.ops.common.targets import EMBEDDED_FOLDER, PORT_MAX, Access, Address, Tls
+from gossamer.resp.errors import without_quoted_arguments
 from gossamer.resp.pipelines import read_replies, requests_bytes
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, PushReply, ReplyReader
 
@@ -65,7 +66,7 @@ class Refused(Exception):
     """The server answered with an error instead of a value."""
 
     def __init__(self, address: Address, error: ErrorReply) -> None:
-        self.text = error.message.decode("utf-8", "replace")  # without the address
+        self.text = without_quoted_arguments(error.message).decode("utf-8", "replace")  # without the address
         super().__init__(f"{address}: {self.text}")
         self.address = address
         self.error = error
@@ -90,7 +91,7 @@ class LoginRefused(Refused):
     def __init__(self, address: Address, error: ErrorReply, detail: str = "") -> None:
         super().__init__(address, error)
         detail = f"; {detail}" if detail else ""
-        self.reason = f"{LOGIN_REFUSED}: {text_of(error.message)}{detail}"
+        self.reason = f"{LOGIN_REFUSED}: {self.text}{detail}"
         self.args = (f"{self} ({LOGIN_REFUSED}{detail})",)
 
     def is_denial(self) -> bool:

@@ -10,6 +10,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from gossamer.resp.errors import without_quoted_arguments
+
 TEMPORARY: Final = re.compile(
     rb"(LOADING|BUSY|TRYAGAIN|CLUSTERDOWN|MASTERDOWN|NOMASTERLINK|READONLY|OOM|MISCONF|NOREPLICAS|MOVED|ASK|REDIRECT)\b"
     rb"|(?i:.*(bgsave failed|unable to perform background save|max number of clients|try again|temporar))"
@@ -21,11 +23,6 @@ LOGIN: Final = re.compile(
 NO_QUORUM: Final = re.compile(
     rb"(EXECABORT [^:]*: )?(NOREPLICAS|CLUSTERDOWN) No quorum:|NOMASTERLINK Quorum:"
 )
-
-
-def without_quoted_arguments(message: bytes) -> bytes:
-    """An error without the arguments that it quotes, which may be the user's data."""
-    return message.partition(b", with args")[0]
 
 
 def is_login_error(message: bytes) -> bool:

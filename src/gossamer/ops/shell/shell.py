@@ -26,6 +26,7 @@ from gossamer.ops.common.passwords import RenewablePassword, current, record_acc
 from gossamer.ops.common.read_commands import READING_SUBCOMMANDS, is_read
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.shell.reply_text import ERROR, NULL, PUSH, RAW, STANDARD, formatted, items_of
+from gossamer.resp.errors import without_quoted_arguments
 from gossamer.resp.reply_reader import KindReply, ReplyReader
 
 CONNECT_TIMEOUT_S: Final = 60.0
@@ -139,7 +140,8 @@ class Shell:
         """Send a setup command; return whether it succeeded. An error is printed if `error_message` is not empty."""
         reply = self.ask(*words)
         if reply.kind == ERROR and error_message:
-            print_error(f"{error_message}: {reply.text.decode('utf-8', 'surrogateescape')}")
+            text = without_quoted_arguments(reply.text) if words[0] == "AUTH" else reply.text
+            print_error(f"{error_message}: {text.decode('utf-8', 'surrogateescape')}")
         return reply.kind != ERROR
 
     def lost(self, error: Unreachable) -> Failed:

@@ -19,6 +19,7 @@ from gossamer.cluster.migration.key_sources import HAS_KEYS, close_request, fenc
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.routing import Router
 from gossamer.engine.interfaces import MigrationTarget, TargetLost
+from gossamer.resp.errors import without_quoted_arguments
 from gossamer.resp.requests import request_bytes
 from gossamer.server.cluster.node_request import login_requests
 from gossamer.server.cluster.stale_copies import discard_requests, is_unsupported
@@ -58,7 +59,7 @@ def close_on_target(router: Router, slot: i64, connection: MigrationTarget) -> b
     for login in login_requests(router.engine.config):
         reply = call(connection, login)
         if reply.startswith(b"-"):
-            return reply
+            return without_quoted_arguments(reply)
     reply = call(connection, fence_request(group.group_id()))
     if reply.startswith(b"-"):
         return b"+OK" if is_unsupported(reply) else reply

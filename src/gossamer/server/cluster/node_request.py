@@ -9,6 +9,7 @@ from gossamer.base.peers import NOT_ALLOWED, is_allowed_peer
 from gossamer.cluster.nodes import Node
 from gossamer.config.config import Config
 from gossamer.replication.peer_request import PeerRequest
+from gossamer.resp.errors import without_quoted_arguments
 from gossamer.resp.reply_reader import ErrorReply
 from gossamer.server.loop import Loop
 from gossamer.server.network.connection import TlsError
@@ -80,7 +81,7 @@ class NodeRequest(NodeClient):
 
     def on_reply(self, command: bytes, reply: object) -> None:
         if isinstance(reply, ErrorReply):
-            self.errors.append(reply.message)
+            self.errors.append(without_quoted_arguments(reply.message))
 
     def on_answered(self) -> None:
         self.close()

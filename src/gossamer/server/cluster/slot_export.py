@@ -35,6 +35,7 @@ from gossamer.engine.interfaces import TARGET_AOF, TARGET_REPLICAS, WriteFeed
 from gossamer.persistence.aof_content import write_value_commands
 from gossamer.rdb.payload import dump
 from gossamer.rdb.streams import is_ambiguous_stream
+from gossamer.resp.errors import without_quoted_arguments
 from gossamer.resp.parser import RequestParser
 from gossamer.resp.requests import write_request
 from gossamer.server.cluster.node_request import NodeRequest, connect_to, login_requests
@@ -185,7 +186,8 @@ class SlotExport(OutgoingHandler):
                     jobs.fail(self.job, b"Response to establish job is larger than buffer limit")
                 return
             if line.startswith(b"-"):
-                jobs.fail(self.job, b"Received error during handshake to target: " + line)
+                error = without_quoted_arguments(line)
+                jobs.fail(self.job, b"Received error during handshake to target: " + error)
                 return
             self.received = rest
             self.answers_due -= 1

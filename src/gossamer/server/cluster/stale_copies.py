@@ -14,6 +14,7 @@ from gossamer.base.event_log import LOG_WARNING
 from gossamer.cluster.migration.key_sources import fence_request
 from gossamer.cluster.routing import Router
 from gossamer.engine.engine import Engine
+from gossamer.resp.errors import without_quoted_arguments
 from gossamer.resp.reply_reader import ErrorReply
 from gossamer.server.cluster.node_request import NodeClient, login_requests
 from gossamer.server.loop import Loop
@@ -93,7 +94,7 @@ class DiscardRequest(NodeClient):
 
     def on_reply(self, command: bytes, reply: object) -> None:
         if isinstance(reply, ErrorReply):
-            self.on_error(b"-" + reply.message)
+            self.on_error(b"-" + without_quoted_arguments(reply.message))
 
     def on_answered(self) -> None:
         if self.has_sent_keys:
