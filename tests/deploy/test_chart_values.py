@@ -162,6 +162,9 @@ def test_values_that_conflict_with_the_chart_are_refused(values, reason):
     [
         {"config": 'rename-command FLUSHALL ""\n# rename-command CONFIG ""'},
         {"config": 'rename-command SLAVEOF ""', "topology": "standalone"},
+        {"config": 'rename-command CONFIG ""\nrename-command CLIENT ""', "topology": "standalone"},
+        {"config": 'rename-command CONFIG ""', "topology": "cluster"},
+        {"config": 'rename-command ACL ""'},
         {
             "config": "rename-command SLAVEOF x",
             "sentinel": {"config": "sentinel rename-command mymaster SLAVEOF x"},

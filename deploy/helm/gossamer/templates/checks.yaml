@@ -30,16 +30,18 @@
 {{- fail (printf "config: `%s` is set by the chart" (trim .)) }}
 {{- end }}
 {{- end }}
-{{- $needed := list "acl" "auth" "client" "config" "info" "ping" }}
+{{- $needed := list "auth" "info" }}
 {{- if ne $v.topology "standalone" }}
-{{- $needed = concat $needed (list "psync" "replconf") }}
+{{- $needed = concat $needed (list "ping" "psync" "replconf") }}
 {{- end }}
 {{- if eq $v.topology "cluster" }}
-{{- $needed = append $needed "cluster" }}
+{{- $needed = concat $needed (list "client" "cluster") }}
+{{- else if eq $v.topology "group" }}
+{{- $needed = append $needed "config" }}
 {{- else if eq $v.topology "sentinel" }}
-{{- $needed = concat $needed (list "role" "sentinel") }}
-{{- /* Only the Sentinels send these, and they can be told the new names. */}}
-{{- range list "slaveof" "multi" "exec" "publish" "subscribe" }}
+{{- $needed = concat $needed (list "config" "role" "sentinel") }}
+{{- /* The Sentinels need these for a failover, and can be told the new names. */}}
+{{- range list "client" "slaveof" "multi" "exec" "publish" "subscribe" }}
 {{- if not (regexMatch (printf "(?mi)^[ \t]*sentinel[ \t]+rename-command[ \t]+\\S+[ \t]+%s[ \t]" .) $v.sentinel.config) }}
 {{- $needed = append $needed . }}
 {{- end }}

@@ -226,7 +226,8 @@ class Supervisor:
 
     def follow_files(self) -> None:
         """Apply changes of the Secrets and of the users. If they are not usable, the child keeps what it has."""
-        self.has_started |= not isinstance(self.call("PING"), ErrorReply)
+        reply = self.call("PING")
+        self.has_started |= not (isinstance(reply, ErrorReply) and reply.code() == b"LOADING")
         self.files_read_s = time.monotonic()
         assert self.connection is not None
         try:
