@@ -80,6 +80,11 @@ $(STAMPS)/test-tools: pyproject.toml | $(STAMPS)/venv
 	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements-test.txt
 	@touch $@
 
+$(STAMPS)/dist-tools: $(STAMPS)/build-tools
+	@$(BIN)/python tools/requirements.py dist > $(STAMPS)/requirements-dist.txt
+	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements-dist.txt
+	@touch $@
+
 ##@ Everyday
 .PHONY: help setup up down test check format docs peers clean distclean
 
@@ -284,7 +289,13 @@ slopes: setup $(STAMPS)/test-tools ## memory over a thousand rounds of each oper
 	@PYTHONPATH=tests $(BIN)/python -m scaling.slopes $(ARGS)
 
 ##@ Before a release
-.PHONY: installs versions lower-bounds asan screenshots proof
+.PHONY: dist platforms installs versions lower-bounds asan screenshots proof
+
+dist: $(STAMPS)/dist-tools ## build the source archive, the plain wheel and a compiled manylinux wheel in dist/; needs micromamba
+	@$(BIN)/python -m buildtools.dist $(ARGS)
+
+platforms: setup $(STAMPS)/test-tools $(STAMPS)/dist-tools ## install and try the wheels; run on Arm (qemu) and Windows (Wine); build for macOS; ARGS="--only arm"
+	@PYTHONPATH=tests:. $(BIN)/python -m campaigns.platforms.run $(ARGS)
 
 installs: setup ## install the wheel and the last commit outside the checkout; run a server, a backup and a fixture from each
 	@tools/try-install $(BIN)/python "$$(echo $(CURDIR)/build/wheel/*.whl)[ops,testing]"

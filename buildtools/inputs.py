@@ -15,6 +15,7 @@ TYPED_LIBRARIES = ("librt", "mypy_extensions", "anycrc", "xxhash")
 MYPY_CONFIG = """\
 [mypy]
 mypy_path = src
+platform = {system}
 follow_imports = silent
 disable_error_code = import-untyped
 disallow_untyped_defs = True
@@ -76,8 +77,8 @@ def find_source(sources: Path, module: str) -> Path | None:
     return next((path for path in candidates if path.exists()), None)
 
 
-def collect_inputs(sources: Path, compiled: list[str]) -> dict[str, str]:
-    """The text of every file that mypyc needs for these modules, by its relative path."""
+def collect_inputs(sources: Path, compiled: list[str], system: str = sys.platform) -> dict[str, str]:
+    """The text of every file that mypyc needs for these modules on that `sys.platform`, by its relative path."""
     files: dict[str, str] = {}
     libraries: set[str] = set()
     seen = set(compiled)
@@ -103,5 +104,7 @@ def collect_inputs(sources: Path, compiled: list[str]) -> dict[str, str]:
         seen |= found
         pending += found
     untyped = sorted(libraries - sys.stdlib_module_names - set(TYPED_LIBRARIES))
-    files["mypy.ini"] = MYPY_CONFIG + "".join(UNTYPED_CONFIG.format(library=name) for name in untyped)
+    files["mypy.ini"] = MYPY_CONFIG.format(system=system) + "".join(
+        UNTYPED_CONFIG.format(library=name) for name in untyped
+    )
     return dict(sorted(files.items()))

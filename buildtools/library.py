@@ -9,7 +9,6 @@ import shlex
 import shutil
 import subprocess
 import sys
-import sysconfig
 import time
 from collections.abc import Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, as_completed
@@ -19,7 +18,7 @@ from buildtools.cache import build_if_stale, digest
 from buildtools.inputs import collect_inputs
 from buildtools.rewriting import without_reply_tracebacks
 from buildtools.sources import INTRINSICS, LUA_BRIDGE, ROOT, SIMD, SOURCES, modules_named, source_of
-from buildtools.toolchain import CORES, compiler_command, compiler_error, linker_command, python_flags, run
+from buildtools.toolchain import CORES, Toolchain, run
 from buildtools.translation import GROUP, LIBRARY, Translation, translate, translation_key
 from buildtools.units import make_units
 
@@ -29,13 +28,14 @@ QUICK = os.environ.get("GOSSAMER_COMPILE") == "quick"
 # All modules are in one library, so symbols are hidden and calls between modules are direct.
 # Calls into CPython bypass the PLT. Warnings are off here; buildtools/check_c.py checks them.
 COMMON_FLAGS = ["-g0", "-w", "-fvisibility=hidden", "-fno-plt", "-fno-lto"]
+# Every processor must compute what the interpreter computes, or a replica's data would differ from its primary's.
+# By default, compilers fuse a multiplication and an addition where they can, as on Arm, and round only once.
+# On Linux for Arm, `char` is unsigned by default.
+ARITHMETIC_FLAGS = ["-ffp-contract=off", "-fsigned-char"]
 # FAST_MODULES get -O3 and link-time optimization, as a command crosses ten modules. With -O2 and no inlining across
 # modules, GET, SET and INCR need about 3 % more instructions, LPUSH and ZADD under 1 %, LRANGE 16 %. The other modules,
 # which are most of the code, get -Og.
-FAST_FLAGS = ["-O0"] if QUICK else ["-O3"]
-LINK_TIME_FLAGS = [] if QUICK else [f"-flto={CORES}"]
-OTHER_FLAGS = ["-O0"] if QUICK else ["-Og"]
-BRIDGE_FLAGS = ["-O0"] if QUICK else ["-O2"]
+FAST_LEVEL, OTHER_LEVEL, BRIDGE_LEVEL = "-O3", "-Og", "-O2"
 # GCC can write the result of link-time optimization to an object file, which is reused until a fast module changes.
 PARTIAL_LINK_FLAGS = ["-r", "-nostdlib", "-flinker-output=nolto-rel"]
 
@@ -50,27 +50,37 @@ def bridge_sources() -> list[Path]:
 
 
 class CompiledModules:
-    def __init__(self, modules: list[str]) -> None:
+    """One build. A cross build passes its toolchain and a cache of its own; `quick` turns optimization off."""
+
+    def __init__(
+        self, modules: list[str], toolchain: Toolchain | None = None, cache: Path = CACHE, quick: bool = QUICK
+    ) -> None:
         self.modules = modules
-        self.translation_dir = CACHE / "translation"
-        self.object_dir = CACHE / "objects"
-        self.output_dir = CACHE / "modules"
+        self.toolchain = toolchain = toolchain or Toolchain.native()
+        self.quick = quick
+        # mypyc's output depends on the operating system, but not on the processor.
+        self.translation_dir = (CACHE if toolchain.system == sys.platform else cache) / "translation"
+        self.object_dir = cache / "objects"
+        self.output_dir = cache / "modules"
         self.intrinsics = source_of(INTRINSICS).with_suffix(".h").read_text(encoding="utf-8")
         self.simd = source_of(SIMD).with_suffix(".h").read_text(encoding="utf-8")
         self.added_flags = shlex.split(os.environ.get("GOSSAMER_CFLAGS", ""))
         # The analyses behind warnings take time even when -w hides the warnings.
-        self.python_flags = [flag for flag in python_flags() if flag != "-Wall"]
-        self.link_time_flags = [] if compiler_error(LINK_TIME_FLAGS) else LINK_TIME_FLAGS
-        version = subprocess.run([*compiler_command(), "--version"], capture_output=True, check=True).stdout
-        self.toolchain = digest(
-            version, *compiler_command(), *linker_command(), *self.added_flags, sys.version
-        )
+        self.python_flags = [flag for flag in toolchain.flags if flag != "-Wall"]
+        self.link_time_flags = [] if quick else toolchain.link_time_flags()
+        if not quick and not self.link_time_flags:
+            print_line("this compiler and linker cannot optimize at link time: commands will be slower")
+        version = subprocess.run([*toolchain.compiler, "--version"], capture_output=True, check=True).stdout
+        self.tools = digest(version, *toolchain.compiler, *toolchain.linker, *self.added_flags, sys.version)
         self.compiled_files: list[str] = []
+
+    def level(self, optimized: str) -> str:
+        return "-O0" if self.quick else optimized
 
     def build(self) -> Path:
         """Leaves the compiled modules in the returned directory, laid out as they are to be installed."""
         started = time.monotonic()
-        inputs = collect_inputs(SOURCES, self.modules)
+        inputs = collect_inputs(SOURCES, self.modules, self.toolchain.system)
         translated = translation_key(inputs, self.modules, self.translation_dir)
         fast = modules_named("FAST_MODULES")
 
@@ -88,7 +98,7 @@ class CompiledModules:
         files = [
             path.read_bytes() for path in (*bridge_sources(), *sorted(Path(__file__).parent.glob("*.py")))
         ]
-        settings = [self.toolchain, *self.python_flags, *FAST_FLAGS, *sorted(fast)]
+        settings = [self.tools, *self.python_flags, self.level(FAST_LEVEL), *sorted(fast)]
         if not build_if_stale(
             self.output_dir, digest(translated, self.intrinsics, self.simd, *files, *settings), run_steps
         ):
@@ -98,7 +108,7 @@ class CompiledModules:
     def compile_all(self, translation: Translation, fast: set[str]) -> None:
         c_dir = self.translation_dir / "c"
         includes = [f"-I{directory}" for directory in sorted(translation.include_dirs)]
-        fast_flags = [*FAST_FLAGS, *self.link_time_flags, *includes]
+        fast_flags = [self.level(FAST_LEVEL), *self.link_time_flags, *includes]
         # mypyc's run-time library and its headers change only with its version.
         headers = digest(
             *[path.read_bytes() for path in sorted(self.translation_dir.glob("runtime/**/*.[ch]"))]
@@ -116,7 +126,7 @@ class CompiledModules:
             optimized = pool.submit(self.optimize_together, fast_jobs)
             # The largest first, so that the cores finish at about the same time.
             other_jobs = [
-                pool.submit(self.compile, unit.name, unit.text, [*OTHER_FLAGS, *includes], headers)
+                pool.submit(self.compile, unit.name, unit.text, [self.level(OTHER_LEVEL), *includes], headers)
                 for unit in sorted(other_units, key=lambda unit: -len(unit.text))
             ]
             packages = sorted({module.rpartition(".")[0] for module in translation.loaders})
@@ -134,25 +144,25 @@ class CompiledModules:
         """Compile C text, with caching. `headers` is a digest of its includes, other than Python's and the system's."""
         source = self.object_dir / f"{name}.c"
         target = source.with_suffix(".o")
-        flags = [*self.python_flags, *COMMON_FLAGS, *flags, *self.added_flags]
+        flags = [*self.python_flags, *COMMON_FLAGS, *ARITHMETIC_FLAGS, *flags, *self.added_flags]
 
         def run_compiler() -> None:
             source.write_text(text, encoding="utf-8")
-            run([*compiler_command(), *flags, "-c", str(source), "-o", str(target)])
+            run([*self.toolchain.compiler, *flags, "-c", str(source), "-o", str(target)])
             self.compiled_files.append(name)
 
-        build_if_stale(target, digest(self.toolchain, headers, text, *flags), run_compiler)
+        build_if_stale(target, digest(self.tools, headers, text, *flags), run_compiler)
         return target
 
     def optimize_together(self, jobs: list[Future[Path]]) -> list[Path]:
         """Link-time optimization of the fast units. If it cannot be a separate step, the final link does it."""
         objects = [job.result() for job in jobs]
-        flags = [*self.link_time_flags, *PARTIAL_LINK_FLAGS, *self.added_flags]
-        if not self.link_time_flags or compiler_error(flags, compiler_command()):
+        flags = [*self.link_time_flags, *ARITHMETIC_FLAGS, *PARTIAL_LINK_FLAGS, *self.added_flags]
+        if not self.link_time_flags or self.toolchain.error(flags, self.toolchain.compiler):
             return objects
         target = self.object_dir / "fast.o"
-        command = [*compiler_command(), *flags, "-fPIC", *map(str, objects), "-o", str(target)]
-        key = digest(self.toolchain, *command, *[path.read_bytes() for path in objects])
+        command = [*self.toolchain.compiler, *flags, "-fPIC", *map(str, objects), "-o", str(target)]
+        key = digest(self.tools, *command, *[path.read_bytes() for path in objects])
         build_if_stale(target, key, lambda: run(command))
         return [target]
 
@@ -171,19 +181,30 @@ class CompiledModules:
 
     def build_bridge(self) -> None:
         source, *headers = bridge_sources()
-        flags = [*BRIDGE_FLAGS, f"-I{source.parent}"]
+        flags = [self.level(BRIDGE_LEVEL), f"-I{source.parent}"]
         target = self.compile(source.stem, read_all([source]), flags, digest(read_all(headers)))
-        # With an old C library, the timer functions are in librt.
-        self.link([target], LUA_BRIDGE, ["-Wl,--no-as-needed", "-lrt"] if sys.platform == "linux" else [])
+        # Before glibc 2.34, the functions for timers, libraries and threads are in libraries of their own.
+        libraries = ["-Wl,--no-as-needed", "-lrt", "-ldl", "-lpthread"]
+        self.link([target], LUA_BRIDGE, libraries if self.toolchain.system == "linux" else [])
 
     def output_path(self, module: str) -> Path:
         target = self.output_dir.joinpath(*module.split("."))
-        return target.with_name(target.name + str(sysconfig.get_config_var("EXT_SUFFIX")))
+        return target.with_name(target.name + self.toolchain.suffix)
 
     def link(self, objects: list[Path], module: str, flags: Sequence[str] = ()) -> Path:
         target = self.output_path(module)
         target.parent.mkdir(parents=True, exist_ok=True)
-        run([*linker_command(), *flags, *self.added_flags, *map(str, objects), "-o", str(target)])
+        run(
+            [
+                *self.toolchain.linker,
+                *ARITHMETIC_FLAGS,
+                *flags,
+                *self.added_flags,
+                *map(str, objects),
+                "-o",
+                str(target),
+            ]
+        )
         return target
 
 

@@ -1,4 +1,4 @@
-"""The C compiler and linker of this machine: their commands, and whether they can build an extension."""
+"""The C compiler and linker: their commands, and whether they can build an extension."""
 
 import os
 import shlex
@@ -7,6 +7,7 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
+from dataclasses import dataclass
 from pathlib import Path
 
 CORES = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
@@ -24,8 +25,13 @@ def for_architectures(words: list[str]) -> list[str]:
     return kept + shlex.split(os.environ["ARCHFLAGS"])
 
 
+def without_run_paths(words: list[str]) -> list[str]:
+    """An extension needs only the C library, so the directory of the builder's Python has no place in it."""
+    return [word for word in words if not word.startswith(("-Wl,-rpath,", "-Wl,-rpath=", "-Wl,-R"))]
+
+
 def linker_command() -> list[str]:
-    linker = shlex.split(str(sysconfig.get_config_var("LDSHARED") or "cc -shared"))
+    linker = without_run_paths(shlex.split(str(sysconfig.get_config_var("LDSHARED") or "cc -shared")))
     return for_architectures(compiler_command() + linker[1:] if "CC" in os.environ else linker)
 
 
@@ -37,12 +43,47 @@ def python_flags() -> list[str]:
     return for_architectures(shlex.split(words)) + [f"-I{directory}" for directory in include_dirs]
 
 
+@dataclass(frozen=True)
+class Toolchain:
+    """What builds extensions for one platform. A cross compiler must target this minor version of Python."""
+
+    compiler: list[str]
+    linker: list[str]
+    flags: list[str]  # for a file that includes Python.h
+    system: str  # the target's sys.platform
+    suffix: str  # of an extension's file name
+
+    @staticmethod
+    def native() -> "Toolchain":
+        suffix = str(sysconfig.get_config_var("EXT_SUFFIX"))
+        return Toolchain(compiler_command(), linker_command(), python_flags(), sys.platform, suffix)
+
+    def error(self, flags: list[str], linker: list[str] | None = None) -> str | None:
+        """The last error line for an empty extension built with these flags; None if that succeeds."""
+        with tempfile.TemporaryDirectory() as directory:
+            probe = Path(directory, "probe.c")
+            probe.write_text("#include <Python.h>\nPyMODINIT_FUNC PyInit_probe(void) { return NULL; }\n")
+            output = ["-o", str(probe.with_suffix(".so"))]
+            command = [*(linker or self.linker), *self.flags, *flags, str(probe), *output]
+            result = subprocess.run(command, capture_output=True, text=True, check=False)
+            if result.returncode == 0:
+                return None
+            lines = (result.stderr or result.stdout).strip().splitlines()
+            return lines[-1] if lines else f"exit status {result.returncode}"
+
+    def link_time_flags(self) -> list[str]:
+        """The flag for link-time optimization, if any works. GCC takes a number of jobs, which Clang refuses."""
+        return next(([flag] for flag in (f"-flto={CORES}", "-flto") if not self.error([flag])), [])
+
+
 def reason_not_to_compile() -> str | None:
     """None if C extensions can be built here; otherwise what is missing, for a person to read."""
     if os.environ.get("GOSSAMER_COMPILE") == "0":
         return "GOSSAMER_COMPILE=0 asks for it"
     if sys.implementation.name != "cpython":
         return f"mypyc compiles for CPython only, and this is {sys.implementation.name}"
+    if sysconfig.get_config_var("Py_GIL_DISABLED"):
+        return "this Python is free-threaded, and the compiled modules rely on the global interpreter lock"
     if os.name != "posix":
         return "the compiled build supports POSIX systems only"
     compiler = compiler_command()
@@ -50,22 +91,8 @@ def reason_not_to_compile() -> str | None:
         return f"no C compiler found ({compiler[0]}; on Debian: apt-get install gcc)"
     if not Path(sysconfig.get_paths()["include"], "Python.h").exists():
         return "Python's C headers are missing (on Debian: apt-get install python3-dev)"
-    error = compiler_error([])
+    error = Toolchain.native().error([])
     return f"the C compiler cannot build a Python extension ({error})" if error else None
-
-
-def compiler_error(flags: list[str], linker: list[str] | None = None) -> str | None:
-    """The compiler's last error line for an empty extension built with these flags; None if that succeeds."""
-    with tempfile.TemporaryDirectory() as directory:
-        probe = Path(directory, "probe.c")
-        probe.write_text("#include <Python.h>\nPyMODINIT_FUNC PyInit_probe(void) { return NULL; }\n")
-        output = ["-o", str(probe.with_suffix(".so"))]
-        command = [*(linker or linker_command()), *python_flags(), *flags, str(probe), *output]
-        result = subprocess.run(command, capture_output=True, text=True, check=False)
-        if result.returncode == 0:
-            return None
-        lines = (result.stderr or result.stdout).strip().splitlines()
-        return lines[-1] if lines else f"exit status {result.returncode}"
 
 
 def run(command: list[str]) -> None:

@@ -1,8 +1,13 @@
 """The build translates and compiles again only what an edit can have changed, and its rewrites match mypyc's output."""
 
+import platform
+import shutil
 import subprocess
 import sys
+import sysconfig
 import tomllib
+import zipfile
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -10,11 +15,13 @@ import pytest
 from buildtools import check_c
 from buildtools.cache import build_if_stale
 from buildtools.inputs import TYPED_LIBRARIES, collect_inputs
+from buildtools.library import CompiledModules
 from buildtools.sources import ROOT, SOURCES, hot_modules
-from buildtools.toolchain import reason_not_to_compile
+from buildtools.toolchain import Toolchain, reason_not_to_compile, run, without_run_paths
 from buildtools.units import make_units
 
 pytestmark = pytest.mark.sources
+needs_compiler = pytest.mark.skipif(reason_not_to_compile() is not None, reason="needs a C compiler")
 
 COMPILED = ["app.core.store", "app.front.commands"]
 FILES = {
@@ -50,6 +57,8 @@ def register() -> object:
 }
 TRANSLATE = """
 import sys
+import zipfile
+from dataclasses import replace
 from pathlib import Path
 from buildtools.inputs import collect_inputs
 from buildtools.translation import translate
@@ -150,11 +159,66 @@ def test_an_interrupted_step_runs_again(tmp_path):
     assert build_if_stale(target, "first", target.touch)
 
 
-@pytest.mark.skipif(reason_not_to_compile() is not None, reason="needs a C compiler")
+@needs_compiler
 def test_a_warning_in_an_uncalled_inline_function_fails_the_check(tmp_path):
     (tmp_path / "own.h").write_text("static inline int f(void) { int unset; return unset; }\n")
     with pytest.raises(SystemExit, match="uninitialized"):
         check_c.check(tmp_path / "own.h")
+
+
+@needs_compiler
+@pytest.mark.skipif(shutil.which("objdump") is None, reason="needs objdump")
+@pytest.mark.parametrize(("flags", "fused"), [([], False), (["-ffp-contract=fast"], True)])
+def test_a_multiplication_is_not_fused_with_an_addition(tmp_path, flags, fused):
+    build = CompiledModules([], cache=tmp_path, quick=True)
+    processor = ["-mfma"] if platform.machine() == "x86_64" else []
+    source = "double f(double a, double b, double c) { return a * b + c; }"
+    compiled = build.compile("sum", source, ["-O3", *processor, *flags])
+    assert (b"fmadd" in subprocess.check_output(["objdump", "-d", compiled])) == fused
+
+
+@pytest.mark.parametrize(("refused", "chosen"), [("-flto=*", ["-flto"]), ("-flto*", [])])
+def test_a_compiler_that_refuses_a_number_of_jobs_still_optimizes_at_link_time(refused, chosen):
+    linker = ["sh", "-c", f"for word; do case $word in {refused}) exit 1;; esac; done", "cc"]
+    assert replace(Toolchain.native(), linker=linker).link_time_flags() == chosen
+
+
+def test_a_free_threaded_python_is_not_compiled_for(monkeypatch):
+    monkeypatch.delenv("GOSSAMER_COMPILE", raising=False)
+    monkeypatch.setitem(sysconfig.get_config_vars(), "Py_GIL_DISABLED", 1)
+    assert "free-threaded" in reason_not_to_compile()
+
+
+def test_the_linker_is_not_given_the_directory_of_this_python():
+    words = ["cc", "-shared", "-Wl,-rpath,/opt/python/lib", "-Wl,-rpath-link,/opt/python/lib"]
+    assert without_run_paths(words) == ["cc", "-shared", "-Wl,-rpath-link,/opt/python/lib"]
+
+
+@needs_compiler
+@pytest.mark.skipif(sys.platform != "linux", reason="needs a linker for ELF files")
+def test_a_release_finds_the_builders_paths_in_a_wheel(tmp_path):
+    pytest.importorskip("elftools")
+    from buildtools.dist import builders_paths
+
+    libraries = {
+        "clean": ("", []),
+        "text": ("/home/builder/a.c", []),
+        "search": ("", ["-Wl,-rpath,/opt/lib"]),
+    }
+    with zipfile.ZipFile(tmp_path / "a.whl", "w") as wheel:
+        for name, (text, flags) in libraries.items():
+            (tmp_path / "a.c").write_text(f'const char text[] = "{text}";')
+            run([*Toolchain.native().linker, *flags, str(tmp_path / "a.c"), "-o", str(tmp_path / "a.so")])
+            wheel.write(tmp_path / "a.so", f"{name}.so")
+    found = builders_paths(tmp_path / "a.whl", ["/home/builder"])
+    assert found == ["text.so: /home/builder", "search.so: /opt/lib"]
+
+
+def test_no_future_release_of_librt_is_allowed_beside_compiled_modules():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    both = (project["project"]["dependencies"], project["build-system"]["requires"])
+    (requirement,) = {each for requirements in both for each in requirements if each.startswith("librt")}
+    assert ",<=" in requirement
 
 
 def test_c_stays_within_the_places_and_the_budget_of_the_architecture():

@@ -14,7 +14,7 @@ from requirements import requirements
 from try_versions import ROOT, find_python, run
 
 PLACE = ROOT / "build" / "lower-bounds"
-FOR_DEVELOPERS = ("test", "peers", "dev")
+FOR_DEVELOPERS = ("test", "peers", "dist", "dev")
 SMOKE_TEST = "tests/test_dependencies.py"
 
 
