@@ -76,6 +76,7 @@ HOT_MODULES: Final = (
 # interpreted callers only. Do not list a module that is the first to import many compiled modules: from
 # interpreted code, each of those imports costs a dlopen().
 COLD_MODULES: Final = (
+    "gossamer.base.free_threading",
     "gossamer.base.intrinsics",  # compiled callers use intrinsics.h
     "gossamer.base.simd",  # compiled callers use simd.h
     "gossamer.config.checks",

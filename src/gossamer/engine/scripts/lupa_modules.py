@@ -5,8 +5,9 @@ that library's functions with an incompatible Lua state.
 """
 
 import sys
-from importlib import import_module
 from typing import Any, Final
+
+from gossamer.base.free_threading import import_with_lock
 
 OWN_SYMBOLS_FIRST: Final = 8  # RTLD_DEEPBIND (glibc)
 
@@ -15,11 +16,11 @@ def load_lupa(name: str) -> Any:
     """Import one of lupa's Lua runtimes: "luajit21" or "lua51"."""
     full_name = "lupa." + name
     if full_name in sys.modules or sys.platform != "linux":
-        return import_module(full_name)
+        return import_with_lock(full_name)
     flags = sys.getdlopenflags()
     sys.setdlopenflags(flags | OWN_SYMBOLS_FIRST)
     try:
-        return import_module(full_name)
+        return import_with_lock(full_name)
     finally:
         sys.setdlopenflags(flags)
 

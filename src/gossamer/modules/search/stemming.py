@@ -2,7 +2,9 @@
 
 from typing import Any
 
-import Stemmer
+from gossamer.base.free_threading import import_with_lock
+
+Stemmer = import_with_lock("Stemmer")
 
 _MAX_WORD_BYTES = 256
 # Since Snowball 3, `dutch` names a different algorithm from the one that Redis Stack uses.
