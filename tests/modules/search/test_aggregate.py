@@ -15,6 +15,7 @@ from gossamer.modules.search.aggregate.functions import FUNCTIONS, OPERATORS
 from gossamer.modules.search.aggregate.values import MISSING, Budget
 from support.engines import new_client
 from support.stack import StackProcess
+from support.wire import parse_one
 
 SETUP = """FT.CREATE i SCHEMA t TEXT g TAG s TAG SORTABLE n NUMERIC SORTABLE m NUMERIC
 HSET d1 t "red fox" g a,b s X n 1 m 1.50 x 10
@@ -38,6 +39,13 @@ def shown(value):
     if isinstance(value, list):
         return "[" + " ".join(map(shown, value)) + "]"
     return value.decode() if isinstance(value, bytes) else str(value)
+
+
+def test_sums_are_rounded_alike_by_every_python(client):
+    for index, value in enumerate(("1e16", "1", "-1e16")):
+        client.call("HSET", f"sum{index}", "g", "sum", "n", value)
+    reply = client.call(*"FT.AGGREGATE i @g:{sum} GROUPBY 0 REDUCE SUM 1 n AS s REDUCE AVG 1 n AS a".split())
+    assert shown(parse_one(reply).plain()) == "[1 [s 0 a 0]]"
 
 
 def cases(text):

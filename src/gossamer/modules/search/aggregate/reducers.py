@@ -1,8 +1,9 @@
 """The reducers of GROUPBY. They skip rows without a value, and the numeric ones skip what is not a number."""
 
 import math
-from collections.abc import Callable, Sequence
-from functools import partial
+import operator
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial, reduce
 from typing import Final, NamedTuple
 
 from gossamer.base.errors import CommandError
@@ -32,17 +33,22 @@ def _numbers(values: list[Value]) -> list[float]:
     return [number for number in map(number_or_none, flattened(values)) if number is not None]
 
 
+def _total(numbers: Iterable[float]) -> float:
+    """Adds in order. From Python 3.12 on, sum() compensates for rounding, so its result depends on the version."""
+    return reduce(operator.add, numbers, 0.0)
+
+
 def _average(values: list[Value]) -> float:
     numbers = _numbers(values)
-    return sum(numbers) / len(numbers) if numbers else 0.0
+    return _total(numbers) / len(numbers) if numbers else 0.0
 
 
 def _deviation(values: list[Value]) -> float:
     numbers = _numbers(values)
     if len(numbers) < 2:
         return 0.0
-    mean = sum(numbers) / len(numbers)
-    return math.sqrt(sum((number - mean) * (number - mean) for number in numbers) / (len(numbers) - 1))
+    mean = _total(numbers) / len(numbers)
+    return math.sqrt(_total((number - mean) * (number - mean) for number in numbers) / (len(numbers) - 1))
 
 
 def _distinct_count(values: list[Value]) -> float:
@@ -73,7 +79,7 @@ def _sample(size: int, below: Callable[[int], int], values: list[Value]) -> Valu
 
 
 OF_ONE_PROPERTY: Final[dict[bytes, Callable[[list[Value]], Value]]] = {
-    b"SUM": lambda values: sum(_numbers(values), 0.0),
+    b"SUM": lambda values: _total(_numbers(values)),
     b"MIN": lambda values: min(_numbers(values), default=0.0),
     b"MAX": lambda values: max(_numbers(values), default=0.0),
     b"AVG": _average,
