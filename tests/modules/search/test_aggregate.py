@@ -15,7 +15,6 @@ from gossamer.modules.search.aggregate.functions import FUNCTIONS, OPERATORS
 from gossamer.modules.search.aggregate.values import MISSING, Budget
 from support.engines import new_client
 from support.stack import StackProcess
-from support.wire import parse_one
 
 SETUP = """FT.CREATE i SCHEMA t TEXT g TAG s TAG SORTABLE n NUMERIC SORTABLE m NUMERIC
 HSET d1 t "red fox" g a,b s X n 1 m 1.50 x 10
@@ -45,7 +44,7 @@ def test_sums_are_rounded_alike_by_every_python(client):
     for index, value in enumerate(("1e16", "1", "-1e16")):
         client.call("HSET", f"sum{index}", "g", "sum", "n", value)
     reply = client.call(*"FT.AGGREGATE i @g:{sum} GROUPBY 0 REDUCE SUM 1 n AS s REDUCE AVG 1 n AS a".split())
-    assert shown(parse_one(reply).plain()) == "[1 [s 0 a 0]]"
+    assert shown(reply.plain()) == "[1 [s 0 a 0]]"
 
 
 def cases(text):
