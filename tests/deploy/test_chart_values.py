@@ -277,3 +277,9 @@ def test_without_a_cluster_every_rendering_is_the_same_and_has_no_hook():
     first, second = (objects_of(helm(values, "template", "orders", "--skip-tests")) for _ in range(2))
     assert first == second and "Job/orders-restore" in first
     assert "helm.sh/hook" not in json.dumps(first)
+
+
+@pytest.mark.parametrize("topology", ["standalone", "sentinel", "group", "cluster"])
+def test_a_service_with_one_server_behind_it_ignores_readiness(topology):
+    spec = objects_of(helm({"topology": topology}))["Service/orders"]["spec"]
+    assert spec.get("publishNotReadyAddresses", False) == (topology in ("standalone", "sentinel"))

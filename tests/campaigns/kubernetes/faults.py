@@ -65,20 +65,25 @@ def start_probes(release: Release) -> None:
         wait(lambda node=node: release.set_password(release.password, f"probe-{node}") or True, "the probes")
 
 
-def spread_evenly(release: Release) -> None:
-    """Kubernetes does not move pods back after a drain, and a cluster's agent repairs only after a quiet time."""
-    for app in (release.name, f"{release.name}-sentinel"):
-        for _ in range(len(release.pods())):
-            pods = release.kube.get("pods", "-l", f"app={app}")["items"]
-            nodes = {pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in pods}
-            counts = Counter(nodes.values())
-            if max(counts.values(), default=0) <= min(counts[node] for node in NODES) + 1:
-                break
-            release.kube.delete_pods(max(nodes, key=lambda pod, c=counts, n=nodes: c[n[pod]]))
-            release.settle()
+def is_even(release: Release, app: str) -> bool:
+    pods = release.kube.get("pods", "-l", f"app={app}")["items"]
+    counts = Counter(pod["spec"]["nodeName"] for pod in pods)
+    return max(counts.values(), default=0) <= min(counts[node] for node in NODES) + 1
+
+
+def spread_evenly(release: Release) -> str:
+    """Follows the manual: Kubernetes does not move pods back after a drain. Returns the figures."""
+    started_s = time.time()
+    uneven = [app for app in (release.name, f"{release.name}-sentinel") if not is_even(release, app)]
+    assert not (uneven and release.values.get("onePodPerNode")), f"pods of {uneven} share a node"
+    for app in uneven:
+        release.kube("rollout", "restart", "statefulset", app)
+        release.verify(started_s)
+        assert is_even(release, app), f"a restart has not spread the pods of {app}"
     if release.topology == "cluster":
         wait(lambda: not crowded_shards(release), "the members of each shard to be on different nodes")
         wait(lambda: has_spread_primaries(release), "the agent to spread the primaries")
+    return f"spread after {time.time() - started_s:.0f} s more{', by a restart' if uneven else ''}"
 
 
 def gather_primaries(releases: Sequence[Release]) -> str:
@@ -183,7 +188,9 @@ def may_be_lost(release: Release, outage: Outage, at_s: float) -> bool:
 
 def must_resume(release: Release, fault: Fault) -> bool:
     """Before the fault ends. Under Sentinels the Service follows a label, which needs the API server."""
-    return release.topology != "standalone" and (fault.has_api or release.topology != "sentinel")
+    if release.topology == "standalone":
+        return not fault.kills_primary
+    return fault.has_api or release.topology != "sentinel"
 
 
 def judge(release: Release, outage: Outage) -> str:
@@ -229,7 +236,6 @@ def judge(release: Release, outage: Outage) -> str:
             problems.append("the endpoint was not dropped")
         if max(pauses.values()) > (limit_s := GROUP_PAUSE_S + (dropped_s or 0)):
             problems.append(f"a pause is longer than {limit_s:.1f} s")
-    if not fault.actions:
-        figures.append(f"the servers are now on {' '.join(sorted(release.nodes().values()))}")
+    figures.append(spread_evenly(release))
     assert not problems, f"{'; '.join(problems)} ({', '.join(figures)})"
     return ", ".join(figures)

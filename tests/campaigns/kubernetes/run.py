@@ -26,7 +26,7 @@ from campaigns.kubernetes.scenarios import Setting
 VARIANTS = {
     "standalone": {"topology": "standalone"},
     "group": {"topology": "group"},
-    "group-tls": {"topology": "group", "tls": {"enabled": True}},
+    "group-tls": {"topology": "group", "onePodPerNode": True, "tls": {"enabled": True}},
     "sentinel": {"topology": "sentinel"},
     "cluster": {"topology": "cluster"},
     "sentinel-quorum": {"topology": "sentinel", "durability": "quorum", "tls": {"enabled": True}},

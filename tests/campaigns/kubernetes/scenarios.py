@@ -126,7 +126,7 @@ def invalid_config(release: Release, setting: Setting) -> str:
         release.kube.delete_pods(primary := release.primary())
         wait(lambda: "pod: ready" in release.kube("logs", primary), "the deleted pod")
         assert "that worked" in release.kube("logs", primary)
-        wait(lambda: float(release.client("last")) < 1, "writes")
+    wait(lambda: float(release.client("last")) < 1, "writes")
     wait(lambda: release.unready_pods() == [last], f"{last} alone to be unready")
     release.helm({"config": "maxmemory-policy volatile-lfu"})
     figures = release.verify(started_s)

@@ -33,6 +33,8 @@ spec: {{- toYaml $spec | nindent 2 }}
 {{- $spec := dict "selector" (dict "app" $name) "ports" (list (deepCopy $redis)) }}
 {{- if $isSentinel }}
 {{- $_ := set $spec.selector "gossamer/role" "primary" }}
+{{- end }}
+{{- if or $isSentinel (eq .Values.topology "standalone") }}
 {{- /* A primary whose node has lost the API server is marked as not ready, but still serves. */}}
 {{- $_ := set $spec "publishNotReadyAddresses" true }}
 {{- end }}

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import base64
 import json
-import os
 import time
 from collections.abc import Callable, Sequence
 from functools import cached_property
@@ -25,6 +24,7 @@ from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import retry_refused
 from gossamer.ops.data.dataset import DataError
 from gossamer.resp.reply_reader import ErrorReply
+from gossamer.system.files import sync_file
 
 BATCH_S: Final = 0.02  # how long one MIGRATE may block its server at full speed
 BATCH_KEYS_MAX: Final = 1000
@@ -310,7 +310,7 @@ def keep(session: Session, slot: int, member: Member, key: bytes, payload: bytes
         with path.open("a", encoding="utf-8") as file:
             file.write(json.dumps(entry) + "\n")
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
     except OSError as error:
         raise Stop(
             f"[ERR] A second copy of {text_of(key)} cannot be kept in {path}: {error.strerror}"

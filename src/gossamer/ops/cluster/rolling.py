@@ -7,7 +7,6 @@ a killed one.
 
 from __future__ import annotations
 
-import shlex
 import subprocess
 
 from gossamer.base.copies import has_collapsed
@@ -23,6 +22,7 @@ from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.replication import best_replica, status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.waiting import wait_for
+from gossamer.system.programs import quote_word
 
 
 def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
@@ -108,7 +108,7 @@ def restart(session: Session, view: ClusterView, member: Member, command: str) -
     before = member.info("server").get("run_id")
     words = {"host": member.address.host, "port": str(member.address.port), "id": member.node_id}
     for name, value in words.items():
-        command = command.replace("{" + name + "}", shlex.quote(value))
+        command = command.replace("{" + name + "}", quote_word(value))
     session.print_line(f">>> Restarting {member}: {command}")
     check_change(f"run {command}")
     status = subprocess.run(command, shell=True, stdin=subprocess.DEVNULL, check=False).returncode
