@@ -201,9 +201,10 @@ def test_an_edit_keeps_bytes_and_ttl_and_fails_after_another_change(server, api,
     assert (call(read), call(["PEXPIRETIME"])) == (BINARY + "é".encode(), 4_000_000_000_123)
     opened = api("value/editable", **target)
     call(write, "theirs")
-    refused("changed or deleted", api, "change/edit", **target, version=opened["version"], value=cell("mine"))
+    reason = "409.*changed or deleted" if kind == "list" else "428.*It is now: theirs"
+    refused(reason, api, "change/edit", **target, version=opened["version"], value=cell("mine"))
     if name:
-        refused("changed or deleted", api, "change/remove", **target, version=opened["version"])
+        refused(reason, api, "change/remove", **target, version=opened["version"])
     assert call(read) == b"theirs"
     call(["DEL"])
     refused("changed or deleted", api, "change/edit", **target, version=opened["version"], value=cell("mine"))
@@ -255,7 +256,7 @@ def test_json_and_arrays_are_edited_exactly():
         refused("Not valid JSON", api, "change/edit", **edit, value=cell("[2"))
         api("change/edit", **edit, value=cell("[2]"))
         refused(
-            "changed or deleted",
+            "428.*has changed",
             api,
             "change/edit",
             **document,
@@ -267,6 +268,22 @@ def test_json_and_arrays_are_edited_exactly():
             server.value("JSON.GET", "json") == b'{"id":9007199254740993,"a":[2]}'
             and server.value("TTL", "json") > 0
         )
+        api("value", key="json", path="$..id")
+        server.value("JSON.SET", "json", "$.more", '{"id": 1}')
+        refused("matches 2 values", api, "value/editable", **document, name=cell("$..id"))
+        server.value("VADD", "vectors", "VALUES", 2, 1, 0, "east")
+        (row,) = api("value", key="vectors")["rows"]
+        server.value("VSETATTR", "vectors", "east", '{"new": 1}')
+        refused("428", api, "change/remove", key="vectors", type="vectorset", **row)
+        assert server.value("VCARD", "vectors") == 1
+        api("change/remove", key="vectors", type="vectorset", **api("value", key="vectors")["rows"][0])
+        for key, write in (("bloom", ["BF.ADD"]), ("series", ["TS.ADD", "*"])):
+            server.value(write[0], key, *write[1:], 1)
+            version = api("value", key=key)["version"]
+            api("change/ttl", key=key, version=version, ttl_ms=0)
+            server.value(write[0], key, *[2**50] * (key == "series"), 2)
+            refused("428", api, "change/delete", key=key, version=version)
+        assert [server.value("EXISTS", key) for key in ("vectors", "bloom", "series")] == [0, 1, 1]
         server.value("ARSET", "array", 7, "a", "b")
         first, second = (
             {"key": "array", "type": "array", **row} for row in api("value", key="array")["rows"]
@@ -290,6 +307,87 @@ def test_rename_ttl_and_delete_update_the_tree_and_never_overwrite(server, api):
         ("c", None),
         (BINARY_TEXT, None),
     ]
+
+
+@pytest.mark.parametrize(
+    ("route", "more"), [("delete", {}), ("rename", {"to": "new"}), ("ttl", {"ttl_ms": 9000})]
+)
+def test_a_change_of_a_key_checks_that_it_is_as_shown(server, api, route, more):
+    def change(**values):
+        api(f"change/{route}", key=BINARY_TEXT, type="hash", version=version, **more, **values)
+
+    server.value("HSET", BINARY, "f", "mine")
+    version = api("value", key=BINARY_TEXT)["version"]
+    server.value("HSET", BINARY, "f", "your")
+    refused("428.*has changed", change)
+    server.value("SET", BINARY, "retyped")
+    refused("409.*type string", change, confirmed=True)
+    assert (server.value("GET", BINARY), server.value("TTL", BINARY)) == (b"retyped", -1)
+    server.value("DEL", BINARY)
+    server.value("HSET", BINARY, "f", "mine")
+    change()
+    assert server.value("TTL", BINARY) != -1 and server.value("EXISTS", "new") == (route == "rename")
+
+
+def test_reading_a_key_does_not_count_as_a_change(server, api):
+    server.value("SADD", "set", *(f"m{n}" for n in range(1030)))  # the hash table is still being resized
+    version = api("value", key="set")["version"]
+    server.value("SMISMEMBER", "set", *(f"m{n}" for n in range(1030)))
+    api("change/delete", key="set", type="set", version=version)
+    assert server.value("EXISTS", "set") == 0
+
+
+def test_a_replaced_stream_entry_or_unread_field_is_not_removed(server, api):
+    def shown(key):
+        return {"key": key, "type": key, **api("value", key=key, confirmed=True)["rows"][0]}
+
+    server.value("XADD", "stream", "1-1", "f", "mine")
+    server.value("HSET", "hash", "f", "x" * 1_100_000)
+    entry, field = shown("stream"), shown("hash")
+    server.value("DEL", "stream")
+    server.value("XADD", "stream", "1-1", "f", "your")
+    server.value("HSET", "hash", "f", "your")
+    refused("409.*changed", api, "change/remove", **entry, confirmed=True)
+    refused("428", api, "change/remove", **field)
+    assert (server.value("XLEN", "stream"), server.value("HGET", "hash", "f")) == (1, b"your")
+    server.value("HSET", "hash", "f", "x" * 1_100_000)
+    for key in ("stream", "hash"):
+        api("change/remove", **shown(key))
+    assert (server.value("XLEN", "stream"), server.value("EXISTS", "hash")) == (0, 0)
+
+
+def test_a_full_server_can_be_emptied(server, api):
+    server.value("HSET", "hash", "a", 1, "b", 2)
+    server.value("MSET", "one", 1, "old:1", 1, "brief", 1)
+    server.value("CONFIG", "SET", "maxmemory", 1)
+    try:
+        api("change/remove", key="hash", type="hash", **api("value", key="hash")["rows"][0])
+        api("change/delete", key="one", type="string", version=api("value", key="one")["version"])
+        api("change/ttl", key="brief", type="string", ttl_ms=600_000)
+        preview = api.until_done("change/preview", pattern="old:*")["scan"]
+        assert api.change("delete-previewed", id=preview["id"], keys=1)["deleted"] == 1
+    finally:
+        server.value("CONFIG", "SET", "maxmemory", 0)
+    assert sorted(server.value("KEYS", "*")) == [b"brief", b"hash"] and server.value("HLEN", "hash") == 1
+
+
+def test_a_confirmation_names_server_database_and_count(server, api):
+    server.value("MSET", "a", 1, "b", 2)
+    server.value("COPY", "a", "a", "DB", 3)
+    name = f"127.0.0.1:{server.port}"
+    for line, text in (
+        ("FLUSHALL", f"deletes 3 keys in all databases of {name}"),
+        ("FLUSHDB", f"deletes 1 key in database 3 of {name}"),
+        ("SWAPDB 0 3", rf"database 0 \(2 keys\) and database 3 \(1 key\) of {name}"),
+        ("FUNCTION FLUSH", f"functions of {name}, for all databases"),
+        ("EVAL 'return 1' 2 a b", f"names 2 keys, and is sent to database 3 of {name}"),
+    ):
+        refused(f"428.*{text}", api.command, line, db=3)
+    if server.kind == "gossamer":
+        server.value(*"FT.CREATE docs PREFIX 1 doc: SCHEMA title TEXT".split())
+        server.value("HSET", "doc:1", "title", "lamp")
+        refused(f"deletes its 1 key, in database 0 of {name}", api.command, "FT.DROPINDEX docs DD", db=3)
+    assert server.value("MGET", "a", "b") == [b"1", b"2"]
 
 
 def test_a_deletion_removes_only_the_previewed_keys(server, api):

@@ -2,6 +2,7 @@
 
 import gzip
 import pickle
+import re
 from contextlib import ExitStack
 from types import SimpleNamespace
 
@@ -141,7 +142,7 @@ def tab(browser):
     browser.messages.clear()
     yield Tab(browser)
     assert browser.read("document.images.length") == 0
-    assert [each for each in browser.messages if "status of 409" not in each] == []
+    assert [each for each in browser.messages if not re.search("status of (409|428)", each)] == []
     browser.open("about:blank")
 
 
@@ -247,7 +248,7 @@ def test_changes_and_their_recovery(tab, system):
     tab.type("dialog textarea", "\\x01mine")
     call("HSET", BINARY, b"\xfe", b"\x02theirs")
     tab.click("dialog button", "Save")
-    tab.wait("dialog [role=alert]", "changed or deleted")
+    tab.wait("dialog [role=alert]", "It is now: \\x02theirs")
     tab.click("dialog button", "Cancel")
     tab.click("#value button", "Edit \\xfe")
     tab.type("dialog textarea", "\\x01mine")
@@ -339,7 +340,9 @@ def test_the_console_keeps_its_database_and_names_it(tab, single):
     assert single.call("GET", "user:5") == b"name 5" and b"db5" not in single.call("INFO", "keyspace")
     tab.run("FLUSHDB")
     tab.wait(".notice", f"database 5 of {single.target}")
-    tab.browser.messages[:] = [each for each in tab.browser.messages if "status of 428" not in each]
+    tab.run("PING")
+    tab.wait(".notice", "It was not run")
+    assert "Run anyway" not in tab.text(".log")
 
 
 def test_delete_matching_uses_the_text_just_typed_and_checks_the_filter_again(tab, single):
@@ -367,7 +370,17 @@ def test_restoring_a_ttl_keeps_a_newer_value(tab, single):
     single.call("APPEND", "user:1", "!")
     tab.click("button", "Restore…")
     tab.click("dialog [value=ttl]")
-    tab.click("dialog button", "Restore")
+    tab.click("dialog button", "Restore 2 keys")
+    tab.wait("dialog [data-state=complete]", "2 not restored")
+    assert single.call("TTL", BINARY) == -1 and single.call("TTL", "user:1") > 0
+    single.call("HDEL", BINARY, "newer")
+    single.call("SET", "user:1", "name 1", "KEEPTTL")
+    tab.open(single.page, "recovery", match="*", verdict="ttl")
+    tab.click("button", "Restore…")
+    single.call("HSET", BINARY, "newer", 1)
+    single.call("APPEND", "user:1", "!")
+    tab.click("dialog [name=anyway]")
+    tab.click("dialog button", "Restore 2 keys")
     tab.wait("dialog [data-state=complete]", "2 of 2 keys restored")
     assert (single.call("HGET", BINARY, "newer"), single.call("GET", "user:1")) == (b"1", b"name 1!")
     assert single.call("TTL", BINARY) > 0 and single.call("TTL", "user:1") == -1
@@ -399,6 +412,224 @@ def test_a_filtered_member_with_a_fractional_score_can_be_removed(tab, single):
     tab.click("dialog button", "Remove")
     tab.until("!document.querySelector('dialog') || !!document.querySelector('dialog [role=alert]')")
     assert (single.call("ZSCORE", "retries", "m13."), single.call("ZCARD", "retries")) == (None, 299)
+
+
+def hold(tab, route):
+    """Delay the next request to a route, until `release`."""
+    tab.browser.read(
+        f"""(plain => {{ window.fetch = (url, options) => {{
+            if (!String(url).endsWith("/api/{route}")) return plain(url, options);
+            window.fetch = plain;
+            return new Promise((resolve) => {{ window.release = resolve; }}).then(() => plain(url, options))
+                .finally(() => setTimeout(() => {{ window.isAnswered = true; }}, 100));
+        }}; }})(window.fetch)"""
+    )
+
+
+def release(tab):
+    tab.until("window.release && (window.release(), true)")
+    tab.until("window.isAnswered")
+
+
+def test_a_counter_is_changed_after_a_question_and_a_retyped_key_is_not(tab, single):
+    single.call("SET", "hits", 1)
+    tab.open(single.page, "keys", key="hits")
+    tab.click("#value button", "Edit")
+    tab.type("dialog textarea", "0")
+    single.call("INCR", "hits")
+    tab.click("dialog button", "Save")
+    tab.wait("dialog [role=alert]", "It is now: 2")
+    anyway = tab.element("dialog button", "Save anyway")
+    tab.browser.read(f"{anyway}.dispatchEvent(new MouseEvent('click', {{detail: 2}}))")  # of a double click
+    assert tab.browser.read(f"!!{anyway}") and single.call("INCR", "hits") == 3
+    tab.click("dialog button", "Save anyway")
+    tab.wait("#value pre", "0")
+    assert single.call("INCR", "hits") == 1
+    tab.click("#value button", "Delete")
+    tab.wait("dialog", f"1 key (String, 1 byte) in database 0 of {single.target}")
+    tab.click("dialog button", "Delete")
+    tab.wait("dialog button", "Delete anyway")
+    single.call("DEL", "hits")
+    single.call("RPUSH", "hits", "new")
+    tab.click("dialog button", "Delete anyway")
+    tab.wait("dialog [role=alert]", "type list")
+    assert single.call("LRANGE", "hits", 0, -1) == [b"new"]
+    single.call("SET", "hits", 7)
+    tab.click("dialog button", "Delete")
+    tab.click("dialog button", "Delete anyway")
+    tab.wait("#value", "Select a key")
+    assert single.call("EXISTS", "hits") == 0
+
+
+def test_an_equal_element_that_has_moved_to_the_index_is_not_removed(tab, single):
+    single.call("RPUSH", "steps", "retry", "b", "retry", "c")
+    tab.open(single.page, "keys", key="steps")
+    tab.click("#value button", "Remove 2")
+    tab.wait("dialog", "Remove from steps?")
+    single.call("LPUSH", "steps", "y", "x")
+    tab.click("dialog button", "Remove")
+    tab.wait("dialog [role=alert]", "changed or deleted")
+    assert single.call("LPOP", "steps", 2) == [b"x", b"y"]
+    single.call("RPUSH", "steps", "d")  # this moves nothing
+    tab.click("dialog button", "Remove")
+    tab.wait_gone("dialog")
+    assert single.call("LRANGE", "steps", 0, -1) == [b"retry", b"b", b"c", b"d"]
+
+
+def test_a_moved_json_element_and_a_page_of_another_process_change_nothing(tab, single):
+    arguments = ["--compat", "redis:8.8"]
+    with (
+        ServerProcess("gossamer", arguments) as server,
+        Browse(f"127.0.0.1:{server.port}", "--allow-actions") as page,
+    ):
+        server.value("JSON.SET", "cart", "$", '["lamp", "desk"]')
+        tab.open(page, "keys", key="cart")
+        tab.type("[aria-label='JSON path']", "$[1]")
+        tab.browser.press("Enter")
+        tab.wait("#value button", "Root")
+        server.value("JSON.ARRINSERT", "cart", "$", 0, '"rug"')
+        tab.click("#value button", "Edit")
+        tab.wait("dialog", "Another element")
+        tab.click("dialog button", "Close")
+        tab.click("#value button", "Reload")
+        tab.wait(".tree", "lamp")
+        tab.click("#value button", "Edit")
+        tab.type("dialog textarea", '"bulb"')
+        tab.click("dialog button", "Save")
+        tab.wait(".tree", "bulb")
+        assert server.value("JSON.GET", "cart") == b'["rug","bulb","desk"]'
+
+        # The page now has the id of another process, as after a restart on the same port.
+        server.value("SET", "same", 1)
+        tab.open(page, "keys", key="same")
+        tab.click("#value button", "Delete")
+        theirs = single.page("overview")["workspace"]
+        tab.browser.read(
+            f"import('/static/api.js').then(m => window.id = m.state.overview.workspace = '{theirs}')"
+        )
+        tab.until("window.id")
+        tab.click("dialog button", "Delete")
+        tab.wait("dialog [role=alert]", "was restarted")
+        assert server.value("GET", "same") == b"1"
+        tab.browser.open("about:blank")
+
+
+def test_late_answers_and_back_do_not_mix_keys(tab, single):
+    single.call("MSET", "late:a", "A", "late:b", "B")
+    tab.open(single.page, "keys", match="late:*", layout="list", key="late:a")
+    hold(tab, "value/editable")
+    tab.click("#value button", "Edit")
+    tab.click("[role=treeitem]", "late:b")
+    tab.wait("#value pre", "B")
+    release(tab)
+    assert not tab.browser.read("!!document.querySelector('dialog')")
+    tab.click("#value button", "Delete")
+    tab.browser.read("window.isAnswered = window.release = null; history.back()")
+    tab.wait("#value pre", "A")
+    tab.wait_gone("dialog")
+    hold(tab, "change/rename")
+    tab.click("#value button", "Rename")
+    tab.type("dialog input", "late:c")
+    tab.browser.press("Enter")
+    tab.click("dialog button", "Close")
+    tab.click("[role=treeitem]", "late:b")
+    release(tab)
+    assert tab.text(".key-name") == "late:b"
+    assert single.call("MGET", "late:a", "late:b", "late:c") == [None, b"B", b"A"]
+
+
+def test_the_console_follows_the_database_on_the_screen_and_keeps_the_order(tab, single):
+    single.call("SET", "order", "zero")
+    single.call("COPY", "order", "order", "DB", 6)
+    tab.open(single.page, "keys", db=6)
+    tab.click("#views a", "Console")
+    hold(tab, "console")
+    tab.run("SET order first")
+    tab.run("APPEND order ,second")
+    release(tab)
+    tab.wait(".is-number", "12")
+    tab.click("#views a", "Servers")
+    tab.wait("#rows tr")
+    tab.click("#views a", "Console")
+    tab.run("GETDEL order")
+    tab.wait(".is-string", "first,second")
+    assert single.call("GET", "order") == b"zero" and b"db6" not in single.call("INFO", "keyspace")
+    tab.click("#views a", "Keys")
+    tab.click("[role=treeitem]", "large")
+    tab.click("#views a", "Console")
+    tab.wait(".notice", "Commands now go to database 0")
+
+
+def test_the_links_of_the_memory_view_lead_to_the_keys_that_they_count(tab, single):
+    counted, others = ["shop:1:cart", "shop:22:cart"], ["shop:eu:cart", "shop:eu:tax", "shop:7"]
+    for name in counted + others:
+        single.call("SET", name, 1)
+    single.page.scan()
+    for link, keys in (("shop:eu:", "2 keys"), ("Other keys in shop:", "1 key"), ("shop:*:", "2 keys")):
+        tab.open(single.page, "memory", prefix="shop:")
+        tab.wait("[data-state=complete]")
+        tab.click("td a", link)
+        tab.until(f"document.querySelector('[data-state=complete]')?.innerText.startsWith('{keys},')")
+    tab.click("button", "Delete matching")
+    tab.click("dialog button", "Delete 2 keys")
+    tab.wait("dialog [data-state=complete]", "2 of 2 keys deleted")
+    assert single.call("MGET", *counted, *others) == [None, None, b"1", b"1", b"1"]
+    tab.open(single.page, "keys", ttl="expired")
+    tab.until("document.querySelector('[aria-label=TTL]')?.value == 'expired'")
+
+
+@on(["cluster"])
+def test_a_restore_keeps_a_value_that_is_newer_than_the_comparison(tab, system):
+    keys = ["user:280", "user:281", "user:282"]
+    for key in keys:
+        system.call("SET", key, "wrong")
+    tab.open(system.page, "recovery", match="user:28?", verdict="changed", key=keys[0])
+    tab.click("button", "Restore this key")
+    system.call("SET", keys[0], "newer")
+    tab.click("dialog button", "Restore 1 key")
+    tab.wait("dialog [data-state=complete]", "0 of 1 key restored")
+    tab.open(system.page, "recovery", match="user:28?", verdict="changed")
+    tab.click("button", "Restore…")
+    assert system.call("GET", keys[0]) == b"newer"
+    system.call("SET", keys[1], "newer")
+    tab.click("dialog button", "Restore 3 keys")
+    tab.wait("dialog [data-state=complete]", "since the comparison: user:281")
+    assert [system.call("GET", key) for key in keys] == [b"name 280", b"newer", b"name 282"]
+    tab.browser.press("Escape")
+    tab.wait("[data-state=complete]", "1 key differs")
+    tab.click("button", "Restore…")
+    system.call("SET", keys[1], "newest")
+    tab.click("dialog [name=anyway]")
+    tab.click("dialog button", "Restore 1 key")
+    tab.wait("dialog [data-state=complete]", "1 of 1 key restored")
+    assert system.call("GET", keys[1]) == b"name 281"
+    tab.browser.press("Escape")
+    tab.click("#views a", "Recovery")
+    tab.wait(".empty", "What has changed")
+    assert "Restore…" not in tab.text("main")
+
+
+@pytest.mark.parametrize("wanted", [{}, {"type": "string"}])
+def test_a_deletion_in_a_cluster_skips_retyped_keys_and_follows_a_migration(cluster, wanted):
+    keys = [f"old:{number:03}" for number in range(230)]
+    for key in keys:
+        cluster.call("SET", key, 1)
+    preview = cluster.page.until_done("change/preview", pattern="old:*", **wanted)["scan"]
+    for key in (keys[1], keys[-1]):
+        cluster.call("DEL", key)
+        cluster.call("SADD", key, "new")
+    slot, old = key_slot(keys[0].encode()), cluster.primary_of(keys[0].encode())
+    new = next(each for each in cluster.servers[:2] if each is not old)
+    new.value("CLUSTER", "SETSLOT", slot, "IMPORTING", old.value("CLUSTER", "MYID"))
+    old.value("CLUSTER", "SETSLOT", slot, "MIGRATING", new.value("CLUSTER", "MYID"))
+    assert old.value("MIGRATE", "127.0.0.1", new.port, keys[0], 0, 60_000) == b"OK"
+    job = cluster.page.change("delete-previewed", id=preview["id"], keys=230)
+    for node in (old, new):
+        node.value("CLUSTER", "SETSLOT", slot, "STABLE")
+    left = sorted(key.decode() for node in (old, new) for key in node.value("KEYS", "old:*"))
+    assert (job["deleted"], left) == (228, [keys[1], keys[-1]]) and "Skipped 2" in job["problems"][0]
+    for key in left:
+        cluster.page("change/delete", key=key)
 
 
 def test_the_keyboard_is_enough(tab, cluster):

@@ -189,7 +189,8 @@ def test_recovery_compares_by_content_without_dumping_large_keys_and_restores_on
             changed = {f"changed:{kind}": "changed" for kind in ("string", "list", "zset", "hash", "stream")}
             others = {"gone": "missing", "back": "missing", "ttl": "ttl", "type": "changed", "new": "added"}
             assert {row["key"]: row["verdict"] for row in result["rows"]} == changed | others
-            assert server.info("commandstats")["cmdstat_dump"].startswith("calls=5,")
+            # Five small keys are compared, and four small ones that a restore may change get a version.
+            assert server.info("commandstats")["cmdstat_dump"].startswith("calls=9,")
             for kind, name in (
                 ("list", "9000"),
                 ("zset", "b"),
@@ -305,4 +306,6 @@ def test_a_change_does_not_go_to_a_primary_that_sentinel_has_replaced():
                 )
             editor("change/add", key="a", type="string", value=cell("1"), creates=True)
             console.command("SET b 2")
+            with pytest.raises(ApiError, match=rf"2 keys in database 0 of {NAME} \(Sentinel 127"):
+                console.command("FLUSHDB")
             assert new.value("MGET", "a", "b") == [b"1", b"2"]

@@ -1,13 +1,14 @@
-"""Changes keys. An edit keeps the TTLs of the key and its fields, and fails if the value changed since it was read.
+"""Changes keys, after checking in the same transaction (transactions.py) that they are as the page showed them.
 
-An edit is WATCH, a check of the current value, and MULTI/EXEC, so it needs no scripts. Nothing is sent twice: after a
-lost connection the error says that the outcome is unknown.
+A key of another type, or another element at a position, is never changed. If only the value under a name differs, the
+user is asked, because a counter is never as it was shown. An edit keeps the TTLs of the key and its fields.
 """
 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from decimal import Decimal, InvalidOperation
 from itertools import groupby
 from typing import Any, Final
@@ -18,57 +19,79 @@ from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.key_index import KeyRow
 from gossamer.ops.browse.key_scan import KeyScan
 from gossamer.ops.browse.source import Key, SourceRouter, checked
-from gossamer.ops.browse.text import BrowseError, Document, escape
-from gossamer.ops.browse.values import JSON_TYPE, element_version, read_command
-from gossamer.ops.common.client import Connection, Refused, Unreachable, Word
-from gossamer.ops.common.suppress import cleanup_on_error
-from gossamer.ops.data.router import Request
+from gossamer.ops.browse.text import BrowseError, Document, NeedsConfirmation, clipped, escape, size_of
+from gossamer.ops.browse.transactions import Commands, Contended, Transaction
+from gossamer.ops.browse.values import JSON_TYPE, read_command
+from gossamer.ops.browse.versions import UNREAD, element_version, key_version
+from gossamer.ops.common.client import Refused, Word
 
-ATTEMPTS: Final = 20
 DELETE_BATCH: Final = 200
+QUOTED_BYTES: Final = 200
 CHANGED: Final = "The value was changed or deleted since it was read, so nothing was written. Reload it."
 CREATED_TYPES: Final = ("string", "hash", "list", "set", "zset", "stream", JSON_TYPE)
 
-Commands = list[Sequence[Word]]
+
+@dataclass(frozen=True)
+class Shown:
+    """What the page showed of the key or element to change."""
+
+    kind: str
+    version: str  # see versions.py
+    neighbors: Sequence[tuple[bytes, str]] = ()  # in a list: the indexes and versions beside the element
+    confirmed: bool = False  # the user accepts another value under the same name
 
 
-def transact(key: Key, plan: Callable[[Connection], Commands]) -> list[Any]:
+def transact(key: Key, plan: Callable[[], Commands], insists: bool) -> list[Any]:
     """Run the commands that `plan` returns, unless the key changes after `plan` has begun to read it."""
-    for _ in range(ATTEMPTS):
-        key.type()  # follows redirections, and replaces a connection that the server has closed
-        link = key.router.link(key.router.owner_of(key.name))
-        connection = link.select(key.db_index)
-        try:
-            with cleanup_on_error(link.close):  # ends WATCH and MULTI
-                connection.call("WATCH", key.name)
-                commands = plan(connection)
-                connection.call("MULTI")
-                checked(link.address, connection.call_each(commands))
-        except Refused as error:
-            if error.code() in ("ASK", "TRYAGAIN"):
-                raise BrowseError(
-                    "The key's slot is being migrated, so nothing was written. Try again."
-                ) from None
-            if error.code() not in ("MOVED", "READONLY"):
-                raise
-            key.router.refresh()
-            continue
-        try:
-            replies = connection.call("EXEC")
-        except Unreachable as error:
-            raise BrowseError(f"{error}. The change may or may not have been made; reload the key.") from None
-        if isinstance(replies, list):
-            return checked(link.address, replies)
-    raise BrowseError("The key changes too often, or has no primary now. Nothing was written.")
+    replies = Transaction(key.router, key.db_index, lambda _: {key.name: plan()}, insists).run([key.name])
+    return checked(key.router.owner_of(key.name), replies[key.name])
 
 
-def check_unchanged(connection: Connection, key: Key, kind: str, name: bytes, version: str) -> None:
-    if connection.call("TYPE", key.name) != kind.encode():
+def check_key(key: Key, shown: Shown) -> None:
+    kind = key.type()
+    if kind == "none":
+        raise BrowseError("The key no longer exists.")
+    if shown.kind not in ("", kind):
+        raise BrowseError(f"The key was replaced by one of type {kind}, so nothing was written. Reload it.")
+    if shown.version and not shown.confirmed and key_version(key) != shown.version:
+        raise NeedsConfirmation("The key has changed since it was shown, so nothing was written.")
+
+
+def is_positional(kind: str, name: bytes) -> bool:
+    """Whether another value at this address may be another element."""
+    return kind in ("list", "array", "stream") or (kind == JSON_TYPE and name != b"$")
+
+
+def element_values(key: Key, shown: Shown, name: bytes) -> Sequence[bytes] | None:
+    """The values that an element has now, read as for its page. None if it does not exist."""
+    if shown.kind == "set":
+        return () if key.call("SISMEMBER", name) else None
+    if shown.kind == "stream":
+        return next((fields for _, fields in key.call("XRANGE", name, name, "COUNT", 1)), None)
+    if shown.kind == "vectorset":
+        return [key.call("VGETATTR", name) or b""] if key.call("VEMB", name) else None
+    if shown.kind == "hash" and shown.version.startswith(UNREAD):
+        return [clipped(b"", key.call("HSTRLEN", name))] if key.call("HEXISTS", name) else None
+    value = key.call(*read_command(shown.kind, name))
+    return None if value is None else [value]
+
+
+def check_element(key: Key, shown: Shown, name: bytes) -> None:
+    if key.type() != shown.kind or (values := element_values(key, shown, name)) is None:
         raise BrowseError(CHANGED)
-    command, *arguments = read_command(kind, name)
-    value = connection.call(command, key.name, *arguments)
-    if not isinstance(value, bytes) or element_version(kind, value) != version:
+    for index, version in shown.neighbors:  # a list may have shifted so that an equal element is at the index
+        if (value := key.call("LINDEX", index)) is None or element_version("list", value) != version:
+            raise BrowseError(CHANGED)
+    if not values or element_version(shown.kind, *values) == shown.version:
+        return
+    if is_positional(shown.kind, name):
         raise BrowseError(CHANGED)
+    if not shown.confirmed:
+        head = (values[0][1:-1] if shown.kind == JSON_TYPE else values[0])[:QUOTED_BYTES]
+        more = f"… ({size_of(values[0]):,} bytes)" if size_of(values[0]) > QUOTED_BYTES else ""
+        raise NeedsConfirmation(
+            f"The value has changed since it was shown, so nothing was written. It is now: {escape(head)}{more}"
+        )
 
 
 def check_value(kind: str, value: bytes) -> None:
@@ -86,34 +109,38 @@ def check_value(kind: str, value: bytes) -> None:
         ) from None
 
 
-def edit(key: Key, kind: str, name: bytes, version: str, value: bytes) -> None:
+def edit(key: Key, shown: Shown, name: bytes, value: bytes) -> None:
     """Replace a string, a JSON value, the value of a field or index, a score, or the member of a set."""
+    kind = shown.kind
+    if kind not in ("string", "hash", "list", "set", "zset", "array", JSON_TYPE):
+        raise BrowseError(f"The elements of a {kind} cannot be edited.")
     check_value(kind, value)
 
-    def plan(connection: Connection) -> Commands:
+    def plan() -> Commands:
+        check_element(key, shown, name)
         if kind == "set":
-            if not connection.call("SISMEMBER", key.name, name):
-                raise BrowseError(CHANGED)
-            if value != name and connection.call("SISMEMBER", key.name, value):
+            if value != name and key.call("SISMEMBER", value):
                 raise BrowseError("The set already has this member.")
             # SADD comes first: if the set became empty, it would lose its TTL.
             return [("SADD", key.name, value), *([("SREM", key.name, name)] if value != name else [])]
-        check_unchanged(connection, key, kind, name, version)
         if kind == "string":
             return [("SET", key.name, value, "KEEPTTL")]
         if kind == "hash":
-            return [("HSET", key.name, name, value), *field_expiry(connection, key, name)]
+            return [("HSET", key.name, name, value), *field_expiry(key, name)]
         if kind == "zset":
             return [("ZADD", key.name, "XX", value, name)]
         return [({"list": "LSET", "array": "ARSET", JSON_TYPE: "JSON.SET"}[kind], key.name, name, value)]
 
-    transact(key, plan)
+    try:
+        transact(key, plan, insists=shown.confirmed and not is_positional(kind, name))
+    except Contended as error:
+        raise error if is_positional(kind, name) else NeedsConfirmation(str(error)) from None
 
 
-def field_expiry(connection: Connection, key: Key, field: bytes) -> Commands:
+def field_expiry(key: Key, field: bytes) -> Commands:
     """The command that restores a field's expiry time, which HSET removes."""
     try:
-        reply: Any = connection.call("HPEXPIRETIME", key.name, "FIELDS", 1, field)
+        reply = key.call("HPEXPIRETIME", "FIELDS", 1, field)
     except Refused as error:
         if b"unknown command" not in error.error.message:
             raise
@@ -130,27 +157,25 @@ def add(key: Key, kind: str, name: bytes, value: bytes, creates: bool, ttl_ms: i
     check_value(kind, value)
     commands: dict[str, Sequence[Word]] = {
         "string": ("SET", key.name, value),
-        "hash": ("HSET", key.name, name, value),
+        "hash": ("HSETNX", key.name, name, value),
         "list": ("RPUSH", key.name, value),
         "set": ("SADD", key.name, value),
-        "zset": ("ZADD", key.name, value, name),
+        "zset": ("ZADD", key.name, "NX", value, name),
         "stream": ("XADD", key.name, "*", name, value),
         JSON_TYPE: ("JSON.SET", key.name, "$", value),
     }
-    lookups = {"hash": ("HEXISTS", name), "set": ("SISMEMBER", value), "zset": ("ZSCORE", name)}
 
-    def plan(connection: Connection) -> Commands:
-        if connection.call("TYPE", key.name) != (b"none" if creates else kind.encode()):
+    def plan() -> Commands:
+        if key.type() != ("none" if creates else kind):
             raise BrowseError("A key with this name already exists." if creates else CHANGED)
-        if kind in lookups and connection.call(lookups[kind][0], key.name, lookups[kind][1]):
-            raise BrowseError("This element already exists.")
-        return [commands[kind], *([("PEXPIRE", key.name, ttl_ms)] if ttl_ms else [])]
+        return [commands[kind], *([("PEXPIRE", key.name, ttl_ms)] if creates and ttl_ms else [])]
 
-    transact(key, plan)
+    if not transact(key, plan, insists=not creates)[0]:
+        raise BrowseError("This element already exists.")
 
 
-def remove(key: Key, kind: str, name: bytes, version: str) -> None:
-    """Remove one element, if it still has the value that was shown."""
+def remove(key: Key, shown: Shown, name: bytes) -> None:
+    kind = shown.kind
     commands = {
         "hash": "HDEL",
         "set": "SREM",
@@ -162,48 +187,50 @@ def remove(key: Key, kind: str, name: bytes, version: str) -> None:
     if kind != "list" and kind not in commands:
         raise BrowseError(f"A {kind} has no elements to remove.")
 
-    def plan(connection: Connection) -> Commands:
-        if kind in ("list", "array", "zset") or (kind == "hash" and version):
-            check_unchanged(connection, key, kind, name, version)
+    def plan() -> Commands:
+        check_element(key, shown, name)
         if kind != "list":
             return [(commands[kind], key.name, name)]
         marker = f"removed-{secrets.token_hex(16)}"  # a list has no command that removes by index
-        is_near_end = int(name) * 2 > connection.call_integer("LLEN", key.name)
+        is_near_end = int(name) * 2 > key.call("LLEN")
         return [("LSET", key.name, name, marker), ("LREM", key.name, -1 if is_near_end else 1, marker)]
 
-    if not transact(key, plan)[-1]:
+    if not transact(key, plan, insists=kind != "list")[-1]:
         raise BrowseError(CHANGED)
 
 
-def call_once(key: Key, *words: Word) -> Any:
-    key.type()  # replaces a connection that the server has closed
-    return key.call_each([words], is_repeatable=False)[0]
+def change_key(key: Key, shown: Shown, *words: Word) -> Any:
+    """The reply to a command that changes the key as a whole."""
+
+    def plan() -> Commands:
+        check_key(key, shown)
+        return [words]
+
+    return transact(key, plan, insists=True)[0]
 
 
-def rename(key: Key, name: bytes) -> None:
+def rename(key: Key, shown: Shown, name: bytes) -> None:
     if key.router.is_cluster() and key_slot(name) != key_slot(key.name):
         raise BrowseError(
             f"The new name is in slot {key_slot(name)} and the key in slot {key_slot(key.name)}; a cluster "
             "renames only within a slot. Names with the same {hash tag} share one."
         )
-    if not call_once(key, "RENAMENX", key.name, name):
+    if not change_key(key, shown, "RENAMENX", key.name, name):
         raise BrowseError(f"The key {escape(name)} already exists, and was not overwritten.")
 
 
-def set_ttl(key: Key, ttl_ms: int) -> None:
+def set_ttl(key: Key, shown: Shown, ttl_ms: int) -> None:
     """Set the TTL; 0 removes it."""
-    is_done = call_once(key, "PEXPIRE", key.name, ttl_ms) if ttl_ms else call_once(key, "PERSIST", key.name)
-    if not is_done and key.type() == "none":
-        raise BrowseError("The key no longer exists.")
+    words: Sequence[Word] = ("PEXPIRE", key.name, ttl_ms) if ttl_ms else ("PERSIST", key.name)
+    change_key(key, shown, *words)
 
 
-def delete(key: Key) -> None:
-    if not call_once(key, "UNLINK", key.name):
-        raise BrowseError("The key no longer exists.")
+def delete(key: Key, shown: Shown) -> None:
+    change_key(key, shown, "UNLINK", key.name)
 
 
 class Deletion(Job):
-    """Deletes the keys that a complete scan has shown, if they still pass its filter. Keys created since then stay."""
+    """Deletes the keys that a complete scan has found, if they have the same type and still pass its filter."""
 
     pauses_unwatched = False
 
@@ -220,30 +247,42 @@ class Deletion(Job):
         self.done = self.deleted = 0
 
     def work(self) -> None:
-        source = self.preview.source
+        source, wanted, index = self.preview.source, self.preview.filter, self.preview.index
         try:
             with source.changing(), SourceRouter(source) as router:
-                for rows in self.preview.index.batches(DELETE_BATCH):
-                    requests = [
-                        Request(row.db, row.key, [("UNLINK", row.key)]) for row in self.matching(router, rows)
-                    ]
-                    router.run(requests)
+                # A cluster needs a transaction for each slot, which is slow. It is spent on the keys whose type or
+                # TTL the user has chosen or seen: beyond the first batch, a pattern selects by name alone.
+                by_slot = router.is_cluster() and bool(wanted.type or wanted.ttl)
+                for rows in index.batches_by_slot(DELETE_BATCH) if by_slot else index.batches(DELETE_BATCH):
+                    watches = by_slot or not router.is_cluster() or not self.done
+                    for db_index, group in groupby(sorted(rows, key=lambda row: row.db), lambda row: row.db):
+                        self.delete(router, db_index, list(group), watches)
                     self.done += len(rows)
-                    self.deleted += sum(request.replies[0] == 1 for request in requests)
-                    for request in requests:
-                        checked(router.owner_of(request.key), request.replies)
                     self.pause(source.scan_delay_s(4 * len(rows)))
         finally:
             self.on_end()
 
-    def matching(self, router: SourceRouter, rows: list[KeyRow]) -> Iterator[KeyRow]:
-        """The rows whose keys still have the type and TTL that the preview asked for, by database."""
-        wanted = self.preview.filter
-        for db_index, group in groupby(sorted(rows, key=lambda row: row.db), lambda row: row.db):
-            if wanted.type or wanted.ttl:
-                yield from self.preview.measure(router, None, db_index, [row.key for row in group])
-            else:
-                yield from group
+    def delete(self, router: SourceRouter, db_index: int, rows: list[KeyRow], watches: bool) -> None:
+        kinds = {row.key: row.type for row in rows}
+
+        def plan(keys: list[bytes]) -> dict[bytes, Commands]:
+            passing = self.preview.passing(router, None, db_index, keys)
+            return {key: [("UNLINK", key)] for key, kind, _ in passing if kind == kinds[key]}
+
+        transaction = Transaction(router, db_index, plan, insists=True)
+        results = transaction.run(list(kinds)) if watches else transaction.run_unwatched(list(kinds))
+        self.deleted += sum(replies[0] == 1 for replies in results.values())
+        for key, replies in results.items():
+            checked(router.owner_of(key), replies)
 
     def status(self) -> Document:
-        return {**super().status(), "total": self.total, "examined": self.done, "deleted": self.deleted}
+        status = super().status()
+        left = self.total - self.deleted if status["state"] == "complete" else 0
+        return {
+            **status,
+            "total": self.total,
+            "examined": self.done,
+            "deleted": self.deleted,
+            "problems": [f"Skipped {left:,}: gone since the preview, or with another type or TTL."]
+            * (left > 0),
+        }

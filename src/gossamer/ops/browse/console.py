@@ -8,21 +8,22 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import cache
 from typing import Any, Final
 
 from gossamer.base.quoting import split_arguments
 from gossamer.ops.browse.connections import ClippedList, Status
-from gossamer.ops.browse.elements import BLOCKING_BYTES, EXACT_MAX_ELEMENTS, size_of_key
+from gossamer.ops.browse.elements import BLOCKING_BYTES, EXACT_MAX_ELEMENTS, as_bytes, size_of_key
 from gossamer.ops.browse.source import DataSource, Key, SourceRouter
 from gossamer.ops.browse.text import BrowseError, Document, NeedsConfirmation, encoded, escape, size_of
-from gossamer.ops.common.client import Refused, Reply, Unreachable
+from gossamer.ops.common.client import Refused, Reply, Unreachable, pairs, unless_denied
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.read_commands import command_name, is_read
 from gossamer.ops.common.targets import Address
-from gossamer.ops.data.router import Request
+from gossamer.ops.data.router import Request, RouterLink
+from gossamer.ops.data.server_info import counts_by_database, info_of
 from gossamer.ops.shell.command_help import command_of, records, syntax, tokens
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -83,7 +84,7 @@ def blocks(lowered: list[bytes]) -> bool:
     return lowered[at : at + 1] == [b"block"]
 
 
-def check_allowed(words: Sequence[bytes], is_writable: bool, confirmed: bool) -> None:
+def check_allowed(words: Sequence[bytes], is_writable: bool) -> None:
     command, name = words[0].lower(), command_name(words)
     lowered = [word.lower() for word in words]
     for reason, commands in REFUSED.items():
@@ -100,11 +101,73 @@ def check_allowed(words: Sequence[bytes], is_writable: bool, confirmed: bool) ->
             raise BrowseError("This page is read-only, and even a read-only script can block the server.")
         if not is_read(words) or command == b"touch":
             raise BrowseError(f"This page is read-only, and {name} is not a command that only reads.")
-    elif not confirmed:
-        if command in DESTRUCTIVE or tuple(lowered[:2]) in DESTRUCTIVE_SUBCOMMANDS:
-            raise NeedsConfirmation(f"{name} removes or replaces data in bulk, and cannot be undone.")
-        if command in SCRIPTS:
+
+
+def keys_text(count: int | None) -> str:
+    return "all keys" if count is None else f"{count:,} key{'s' * (count != 1)}"
+
+
+def count_keys(router: SourceRouter, db_index: int | None) -> int | None:
+    """The keys of a database, or of all, on all primaries. None if the server does not tell."""
+
+    def count(link: RouterLink) -> int:
+        reconnect_if_closed(router, link.address)
+        if db_index is None:
+            return sum(counts_by_database(info_of(link.open(), "keyspace")).values())
+        return link.select(db_index).call_integer("DBSIZE")
+
+    with unless_denied():
+        return sum(router.on_primaries(count).values())
+    return None
+
+
+def indexed_keys(router: SourceRouter, db_index: int, index: bytes) -> str:
+    with suppress(Refused):
+        count = pairs(as_list(router.call(db_index, b"", "FT.INFO", index))).get("num_docs")
+        if (number := integer(as_bytes(count))) is not None and not router.is_cluster():
+            return keys_text(number)
+    return "keys"
+
+
+def bulk_effect(router: SourceRouter, db_index: int, words: Sequence[bytes]) -> str:
+    """What a command removes or replaces in bulk, and where; empty for any other command."""
+    lowered, server = [word.lower() for word in words], router.source.destination
+    command = lowered[0]
+    if command == b"flushall":
+        return f"deletes {keys_text(count_keys(router, None))} in all databases of {server}"
+    if command == b"flushdb":
+        return f"deletes {keys_text(count_keys(router, db_index))} in database {db_index} of {server}"
+    if command == b"swapdb":
+        numbers = [number for word in words[1:3] if (number := integer(word)) is not None]
+        sides = [f"database {each} ({keys_text(count_keys(router, each))})" for each in numbers]
+        return f"exchanges {' and '.join(sides) or 'databases'} of {server}"
+    if command in (b"ft.dropindex", b"ft.drop") and len(words) > 1:
+        keeps = b"keepdocs" in lowered[2:] if command == b"ft.drop" else b"dd" not in lowered[2:]
+        return (
+            f"drops the index {escape(words[1])} and {'keeps' if keeps else 'deletes'} its "
+            f"{indexed_keys(router, db_index, words[1])}, in database "
+            f"{router.source.database_of_indexes(db_index)} of {server}"
+        )
+    if command in (b"sflush", b"trimslots"):
+        return f"deletes the keys of these slots, among {keys_text(count_keys(router, None))} of {server}"
+    if tuple(lowered[:2]) in DESTRUCTIVE_SUBCOMMANDS:
+        return f"removes or replaces the {lowered[0].decode()}s of {server}, for all databases"
+    return ""
+
+
+def check_harmless(router: SourceRouter, db_index: int, words: Sequence[bytes], keys: list[bytes]) -> None:
+    """Raise NeedsConfirmation, naming the server, the database and the number of keys, unless a command is harmless."""
+    if effect := bulk_effect(router, db_index, words):
+        raise NeedsConfirmation(f"{command_name(words)} {effect}. This cannot be undone.")
+    try:
+        if words[0].lower() in SCRIPTS:
             raise NeedsConfirmation("The server serves no other client while a script runs.")
+        check_cost(router, db_index, words, keys)
+    except NeedsConfirmation as reason:
+        raise NeedsConfirmation(
+            f"{reason} It names {keys_text(len(keys))}, and is sent to database {db_index} of "
+            f"{router.source.destination}."
+        ) from None
 
 
 def keys_of(router: SourceRouter, words: Sequence[bytes]) -> list[bytes]:
@@ -184,13 +247,13 @@ def run_command(
         raise BrowseError(
             "The line is empty." if words == [] else "A quote is not closed, or no space follows it."
         )
-    check_allowed(words, source.is_writable(), confirmed)
+    check_allowed(words, source.is_writable())
     if words[0].lower() == b"pfcount" and len(words) == 2:
         words.append(words[1])  # name the key twice: with one key, PFCOUNT writes its result into the value
     with nullcontext() if is_read(words) else source.changing(), source.router() as router:
         keys = keys_of(router, words)
         if not confirmed:
-            check_cost(router, db_index, words, keys)
+            check_harmless(router, db_index, words, keys)
         started_s = time.monotonic()
         replies = send(router, db_index, words, keys, confirmed)
         elapsed_ms = (time.monotonic() - started_s) * 1000
@@ -200,6 +263,7 @@ def run_command(
                 for address, reply in replies.items()
             ],
             "elapsed_ms": elapsed_ms,
+            "index_db": source.database_of_indexes(db_index),
         }
     command = words[0].lower()
     if command in DESTRUCTIVE or command in (b"move", b"copy") or len(keys) > KEYS_CHECKED:

@@ -12,7 +12,8 @@ from gossamer.ops.browse.decoding import Node, TooLarge, TreeBuilder, parse_json
 from gossamer.ops.browse.elements import Collection, Element, as_bytes, is_unread, size_of_key
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.text import Clipped, Document, NeedsConfirmation, cell, size_of
-from gossamer.ops.browse.values import JSON_TYPE, flat_text, string_chunks, summary, version_of
+from gossamer.ops.browse.values import JSON_TYPE, flat_text, string_chunks, summary
+from gossamer.ops.browse.versions import version_of, version_to_show
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS
 
 SHOWN_DIFFERENCES: Final = 100
@@ -215,6 +216,7 @@ def side_document(key: Key, kind: str) -> Document | None:
 
 def key_differences(backup: Key, live: Key) -> Document:
     """Both sides of a key, and the first elements that differ. `note` says why the list is not complete."""
+    version = version_to_show(live)
     kinds = backup.type(), live.type()
     found: list[Difference] = []
     note = ""
@@ -234,4 +236,5 @@ def key_differences(backup: Key, live: Key) -> Document:
             [None if each is None else cell(each, SHOWN_BYTES) for each in difference] for difference in found
         ],
         "note": note,
+        "version": version,
     }

@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
+from gossamer.base.crc16 import key_slot
 from gossamer.ops.data.key_table import TemporaryDatabase
 
 CACHE_KIB: Final = 48 << 10
@@ -157,3 +158,15 @@ class KeyIndex:
         while rows := self.rows(b"", start, size, True):
             yield rows
             start = (rows[-1].key, rows[-1].db + 1)
+
+    def batches_by_slot(self, size: int) -> Iterator[list[KeyRow]]:
+        """All keys, with those of one cluster slot together. The index must not change meanwhile."""
+        with self.lock:
+            self.database.connection.create_function("slot", 1, key_slot, deterministic=True)
+            cursor = self.database.execute(f"SELECT {COLUMNS} FROM keys ORDER BY db, slot(key)")
+        while True:
+            with self.lock:
+                rows = cursor.fetchmany(size)
+            if not rows:
+                return
+            yield [KeyRow(*row) for row in rows]

@@ -10,7 +10,7 @@ from typing import Any, Final
 from gossamer.base.glob import match
 from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.key_index import KeyIndex, KeyRow
-from gossamer.ops.browse.memory import MemoryReport, ttl_group
+from gossamer.ops.browse.memory import MemoryReport, PrefixGroup, ttl_group
 from gossamer.ops.browse.source import DataSource, SourceRouter
 from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
 from gossamer.ops.browse.walk import KeyWalk
@@ -45,6 +45,8 @@ class ScanFilter:
     type: str = ""
     ttl: str = ""  # a key of TTL_FILTERS
     measures_all: bool = False  # also the types that are not in SAMPLED_TYPES
+    group: bytes = b""  # with `without`: a `PrefixGroup` of the memory report
+    without: bytes = b""
 
     def __post_init__(self) -> None:
         if self.ttl not in TTL_FILTERS:
@@ -70,7 +72,9 @@ class KeyScan(Job):
         self.index = KeyIndex(separator)
         self.report = MemoryReport(source.now_ms(), separator)
         self.router = SourceRouter(source, trusted=True)
-        self.walk = KeyWalk(self.router, self, wanted.pattern, wanted.db)
+        self.group = PrefixGroup(wanted.group, wanted.without, separator)
+        pattern = self.group.pattern if wanted.pattern == b"*" else wanted.pattern
+        self.walk = KeyWalk(self.router, self, pattern, wanted.db)
         self.begun_ms = now_ms()
         self.denied = self.unmeasured = 0
         self.may_measure = True
@@ -106,10 +110,12 @@ class KeyScan(Job):
                 self.index.remove(db_index, key)
                 self.index.add(rows)
 
-    def measure(
+    def passing(
         self, router: SourceRouter, address: Address | None, db_index: int, keys: list[bytes]
-    ) -> list[KeyRow]:
-        """The rows of the keys that exist, may be read and pass the filter."""
+    ) -> list[tuple[bytes, str, int]]:
+        """The name, type and expiry time of the keys that exist, may be read and pass the filter."""
+        if self.filter.group or self.filter.without:
+            keys = [key for key in keys if key in self.group]
         replies = self.query(router, address, db_index, [b"TYPE", b"PTTL"], keys)
         at_ms, groups = self.source.now_ms(), TTL_FILTERS[self.filter.ttl]
         found = []
@@ -124,6 +130,13 @@ class KeyScan(Job):
             ):
                 if not self.filter.ttl or ttl_group(ttl_ms) in groups:
                     found.append((key, name, -1 if ttl_ms < 0 else min(at_ms + ttl_ms, (1 << 63) - 1)))
+        return found
+
+    def measure(
+        self, router: SourceRouter, address: Address | None, db_index: int, keys: list[bytes]
+    ) -> list[KeyRow]:
+        """The rows of the keys that are `passing`."""
+        found = self.passing(router, address, db_index, keys)
         measures_all = self.filter.measures_all or self.source.is_gossamer()
         measured = [
             key for key, name, _ in found if self.may_measure and (measures_all or name in SAMPLED_TYPES)
@@ -168,9 +181,10 @@ class KeyScan(Job):
                 break
         self.ended.wait(0.02)  # a small data set is then complete in the first answer
 
-    def status(self) -> Document:
+    def status(self, prefix: bytes = b"") -> Document:
+        """The progress, and the totals of the keys that have a prefix."""
         status = super().status()  # first, so that a complete scan has its final counts
-        _, keys, memory_bytes = self.index.folder(b"")
+        _, keys, memory_bytes = self.index.folder(prefix)
         return {
             **status,
             **self.walk.status(),

@@ -7,11 +7,20 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from gossamer.ops.browse.key_index import KeyRow
-from gossamer.ops.browse.text import Document, escape
+from gossamer.ops.browse.text import Document, escape, glob_literal
 from gossamer.ops.files.rdb_report import KEYS, MEMORY, PrefixNode, Report
 from gossamer.rdb.measure import KeyStats
 from gossamer.rdb.reader import KeyAttributes
-from gossamer.rdb.summary import DAY_MS, HOUR_MS, MONTH_MS, WEEK_MS, YEAR_MS, Summary
+from gossamer.rdb.summary import (
+    DAY_MS,
+    HOUR_MS,
+    MONTH_MS,
+    WEEK_MS,
+    YEAR_MS,
+    Summary,
+    character_classes,
+    prefix_of,
+)
 
 LARGEST: Final = 50
 TILES_MAX: Final = 60
@@ -24,6 +33,24 @@ def ttl_group(ttl_ms: int) -> int:
     if ttl_ms < 0:
         return 0
     return 1 + sum(ttl_ms > limit for limit in (0, HOUR_MS, DAY_MS, WEEK_MS, MONTH_MS, YEAR_MS))
+
+
+class PrefixGroup:
+    """The keys that the report counts under a prefix, in which * stands for a number or an id.
+
+    `without` has the next parts that are left out, one after the other: `a:b:` for `PREFIXa:` and `PREFIXb:`.
+    """
+
+    def __init__(self, prefix: bytes, without: bytes, separator: bytes) -> None:
+        self.prefix = prefix
+        self.excluded = tuple(prefix + part + separator for part in without.split(separator)[:-1])
+        self.classes = character_classes(separator)
+        parts = [part if part == b"*" else glob_literal(part) for part in prefix.split(separator)]
+        self.pattern = glob_literal(separator).join(parts) + b"*"  # matches these keys, and others
+
+    def __contains__(self, key: bytes) -> bool:
+        prefix = prefix_of(key, self.classes)
+        return prefix.startswith(self.prefix) and not prefix.startswith(self.excluded)
 
 
 class Export(NamedTuple):

@@ -2,7 +2,7 @@
 
 The rules are those of `gossamer compare`: its digest, its tolerance for expiry times, and no regard for hash fields
 that have expired. Large values are compared piece by piece, because DUMP would block the server. A restore never
-deletes a key, and replaces one only if that was asked for.
+deletes a key, and replaces one only if that was asked for and it still has the version (versions.py) that was compared.
 """
 
 from __future__ import annotations
@@ -11,26 +11,28 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import groupby
 from typing import Any, Final
 
 from gossamer.base.info import databases_in
-from gossamer.ops.browse.connections import STRING_MAX_BYTES
 from gossamer.ops.browse.differences import NotComparable, differences
-from gossamer.ops.browse.elements import EXACT_MAX_ELEMENTS, LENGTH_COMMANDS
+from gossamer.ops.browse.elements import LENGTH_COMMANDS
 from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.key_scan import PAGE_ROWS, key_document
 from gossamer.ops.browse.source import DataSource, Key, SourceRouter, checked, info_if_allowed
 from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
+from gossamer.ops.browse.transactions import Commands, Transaction
+from gossamer.ops.browse.versions import ABSENT, key_versions, lengths_of, query, small_sizes
 from gossamer.ops.browse.walk import KeyWalk
-from gossamer.ops.common.client import Refused, Word
-from gossamer.ops.data.dataset import TIME_MAX_MS, KeyTally, Name, loss_lines
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.data.dataset import TIME_MAX_MS, KeyTally, Name, label, loss_lines
 from gossamer.ops.data.digest import digest_of, same_value
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import TemporaryDatabase
-from gossamer.ops.data.router import NoDatabase, Request
+from gossamer.ops.data.router import Interrupted, NoDatabase, Request
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS
 from gossamer.ops.data.server_info import expiring_hashes, info_of
-from gossamer.ops.data.writer import KeyWriter
+from gossamer.ops.data.writer import LOST_EXISTING, KeyWriter
 from gossamer.rdb.entries import Entry
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -42,25 +44,17 @@ DENIED: Final = "denied"
 RESTORABLE: Final = (MISSING, EXPIRED, CHANGED, TTL, UNKNOWN)
 BATCH_KEYS: Final = 200
 STEP_KEYS: Final = 100  # for the scan rate, one step through a large value counts as this many keys
+KEPT: Final = "not restored because of a change since the comparison"
 
-
-def query(router: SourceRouter, db_index: int, commands: dict[bytes, Sequence[Word]]) -> dict[bytes, Any]:
-    """The reply to one command for each key."""
-    requests = [Request(db_index, key, [words]) for key, words in commands.items()]
-    router.run(requests)
-    return {request.key: request.replies[0] for request in requests}
+Batch = tuple[
+    dict[Name, str], str
+]  # keys with the live versions that were compared, and their common verdict
 
 
 def small_keys(router: SourceRouter, db_index: int, kinds: dict[bytes, str]) -> list[bytes]:
-    """The keys that DUMP serializes quickly. MEMORY USAGE is sent only for keys known to have few elements."""
-    counted = [key for key, kind in kinds.items() if kind in LENGTH_COMMANDS and kind != "string"]
-    lengths = query(router, db_index, {key: (LENGTH_COMMANDS[kinds[key]], key) for key in counted})
-    long = {
-        key for key, length in lengths.items() if not isinstance(length, int) or length > EXACT_MAX_ELEMENTS
-    }
-    short = [key for key in kinds if key not in long]
-    sizes = query(router, db_index, {key: ("MEMORY", "USAGE", key, "SAMPLES", 0) for key in short})
-    return [key for key, size in sizes.items() if isinstance(size, int) and size <= STRING_MAX_BYTES]
+    """The keys that DUMP serializes quickly."""
+    collections = {key: kind for key, kind in kinds.items() if kind != "string"}
+    return list(small_sizes(router, db_index, kinds, lengths_of(router, db_index, collections)))
 
 
 class Comparison(Job):
@@ -71,7 +65,7 @@ class Comparison(Job):
         self.walks = [KeyWalk(router, self, pattern, db_index) for router in (self.backup, self.live)]
         self.lock = threading.Lock()
         self.database = TemporaryDatabase(
-            "CREATE TABLE keys (key, db, verdict, type, PRIMARY KEY (key, db)) WITHOUT ROWID;"
+            "CREATE TABLE keys (key, db, verdict, type, version, PRIMARY KEY (key, db)) WITHOUT ROWID;"
             f"CREATE INDEX differing ON keys (verdict, key, db) WHERE verdict != '{SAME}'",
         )
         self.counts: Counter[str] = Counter()
@@ -104,8 +98,12 @@ class Comparison(Job):
                 k for k in dict.fromkeys(keys) if not self.database.execute(seen, (k, db_index)).fetchone()
             ]
         rows = [(key, db_index, verdict, kind) for key, verdict, kind in self.verdicts(db_index, keys)]
+        replaceable = [row[0] for row in rows if row[2] in (CHANGED, TTL, UNKNOWN)]
+        versions = key_versions(self.live, db_index, replaceable) if self.live.source.is_writable() else {}
         with self.lock:
-            self.database.executemany("INSERT INTO keys VALUES (?, ?, ?, ?)", rows)
+            self.database.executemany(
+                "INSERT INTO keys VALUES (?, ?, ?, ?, ?)", [(*row, versions.get(row[0], "")) for row in rows]
+            )
             self.counts.update(row[2] for row in rows)
 
     def verdicts(self, db_index: int, keys: list[bytes]) -> Iterator[tuple[bytes, str, str]]:
@@ -185,8 +183,8 @@ class Comparison(Job):
 
     def rows(self, verdict: str, start: tuple[bytes, int], limit: int) -> list[Any]:
         select = (
-            f"SELECT key, db, type FROM keys WHERE verdict != '{SAME}' AND verdict = ? AND (key, db) >= (?, ?) "
-            "ORDER BY key, db LIMIT ?"
+            f"SELECT key, db, type, version FROM keys WHERE verdict != '{SAME}' AND verdict = ? "
+            "AND (key, db) >= (?, ?) ORDER BY key, db LIMIT ?"
         )
         with self.lock:
             return self.database.execute(select, (verdict, *start, limit)).fetchall()
@@ -199,17 +197,17 @@ class Comparison(Job):
         return {
             "rows": [
                 {**key_document(key, db, kind), "verdict": verdict}
-                for key, db, kind, verdict in rows[:PAGE_ROWS]
+                for key, db, kind, _, verdict in rows[:PAGE_ROWS]
             ],
             "next": [escape(rows[PAGE_ROWS][0]), rows[PAGE_ROWS][1]] if len(rows) > PAGE_ROWS else None,
         }
 
-    def batches(self, verdicts: Sequence[str]) -> Iterator[tuple[list[Name], str]]:
+    def batches(self, verdicts: Sequence[str]) -> Iterator[Batch]:
         """The keys that have one of the verdicts, in batches of one verdict."""
         for verdict in verdicts:
             start = (b"", 0)
             while rows := self.rows(verdict, start, BATCH_KEYS):
-                yield sorted((db, key) for key, db, _ in rows), verdict
+                yield {(db, key): version for key, db, _, version in rows}, verdict
                 start = (rows[-1][0], rows[-1][1] + 1)
 
     def status(self) -> Document:
@@ -240,21 +238,65 @@ def expiry_of(key: Key, now_ms: int) -> int:
     return -1 if ttl_ms < 0 else min(now_ms + ttl_ms, TIME_MAX_MS)
 
 
+def unchanged(live: SourceRouter, db_index: int, keys: list[bytes], versions: dict[Name, str]) -> list[bytes]:
+    """The keys that still have their version, or are gone. An empty version stands for any."""
+    present = key_versions(live, db_index, [key for key in keys if versions[db_index, key]])
+    return [key for key in keys if present.get(key, ABSENT) in (ABSENT, versions[db_index, key])]
+
+
+class CheckingRouter(SourceRouter):
+    """For a `KeyWriter`: the command that replaces a key runs in a transaction that checks the key's version.
+
+    For a key that has changed, the writer gets the reply that the command gives when it may not replace a key.
+    """
+
+    REFUSALS: Final = {b"RESTORE": ErrorReply(b"BUSYKEY"), b"RENAME": 0}
+
+    def __init__(self, live: SourceRouter) -> None:
+        super().__init__(live.source)
+        self.live = live
+        self.versions: dict[Name, str] = {}
+
+    def run(self, requests: Sequence[Request], is_repeatable: bool = True) -> None:
+        if not requests or requests[0].commands[0][0] not in self.REFUSALS:
+            super().run(requests, is_repeatable)
+            return
+        db_index, by_key = requests[0].db_index, {request.key: request for request in requests}
+
+        def plan(keys: list[bytes]) -> dict[bytes, Commands]:
+            return {k: list(by_key[k].commands) for k in unchanged(self.live, db_index, keys, self.versions)}
+
+        try:
+            replies = Transaction(self.live, db_index, plan, insists=True).run(list(by_key))
+        except Unreachable as error:
+            raise Interrupted(str(error)) from None  # the writer then sends a large value in pieces
+        refusal = self.REFUSALS[requests[0].commands[0][0]]
+        for key, request in by_key.items():
+            request.replies = replies.get(key, [refusal])
+
+
+class CheckingWriter(KeyWriter):
+    def submit(self, entries: list[Entry]) -> None:
+        self.write_each(entries)  # the pipelined path bypasses `CheckingRouter.run`
+
+
 @dataclass(eq=False)
 class Restore(Job):
     """Copies keys from the backup, with their remaining TTL at backup time, and checks that they arrived.
 
     Each batch has the verdict that the user saw, which limits the change. A key that was missing and has been created
-    since is kept, and one that differed only in its TTL keeps its value.
+    since is kept, and one that differed only in its TTL keeps its value. Any other key that has changed since the
+    comparison is kept too, unless `confirmed`.
     """
 
     pauses_unwatched = False  # it continues when no browser page polls it
 
     backup: DataSource
     live: DataSource
-    batches: Iterable[tuple[list[Name], str]]
+    batches: Iterable[Batch]
     total: int
     on_end: Callable[[], None]
+    confirmed: bool = False
 
     def __post_init__(self) -> None:
         super().__init__()
@@ -265,33 +307,50 @@ class Restore(Job):
 
     def work(self) -> None:
         try:
-            with self.live.changing(), SourceRouter(self.backup) as backup, SourceRouter(self.live) as live:
-                for names, verdict in self.batches:
+            with (
+                self.live.changing(),
+                SourceRouter(self.backup) as backup,
+                SourceRouter(self.live) as live,
+                CheckingRouter(live) as checking,
+            ):
+                for versions, verdict in self.batches:
+                    names = sorted(versions)
+                    checking.versions = dict.fromkeys(names, "") if self.confirmed else versions
                     if verdict == TTL:
-                        self.copy_ttls(backup, live, names)
+                        for db_index, group in groupby(names, lambda name: name[0]):
+                            self.copy_ttls(backup, checking, db_index, [key for _, key in group])
+                    elif verdict in (MISSING, EXPIRED):
+                        self.copy(backup, live, names, replaces=False)
                     else:
-                        self.copy(backup, live, names, replaces=verdict not in (MISSING, EXPIRED))
+                        self.copy(backup, live if self.confirmed else checking, names, replaces=True)
                     self.done += len(names)
                     self.pause(self.live.scan_delay_s(4 * len(names)))
         finally:
             self.problems = [
-                line.replace(" (--replace overwrites it)", "")
+                line.replace(LOST_EXISTING, KEPT)
                 for line in (*loss_lines(self.tally.losses), *loss_lines(self.tally.notes))
             ]
             self.on_end()
 
-    def copy_ttls(self, backup: SourceRouter, live: SourceRouter, names: list[Name]) -> None:
-        saved = [Request(db_index, key, [("PTTL", key)]) for db_index, key in names]
-        backup.run(saved)
-        requests = []
-        for (db_index, key), request in zip(names, saved, strict=True):
-            (ttl_ms,) = checked(backup.owner_of(key), request.replies)
-            change = ("PERSIST", key) if ttl_ms < 0 else ("PEXPIRE", key, ttl_ms)
-            requests.append(Request(db_index, key, [("PTTL", key), change]))
-        live.run(requests)
-        for request in requests:
-            if checked(live.owner_of(request.key), request.replies)[0] == -2:
-                self.tally.losses.add("keys that are gone since the comparison; compare again", request.key)
+    def copy_ttls(
+        self, backup: SourceRouter, checking: CheckingRouter, db_index: int, keys: list[bytes]
+    ) -> None:
+        live = checking.live
+        commands: dict[bytes, Commands] = {}
+        for key, reply in query(backup, db_index, {key: ("PTTL", key) for key in keys}).items():
+            (ttl_ms,) = checked(backup.owner_of(key), [reply])
+            commands[key] = [("PTTL", key), ("PERSIST", key) if ttl_ms < 0 else ("PEXPIRE", key, ttl_ms)]
+
+        def plan(watched: list[bytes]) -> dict[bytes, Commands]:
+            return {key: commands[key] for key in unchanged(live, db_index, watched, checking.versions)}
+
+        transaction = Transaction(live, db_index, plan, insists=True)
+        replies = transaction.run_unwatched(keys) if self.confirmed else transaction.run(keys)
+        for key in keys:
+            if key not in replies:
+                self.tally.losses.add(KEPT, label(db_index, key))
+            elif checked(live.owner_of(key), replies[key])[0] == -2:
+                self.tally.losses.add("keys that are gone since the comparison; compare again", key)
             else:
                 self.tally.written += 1
 
@@ -301,7 +360,8 @@ class Restore(Job):
         def record(entries: list[Entry]) -> None:
             stored.update({(entry.db_index, entry.key): entry.expire_at_ms for entry in entries})
 
-        writer = KeyWriter(live, self.tally, replaces, record)
+        writer_class = CheckingWriter if isinstance(live, CheckingRouter) else KeyWriter
+        writer = writer_class(live, self.tally, replaces, record)
         for name, entry in KeyReader(backup).read(names):
             if entry is None:
                 raise BrowseError(f"The backup has no key {escape(name[1])}.")

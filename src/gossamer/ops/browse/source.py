@@ -68,6 +68,7 @@ class DataSource:
         self.error = ""  # why a snapshot could not be loaded
         self.notes: list[str] = []
         self.server = ""  # product and version
+        self.destination = name  # how a confirmation names the servers
         self.lock = threading.Lock()
         self.next_scan_s = 0.0
         self.idle: list[SourceRouter] = []
@@ -78,6 +79,11 @@ class DataSource:
         self.target, self.system = target, system_of(target)
         if self.system.kind == "replication" and named_replica(target, self.system):
             self.notes.append(f"{target} is a replica; the keys shown are those of its primary.")
+            self.destination = f"the primary of {self.name}"
+        elif target.sentinel_name and not target.name:
+            self.destination = f"{target.sentinel_name} (Sentinel {self.name})"
+        elif self.system.kind == "cluster":
+            self.destination = f"the cluster of {self.name}"
         self.failover_check = FailoverCheck(target, self.system, Connection, system_of)
         with suppress(Unreachable), Connection(self.system.shards[0].primary.address, target.access) as first:
             fields = info_if_allowed(first, "server")
@@ -118,6 +124,10 @@ class DataSource:
 
     def is_gossamer(self) -> bool:
         return self.server.startswith("Gossamer")
+
+    def database_of_indexes(self, db_index: int) -> int:
+        """Where the keys of a search index are, for a client in `db_index`. Only Valkey indexes other databases."""
+        return db_index if self.server.startswith("Valkey") else 0
 
     def now_ms(self) -> int:
         return self.frozen_ms or now_ms()
@@ -161,6 +171,7 @@ class DataSource:
     def description(self) -> Document:
         found: Document = {
             "name": self.name,
+            "destination": self.destination,
             "kind": self.kind,
             "ready": self.is_ready,
             "error": self.error,

@@ -5,7 +5,6 @@ Strings are sent to the browser as cells. A cell is the beginning of a string as
 
 from __future__ import annotations
 
-import hashlib
 import json
 from collections.abc import Iterator
 from contextlib import suppress
@@ -35,6 +34,7 @@ from gossamer.ops.browse.text import (
     escape,
     plain_text,
 )
+from gossamer.ops.browse.versions import element_version, version_to_show
 from gossamer.ops.common.progress import size_text
 
 STRING_PAGE_BYTES: Final = 32 << 10
@@ -64,16 +64,6 @@ class PageRequest:
     confirmed: bool = False
 
 
-def version_of(data: bytes) -> str:
-    """A checksum of a value, by which an edit detects that the value changed since it was read."""
-    return (data.checksum if isinstance(data, Clipped) else hashlib.sha256(data).digest()).hex()
-
-
-def element_version(kind: str, value: bytes) -> str:
-    """The version of an element. A score counts as a number, which ZSCAN and ZSCORE may print differently."""
-    return version_of(repr(float(value)).encode() if kind == "zset" else value)
-
-
 def summary(key: Key, kind: str, size: Size) -> Document:
     ttl_ms = key.call("PTTL")
     return {
@@ -89,12 +79,14 @@ def describe(key: Key, request: PageRequest) -> Document:
 
     If reading the page may block the server, the result has the reason under `confirm` instead.
     """
+    version = version_to_show(key)
     kind = key.type()
     if kind == "none":
         return {"type": kind}
     size = size_of_key(key, kind)
     document: Document = {
         **summary(key, kind, size),
+        "version": version,
         "encoding": flat_text(key.call_if_available("OBJECT ENCODING") or b""),
         "node": str(key.router.owner_of(key.name)) if key.router.is_cluster() else "",
     }
@@ -211,7 +203,9 @@ def editable(key: Key, kind: str, name: bytes) -> Document:
         raise too_large
     version = element_version(kind, value)
     if kind == JSON_TYPE:
-        value = value[1:-1]  # the only match of the path
+        if (matches := len(key.call("JSON.TYPE", name) or [])) != 1:
+            raise BrowseError(f"The path matches {matches} values now, not one.")
+        value = value[1:-1]
     return {"cell": cell(value, len(value)), "version": version}
 
 
@@ -226,7 +220,7 @@ def collection_page(key: Key, kind: str, size: Size, request: PageRequest) -> Do
             "name": cell(name, CELL_BYTES),
             "values": [cell(each, CELL_BYTES) for each in values[: 2 * PAGE_ELEMENTS]],
             "omitted": max(len(values) // 2 - PAGE_ELEMENTS, 0),
-            "version": element_version(kind, values[0]) if values else "",
+            "version": element_version(kind, *values),
         }
         for name, values in elements
     ]
@@ -288,15 +282,13 @@ def json_page(key: Key, size: Size, request: PageRequest) -> Document:
         memory_bytes = sum(key.call("JSON.DEBUG MEMORY", path))
     if memory_bytes <= BLOCKING_BYTES or kinds[0] not in ("object", "array"):
         text = key.call("JSON.GET", path)
+        shown = {"path": path, "path_version": element_version(JSON_TYPE, text or b"")}
         with suppress(TooLarge, ValueError):
             if not isinstance(text, Clipped):
                 tree = TreeBuilder().node(parse_json(text), -1)[1][0]
-                return {"path": path, "decoded": {"formats": ["JSON"], "notes": [], "tree": tree}}
+                return {**shown, "decoded": {"formats": ["JSON"], "notes": [], "tree": tree}}
         if kinds[0] not in ("object", "array"):
-            return {
-                "path": path,
-                "decoded": {"formats": ["JSON"], "notes": [], "cell": cell(text, CELL_BYTES)},
-            }
+            return {**shown, "decoded": {"formats": ["JSON"], "notes": [], "cell": cell(text, CELL_BYTES)}}
     return {"path": path, **json_children(key, kinds[0], request)}
 
 

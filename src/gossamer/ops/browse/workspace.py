@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 from typing import Final
 
 from gossamer.ops.browse.jobs import Job, Jobs
@@ -15,6 +16,7 @@ SCANS_MAX: Final = 4
 
 class Workspace:
     def __init__(self, main: DataSource, backup: DataSource | None = None, separator: bytes = b":") -> None:
+        self.id = secrets.token_hex(8)  # tells a page that another process now answers at its address
         self.main = main
         self.backup = backup
         self.separator = separator

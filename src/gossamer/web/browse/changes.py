@@ -11,7 +11,7 @@ from typing import Final
 from gossamer.ops.browse import changes
 from gossamer.ops.browse.key_scan import KeyScan
 from gossamer.ops.browse.source import Key
-from gossamer.ops.browse.text import Document
+from gossamer.ops.browse.text import BrowseError, Document
 from gossamer.web.browse.keys import filter_of
 from gossamer.web.browse.parameters import Parameters, Route
 
@@ -30,8 +30,16 @@ def of_key(change: Callable[[Key, Parameters], None]) -> Route:
     return route
 
 
+def shown(given: Parameters) -> changes.Shown:
+    neighbors = given.typed("neighbors", {})
+    if len(neighbors) > 2 or not all(index.isascii() and index.isdigit() for index in neighbors):
+        raise BrowseError("The parameter neighbors must have at most two indexes.")
+    versions = [(index.encode(), str(version)) for index, version in neighbors.items()]
+    return changes.Shown(given.text("type"), given.text("version"), versions, given.flag("confirmed"))
+
+
 def edit(key: Key, given: Parameters) -> None:
-    changes.edit(key, given.text("type"), given.cell("name"), given.text("version"), given.cell("value"))
+    changes.edit(key, shown(given), given.cell("name"), given.cell("value"))
 
 
 def add(key: Key, given: Parameters) -> None:
@@ -40,7 +48,7 @@ def add(key: Key, given: Parameters) -> None:
 
 
 def remove(key: Key, given: Parameters) -> None:
-    changes.remove(key, given.text("type"), given.cell("name"), given.text("version"))
+    changes.remove(key, shown(given), given.cell("name"))
 
 
 def preview(given: Parameters) -> Document:
@@ -57,9 +65,10 @@ def preview(given: Parameters) -> Document:
 
 def delete_previewed(given: Parameters) -> Document:
     workspace = given.workspace
-    scan = workspace.previews.get(given.text("id"))
-    job = workspace.changes.start(changes.Deletion(scan, given.integer("keys"), workspace.keys_changed))
-    workspace.previews.drop(scan)
+    with workspace.previews.lock:  # a preview is used only once
+        scan = workspace.previews.get(given.text("id"))
+        job = workspace.changes.start(changes.Deletion(scan, given.integer("keys"), workspace.keys_changed))
+        workspace.previews.drop(scan)
     return job.status()
 
 
@@ -75,9 +84,9 @@ ROUTES: Final[dict[str, Route]] = {
     "change/edit": of_key(edit),
     "change/add": of_key(add),
     "change/remove": of_key(remove),
-    "change/rename": of_key(lambda key, given: changes.rename(key, given.name("to"))),
-    "change/ttl": of_key(lambda key, given: changes.set_ttl(key, given.integer("ttl_ms"))),
-    "change/delete": of_key(lambda key, _: changes.delete(key)),
+    "change/rename": of_key(lambda key, given: changes.rename(key, shown(given), given.name("to"))),
+    "change/ttl": of_key(lambda key, given: changes.set_ttl(key, shown(given), given.integer("ttl_ms"))),
+    "change/delete": of_key(lambda key, given: changes.delete(key, shown(given))),
     "change/preview": preview,
     "change/delete-previewed": delete_previewed,
     "change/status": job_status,

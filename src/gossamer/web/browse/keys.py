@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.ops.browse.key_scan import PAGE_ROWS, KeyScan, ScanFilter
-from gossamer.ops.browse.text import Document
+from gossamer.ops.browse.text import Document, unescape
 from gossamer.web.browse.parameters import Parameters, Route
 
 FOLDERS_MAX: Final = 64
@@ -14,7 +14,13 @@ ROWS_MAX: Final = 1000
 
 def filter_of(given: Parameters) -> ScanFilter:
     return ScanFilter(
-        given.pattern(), given.database(-1), given.text("type"), given.text("ttl"), given.flag("measure_all")
+        given.pattern(),
+        given.database(-1),
+        given.text("type"),
+        given.text("ttl"),
+        given.flag("measure_all"),
+        unescape(given.text("group")),
+        unescape(given.text("without")),
     )
 
 
@@ -25,7 +31,7 @@ def scan_of(given: Parameters) -> KeyScan:
 def list_keys(given: Parameters) -> Document:
     """The state of the scan, and a page of each open folder (a key prefix, such as `user:`)."""
     scan = scan_of(given)
-    status = scan.status()
+    status = scan.status(unescape(given.text("prefix")))
     folders = [
         Parameters(given.workspace, each) for each in given.typed("folders", [{"prefix": ""}])[:FOLDERS_MAX]
     ]

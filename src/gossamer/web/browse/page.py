@@ -50,6 +50,7 @@ POLICY: Final = (
 def overview(given: Parameters) -> Document:
     workspace = given.workspace
     return {
+        "workspace": workspace.id,
         "main": workspace.main.description(),
         "backup": workspace.backup and workspace.backup.description(),
         "separator": workspace.separator.decode(),

@@ -24,6 +24,8 @@ class Parameters:
             raise BrowseError("The parameters must be a JSON object.")
         self.workspace = workspace
         self.values: dict[str, Any] = values
+        if self.text("workspace", workspace.id) != workspace.id:
+            raise BrowseError("gossamer browse was restarted, perhaps for another server. Reload the page.")
 
     def typed(self, name: str, default: Any) -> Any:
         value = self.values.get(name)

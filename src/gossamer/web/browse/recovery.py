@@ -5,10 +5,11 @@ A "verdict" is the result of the comparison for one key, such as `missing` or `c
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from gossamer.ops.browse.differences import key_differences
-from gossamer.ops.browse.recovery import ADDED, CHANGED, MISSING, RESTORABLE, Comparison, Restore
+from gossamer.ops.browse.recovery import ADDED, CHANGED, MISSING, RESTORABLE, Batch, Comparison, Restore
 from gossamer.ops.browse.text import BrowseError, Document
 from gossamer.web.browse.parameters import Parameters, Route
 
@@ -49,10 +50,11 @@ def restore(given: Parameters) -> Document:
             raise BrowseError("The comparison is not complete.")
         verdicts = verdicts_of(given, RESTORABLE)
         total = sum(comparison.counts[each] for each in verdicts)
-        job = Restore(backup, live, comparison.batches(verdicts), total, workspace.keys_changed)
+        batches: Iterable[Batch] = comparison.batches(verdicts)
     else:
-        batch = [(given.database(), given.name("key"))], CHANGED if given.flag("replaces") else MISSING
-        job = Restore(backup, live, [batch], 1, workspace.keys_changed)
+        versions = {(given.database(), given.name("key")): given.text("version")}
+        batches, total = [(versions, CHANGED if given.flag("replaces") else MISSING)], 1
+    job = Restore(backup, live, batches, total, workspace.keys_changed, given.flag("confirmed"))
     return workspace.changes.start(job).status()
 
 

@@ -12,7 +12,8 @@ export function database() {
 }
 
 // Where a change goes, for its confirmation. `db` is null for all databases.
-export const destination = (db) => `${db === null ? "all databases" : `database ${db}`} of ${state.overview.main.name}`;
+export const destination = (db) =>
+  `${db === null ? "all databases" : `database ${db}`} of ${state.overview.main.destination}`;
 
 // The address of a view, in the same source.
 export function link(view, values = {}) {
@@ -38,7 +39,7 @@ export async function post(route, values, signal) {
     response = await fetch(new URL(`/api/${route}`, location.origin), {
       method: "POST",
       signal,
-      body: JSON.stringify({ source: parameter("source"), ...values }),
+      body: JSON.stringify({ workspace: state.overview?.workspace, source: parameter("source"), ...values }),
       headers: { "X-Gossamer-Action": "yes", "Content-Type": "application/json" },
     });
   } catch (error) {

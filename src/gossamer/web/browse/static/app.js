@@ -1,6 +1,6 @@
 // Shows the view of the URL. A view is a function of (main element, abort signal); it may return a function that
 // handles later changes of the query, and is otherwise built again.
-import { amended, api, go, link, parameter, sleep, source, state } from "./api.js";
+import { amended, api, database, go, link, parameter, sleep, source, state } from "./api.js";
 import { channelsView } from "./channels.js";
 import { consoleView } from "./console.js";
 import { empty, fill, h, notice, refill, segments } from "./dom.js";
@@ -20,13 +20,25 @@ const TOPOLOGIES = { cluster: "cluster", sentinel: "Sentinel group", replication
 const main = document.getElementById("view");
 let shown = {};
 
-function drawHeader(name) {
+// The database that a link to `view` takes along. The console always has one, which must not narrow the other views.
+function carriedDatabase(name, view) {
+  if (view === "console") return parameter("keydb") ?? (parameter("db") && database());
+  return name === "console" || ["channels", "servers"].includes(view) ? null : parameter("db");
+}
+
+function drawLinks(name) {
   for (const anchor of document.querySelectorAll("#views a")) {
     const view = anchor.pathname.slice(1);
-    anchor.href = link(view, ["keys", "memory", "console"].includes(view) ? {} : { source: null });
+    anchor.href = link(view, {
+      db: carriedDatabase(name, view),
+      ...(["keys", "memory", "console"].includes(view) ? {} : { source: null }),
+    });
     if (view === name) anchor.setAttribute("aria-current", "page");
     else anchor.removeAttribute("aria-current");
   }
+}
+
+function drawHeader(name) {
   const current = source();
   const topology = current.shards ? `cluster of ${plural(current.shards, "shard")}` : TOPOLOGIES[current.topology];
   const details =
@@ -74,18 +86,24 @@ async function loaded(which, signal) {
   return !signal.aborted;
 }
 
+function closeDialogs() {
+  for (const open of document.querySelectorAll("dialog")) open.close();
+}
+
 async function show() {
   const name = location.pathname.slice(1) in VIEWS ? location.pathname.slice(1) : "keys";
   const identity = `${name} ${parameter("source")}`;
   const title = name[0].toUpperCase() + name.slice(1);
   document.title = [parameter("key"), title, "gossamer browse"].filter(Boolean).join(" - ");
+  drawLinks(name); // at once, because they can be clicked while the view loads
   if (shown.identity === identity && shown.update) return shown.update();
   shown.controller?.abort();
-  for (const open of document.querySelectorAll("dialog")) open.close();
+  closeDialogs();
   const own = (shown = { identity, controller: new AbortController() });
   main.className = "";
   try {
     state.overview ??= await api("overview");
+    if (own.controller.signal.aborted) return;
     drawHeader(name);
     const usesBackup = name === "recovery" || source() === state.overview.backup;
     if (!(await loaded(usesBackup ? "backup" : "main", own.controller.signal))) return;
@@ -101,7 +119,10 @@ state.navigate = (address) => {
   if (address !== location.pathname + location.search) history.pushState(null, "", address);
   show();
 };
-addEventListener("popstate", show);
+addEventListener("popstate", () => {
+  closeDialogs(); // they belong to what was shown before
+  show();
+});
 addEventListener("click", (event) => {
   const anchor = event.target.closest("a[href]");
   if (

@@ -2,6 +2,7 @@
 import { amended, api, destination, go, poller } from "./api.js";
 import { button, dialog, fill, h, notice, select, table, toast } from "./dom.js";
 import { count, duration, keyText, parseDuration, plural, size, typeBadge, typeName } from "./format.js";
+import { groupText } from "./pattern.js";
 import { deniedNotice, followChange, progressLine, scanSummary } from "./progress.js";
 import { preview } from "./viewer.js";
 
@@ -71,25 +72,36 @@ function editor(label, cell = { text: "", escaped: false }, rows = 10) {
   };
 }
 
-function change(db, title, content, action, route, values, done, danger = false) {
-  const submit = async () => {
-    const given = values();
-    await api(`change/${route}`, given);
-    done(given);
-  };
-  return dialog(title, [hint(`In ${destination(db)}.`), content], { action, submit, danger });
+const keyLine = (target) => h("p.mono", {}, keyText(target.key).slice(0, 1000));
+
+// A key as its pane shows it.
+function keySummary({ type, length }) {
+  const amount = length === null ? "" : `, ${plural(length, type === "string" ? "byte" : "element")}`;
+  return `1 key (${typeName(type)}${amount})`;
 }
 
-function edit(target, type, name, cell, version, done) {
+// `what` counts what is changed. `done` gets the request, and whether its dialog is still open.
+function change(db, what, title, content, action, route, values, done, danger = false) {
+  const submit = async (confirmed) => {
+    const given = values();
+    await api(`change/${route}`, { ...given, confirmed });
+    done(given, modal.element.open);
+  };
+  const modal = dialog(title, [hint(`${what} in ${destination(db)}.`), content], { action, submit, danger });
+}
+
+// `shown` has the element's name and version, and in a list the versions of its neighbors.
+function edit(target, type, { name, version, neighbors }, cell, done) {
   const value = editor(PARTS[type]?.[1] ?? "Value", cell, type === "zset" ? 1 : 14);
   const title = `Edit ${keyText(target.key).slice(0, 100)}${name && type !== "set" ? ` › ${name.text.slice(0, 100)}` : ""}`;
   change(
     target.db,
+    name ? "1 element" : "1 key",
     title,
     [value.element, hint("The TTL is kept. Nothing is written if the value has changed meanwhile.")],
     "Save",
     "edit",
-    () => ({ ...target, type, name, version, value: value.cell() }),
+    () => ({ ...target, type, name, version, neighbors, value: value.cell() }),
     () => {
       toast("Saved.");
       done();
@@ -97,28 +109,22 @@ function edit(target, type, name, cell, version, done) {
   );
 }
 
-// Edits a value that is read again, whole, for the editor. With `shownVersion`, it must still be the one that was shown.
-export async function editElement(target, type, name, done, shownVersion = undefined) {
+// Edits a value that is read again, whole, for the editor. If `shown` has a version, it must still be that value.
+export async function editElement({ target, signal, changed }, type, shown) {
+  const isWanted = () => !signal.aborted && !document.querySelector("dialog");
   try {
-    const { cell, version } = await api("value/editable", { ...target, type, name });
-    if (shownVersion && version !== shownVersion)
-      throw new Error("Another element is at this index now. Reload the key.");
-    edit(
-      target,
-      type,
-      name,
-      type === JSON_TYPE && !cell.escaped ? { text: indentJson(cell.text) } : cell,
-      version,
-      done,
-    );
+    const { cell, version } = await api("value/editable", { ...target, type, name: shown.name });
+    if (shown.version && version !== shown.version)
+      throw new Error("Another element is at this position now. Reload the key.");
+    const text = type === JSON_TYPE && !cell.escaped ? { text: indentJson(cell.text) } : cell;
+    if (isWanted()) edit(target, type, { ...shown, version }, text, changed);
   } catch (error) {
-    dialog("Cannot edit", notice(error.message, "error"));
+    if (isWanted()) dialog("Cannot edit", notice(error.message, "error"));
   }
 }
 
 // Edits the member of a set, or a score.
-export const editShown = (target, type, row, done) =>
-  edit(target, type, row.name, row.values[0] ?? row.name, row.version, done);
+export const editShown = (target, type, row, done) => edit(target, type, row, row.values[0] ?? row.name, done);
 
 function elementFields(type) {
   const [nameLabel, valueLabel] = PARTS[type];
@@ -131,6 +137,7 @@ export function addElement(target, type, done) {
   const fields = elementFields(type);
   change(
     target.db,
+    "1 new element",
     `Add to ${keyText(target.key).slice(0, 100)}`,
     fields.element,
     "Add",
@@ -158,67 +165,80 @@ export function newKey(db, prefix, done) {
   );
   change(
     db,
+    "1 new key",
     "New key",
     [field("Name", name), field("Type", types), place, field("TTL", ttl)],
     "Create",
     "add",
     () => ({ db, key: name.value, creates: true, ttl_ms: parseDuration(ttl.value), ...fields.values() }),
-    ({ key }) => {
+    ({ key }, isOpen) => {
       done();
-      go(amended({ key, keydb: db }));
+      if (isOpen) go(amended({ key, keydb: db }));
     },
   );
 }
 
-export const removeElement = (target, type, { name, values, version }, done) =>
+export const removeElement = (target, type, { name, values, version, neighbors }, done) =>
   change(
     target.db,
-    "Remove this element?",
+    "1 element",
+    `Remove from ${keyText(target.key).slice(0, 100)}?`,
     [name, ...values.slice(0, 2)].map((cell) => h("p.mono", {}, preview(cell))),
     "Remove",
     "remove",
-    () => ({ ...target, type, name, version }),
+    () => ({ ...target, type, name, version, neighbors }),
     done,
     true,
   );
 
-export function renameKey(target, done) {
+// In these three, `value` is the key as its pane shows it.
+const asShown = (target, { type, version }) => ({ ...target, type, version });
+
+export function renameKey(target, value, done) {
   const name = input(target.key, { required: true });
   change(
     target.db,
+    keySummary(value),
     "Rename",
     [
+      keyLine(target),
       field("New name", name),
       hint("An existing key is never overwritten. Write \\xNN for a byte and \\\\ for a backslash."),
     ],
     "Rename",
     "rename",
-    () => ({ ...target, to: name.value }),
+    () => ({ ...asShown(target, value), to: name.value }),
     ({ to }) => done(to),
   );
 }
 
-export function setTtl(target, ttlMs, done) {
-  const ttl = input(ttlMs === null ? "" : duration(ttlMs, 4), { placeholder: "none" });
+export function setTtl(target, value, done) {
+  const ttl = input(value.ttl_ms === null ? "" : duration(value.ttl_ms, 4), { placeholder: "none" });
   change(
     target.db,
+    keySummary(value),
     "Set the TTL",
-    [field("Expires in", ttl), hint("For example 90s, 30m, 12h or 7d. Leave it empty to remove the TTL.")],
+    [
+      keyLine(target),
+      field("Expires in", ttl),
+      hint("For example 90s, 30m, 12h or 7d. Leave it empty to remove the TTL."),
+    ],
     "Save",
     "ttl",
-    () => ({ ...target, ttl_ms: parseDuration(ttl.value) }),
+    () => ({ ...asShown(target, value), ttl_ms: parseDuration(ttl.value) }),
     done,
   );
 }
 
-export const deleteKey = (target, done) =>
+export const deleteKey = (target, value, done) =>
   change(
     target.db,
+    keySummary(value),
     "Delete this key?",
-    h("p.mono", {}, keyText(target.key)),
+    keyLine(target),
     "Delete",
     "delete",
-    () => target,
+    () => asShown(target, value),
     () => {
       toast("Deleted.");
       done();
@@ -227,6 +247,7 @@ export const deleteKey = (target, done) =>
   );
 
 export function deleteMatching(filter, done) {
+  const group = groupText(filter);
   const progress = progressLine(),
     keys = h("div");
   const scope = [
@@ -234,12 +255,11 @@ export function deleteMatching(filter, done) {
     filter.type && `type ${typeName(filter.type)}`,
     filter.ttl && `TTL: ${filter.ttl}`,
   ];
-  const matchesAll = /^\**$/.test(filter.pattern) && !filter.type && !filter.ttl;
+  const matchesAll = /^\**$/.test(filter.pattern) && !group && !filter.type && !filter.ttl;
   let scan;
   const submit = async () => {
     const started = await api("change/delete-previewed", { id: scan.id, keys: scan.keys });
     fill(keys);
-    modal.cancel.textContent = "Close";
     modal.confirm.hidden = true;
     modal.cancel.focus();
     await followChange(progress, started, (job) => `${count(job.deleted)} of ${plural(job.total, "key")} deleted.`);
@@ -252,8 +272,8 @@ export function deleteMatching(filter, done) {
       h(
         "p",
         {},
-        "Pattern ",
-        h("code", {}, filter.pattern || "*"),
+        group ? "Keys of " : "Pattern ",
+        h("code", {}, group || filter.pattern || "*"),
         `, in ${scope.filter(Boolean).join(", ")}. Only the keys that this preview finds are deleted.`,
       ),
       matchesAll && notice("No filter is set: this matches every key.", "warning"),

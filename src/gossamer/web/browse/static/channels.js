@@ -22,7 +22,8 @@ function publish(pattern) {
     await api("change/publish", { channel: channel.value, value: { text: message.value } });
     toast("Published.");
   };
-  dialog("Publish", [h("label.field", {}, "Channel", channel), h("label.field", {}, "Message", message)], {
+  const where = h("p.quiet", {}, `1 message to ${source().destination}. All databases share the channels.`);
+  dialog("Publish", [where, h("label.field", {}, "Channel", channel), h("label.field", {}, "Message", message)], {
     action: "Publish",
     submit,
   });

@@ -64,11 +64,15 @@ function cells({ target }, type, { name, values, omitted }) {
   return [cellView(name, "Element"), ...values.map((cell) => cellView(cell, name.text, load))];
 }
 
+// The versions beside a list's row. They tell it from an equal element that has moved to its index.
+const neighborsOf = (rows, at) =>
+  Object.fromEntries([rows[at - 1], rows[at + 1]].filter(Boolean).map((row) => [row.name.text, row.version]));
+
 function actions(view, type, row) {
   const label = (verb) => ({ "aria-label": `${verb} ${row.name.text.slice(0, 100)}` });
-  const shownVersion = type === "hash" ? undefined : row.version; // a field has a name; an index only has its value
+  const shown = type === "hash" ? { name: row.name } : row; // a field has a name; an index only has its value
   const edit = READ_ALONE.includes(type)
-    ? () => editElement(view.target, type, row.name, view.changed, shownVersion)
+    ? () => editElement(view, type, shown)
     : () => editShown(view.target, type, row, view.changed);
   return [
     !["stream", "vectorset"].includes(type) && button("Edit", edit, ".small", label("Edit")),
@@ -80,10 +84,10 @@ export function collectionView(view, { type, rows, next, length, groups }) {
   const hasTtls = rows.some((row) => row.ttl_ms),
     { writable } = source();
   const columns = [...COLUMNS[type], hasTtls && ["TTL", ".numeric"], writable && ["", ".narrow"]].filter(Boolean);
-  const lines = rows.map((row) => [
+  const lines = rows.map((row, at) => [
     ...cells(view, type, row),
     ...(hasTtls ? [row.ttl_ms ? duration(row.ttl_ms) : ""] : []),
-    writable && actions(view, type, row),
+    writable && actions(view, type, type === "list" ? { ...row, neighbors: neighborsOf(rows, at) } : row),
   ]);
   const onsubmit = (event) => {
     event.preventDefault();

@@ -1,14 +1,16 @@
 // The Console view: a prompt with completion, help and history, and the replies. Search results become tables.
-import { amended, api, database, link, parameter, source } from "./api.js";
+import { amended, api, database, link, parameter, source, state } from "./api.js";
 import { button, empty, fill, h, notice, table } from "./dom.js";
 import { count } from "./format.js";
 
 const EXCHANGES_MAX = 100,
-  SUGGESTIONS_MAX = 8;
-// These last as long as the page, so they survive a visit to another view. Nothing is stored: commands may hold secrets.
+  SUGGESTIONS_MAX = 8,
+  NOT_RUN = " It was not run.";
+// These last as long as the page, so they survive a visit to another view. They are not stored: commands may hold secrets.
 const lines = [],
   logs = new Map(),
-  databases = new Map();
+  selected = new Set(); // the sources whose log has a SELECT
+let previous = Promise.resolve(); // commands reach the server in the order in which they were typed
 
 function replyView([kind, content]) {
   if (kind !== "array")
@@ -21,10 +23,10 @@ function replyView([kind, content]) {
   );
 }
 
-function resultTable({ total, columns, rows, has_keys: hasKeys }) {
+function resultTable({ total, columns, rows, has_keys: hasKeys }, db) {
   const cells = rows.map((row) =>
     row.map((text, index) =>
-      hasKeys && !index ? h("a", { href: link("keys", { key: text, keydb: 0 }) }, text) : text,
+      hasKeys && !index ? h("a", { href: link("keys", { key: text, keydb: db }) }, text) : text,
     ),
   );
   return [
@@ -49,8 +51,12 @@ export function consoleView(main, signal) {
     suggestions = [],
     chosen = -1,
     historyIndex = lines.length;
-  // The last SELECT in the log holds, also after Back has led to an address with another database.
-  let db = databases.get(source()) ?? database() ?? 0;
+  // The last SELECT in the log holds. Without one, only an address that names a database changes it.
+  // The number is stored for this tab, because a visit to the Servers view loads the page again.
+  const storageKey = `database ${state.overview.workspace} ${source().kind}`;
+  const earlier = JSON.parse(sessionStorage.getItem(storageKey));
+  const named = selected.has(source()) || parameter("db") === null ? null : database();
+  let db = named ?? earlier ?? database() ?? 0;
   if (!logs.has(source()))
     logs.set(source(), h("div.card.log.scroll", { role: "log", "aria-label": "Replies", tabindex: 0 }));
   const log = logs.get(source());
@@ -197,7 +203,7 @@ export function consoleView(main, signal) {
 
   function useDatabase(number) {
     db = number;
-    databases.set(source(), db);
+    sessionStorage.setItem(storageKey, db);
     label.textContent = `db ${db}`;
     history.replaceState(null, "", amended({ db }));
   }
@@ -207,6 +213,7 @@ export function consoleView(main, signal) {
       topic = rest.join(" ");
     if (first === "SELECT" && /^\d{1,9}$/.test(topic)) {
       useDatabase(Number(topic));
+      selected.add(source());
       return h("pre.is-status", {}, `Commands now go to database ${db}.`);
     }
     if (first !== "HELP") return null;
@@ -222,13 +229,15 @@ export function consoleView(main, signal) {
   async function run(request, result, elapsed) {
     fill(result, h("p.quiet", {}, "Running…"));
     try {
-      const answer = await api("console", request);
+      const answered = previous.then(() => api("console", request));
+      previous = answered.catch(() => {});
+      const answer = await answered;
       elapsed.textContent = `${answer.elapsed_ms.toFixed(1)} ms`;
       fill(
         result,
         answer.replies.map((each) => [
           each.node && h("p.quiet", {}, each.node),
-          each.table ? resultTable(each.table) : replyView(each.reply),
+          each.table ? resultTable(each.table, answer.index_db) : replyView(each.reply),
         ]),
       );
     } catch (error) {
@@ -236,22 +245,25 @@ export function consoleView(main, signal) {
         input.focus();
         run({ ...request, confirmed: true }, result, elapsed);
       };
+      const isCurrent = !signal.aborted && log.lastChild === result.parentNode;
       fill(
         result,
         error.needsConfirmation
-          ? notice(
-              `${error.message} It is sent to database ${request.db} of ${source().name}.`,
-              "warning",
-              button("Run anyway", again, ".small"),
-            )
+          ? notice(error.message, "warning", isCurrent ? button("Run anyway", again, ".small") : NOT_RUN)
           : h("pre.is-error", {}, error.message),
       );
     }
     result.parentNode.scrollIntoView({ block: "start" });
   }
 
+  // A confirmation counts the keys of one moment, so it ends with the next command or a visit to another view.
+  function withdrawConfirmation() {
+    log.querySelector(".notice button")?.replaceWith(NOT_RUN);
+  }
+
   function submit(line) {
     if (!line) return;
+    withdrawConfirmation();
     if (lines.at(-1) !== line) lines.push(line);
     historyIndex = lines.length;
     input.value = "";
@@ -266,7 +278,13 @@ export function consoleView(main, signal) {
       h(
         "div.exchange.stack",
         {},
-        h("div.bar.title", {}, h("code.command.grow", {}, line.slice(0, 2000)), elapsed),
+        h(
+          "div.bar.title",
+          {},
+          h("code.command.grow", {}, line.slice(0, 2000)),
+          !local && h("span.quiet", {}, `db ${db}`),
+          elapsed,
+        ),
         result,
       ),
     );
@@ -274,8 +292,11 @@ export function consoleView(main, signal) {
     if (!local) run({ line, db, source: parameter("source") }, result, elapsed);
   }
 
+  signal.addEventListener("abort", withdrawConfirmation);
   useDatabase(db);
   if (!log.firstChild) welcome();
+  else if (db !== earlier && log.querySelector(".exchange"))
+    log.append(h("div.exchange", {}, notice(`Commands now go to database ${db}.`, "warning")));
   log.scrollTop = log.scrollHeight;
   input.focus();
   api("console/commands", {}, signal).then(

@@ -109,23 +109,33 @@ export function toast(text) {
   toastTimer = setTimeout(() => element.replaceChildren(), 4000);
 }
 
-// Shows a modal dialog. It closes when `submit` returns, unless that throws or returns false.
+// Shows a modal dialog. It closes when `submit` returns, unless that throws or returns false. If the server asks for
+// a confirmation, a separate button calls `submit(true)`.
 export function dialog(title, content, { action, submit, danger = false } = {}) {
   const errors = h("div");
   const confirm = action && h(`button.primary${danger ? ".danger" : ""}`, { type: "submit" }, action);
   const cancel = button(action ? "Cancel" : "Close", () => element.close(), "", { autofocus: danger });
   const closed = new AbortController();
-  const onsubmit = async (event) => {
-    event.preventDefault();
+  async function send(confirmed) {
     if (confirm.disabled) return;
     confirm.disabled = true;
+    cancel.textContent = "Close"; // a request that was sent cannot be taken back
     fill(errors);
     try {
-      if ((await submit()) !== false) element.close();
+      if ((await submit(confirmed)) !== false) element.close();
     } catch (error) {
-      fill(errors, notice(error.message, "error"));
+      if (!element.open) return toast(error.message);
+      // The second half of a double click may land on this button.
+      const anyway = button(`${action} anyway`, (event) => event.detail < 2 && send(true), ".small");
+      fill(errors, error.needsConfirmation ? notice(error.message, "warning", anyway) : notice(error.message, "error"));
+      errors.firstChild.role = "alert";
       confirm.disabled = false;
+      cancel.textContent = "Cancel";
     }
+  }
+  const onsubmit = (event) => {
+    event.preventDefault();
+    send(false);
   };
   const onkeydown = (event) => action && event.key === "Enter" && (event.ctrlKey || event.metaKey) && onsubmit(event);
   const element = h(

@@ -4,7 +4,7 @@ import { deleteMatching, newKey } from "./changes.js";
 import { button, empty, fill, h, segments, select } from "./dom.js";
 import { TTLS, TYPES } from "./format.js";
 import { keyTree } from "./key_tree.js";
-import { globLiteral, patternOf } from "./pattern.js";
+import { globLiteral, groupText, patternOf } from "./pattern.js";
 import { progressLine, showScan } from "./progress.js";
 import { showValue } from "./value.js";
 
@@ -29,12 +29,21 @@ export function databaseSelect() {
   });
 }
 
+// Shows a choice, even one that only a link offers: a filter must never be invisible.
+function choose(element, value) {
+  if (![...element.options].some((each) => each.value === value)) element.append(h("option", { value }, value));
+  element.value = value;
+}
+
+const UNSCOPED = { prefix: null, group: null, without: null };
+
 export function keysView(main, signal) {
   const filter = () => ({
     pattern: patternOf(parameter("match") ?? ""),
     db: database(),
     type: parameter("type"),
     ttl: parameter("ttl"),
+    ...(!parameter("match") && !folder() && { group: parameter("group"), without: parameter("without") }),
   });
   const folder = () => (parameter("match") ? "" : (parameter("prefix") ?? ""));
   const selected = () =>
@@ -79,7 +88,7 @@ export function keysView(main, signal) {
   function applySearch() {
     clearTimeout(search.timer);
     if (!signal.aborted && search.value !== (parameter("match") ?? ""))
-      go(amended({ match: search.value, prefix: null }));
+      go(amended({ match: search.value, ...UNSCOPED }));
   }
 
   const refresh = poller(
@@ -88,7 +97,7 @@ export function keysView(main, signal) {
       const folders = tree.openFolders();
       const answer = await api(
         "keys",
-        { ...filter(), flat: parameter("layout") === "list", folders, fresh, renew },
+        { ...filter(), prefix: folder(), flat: parameter("layout") === "list", folders, fresh, renew },
         own,
       );
       showScan(progress, answer.scan, refresh);
@@ -142,6 +151,7 @@ export function keysView(main, signal) {
   signal.addEventListener("abort", () => paneController?.abort());
 
   function update() {
+    if (signal.aborted) return;
     const prefix = folder(),
       key = selected(),
       chosenLayout = parameter("layout") ?? "";
@@ -149,13 +159,11 @@ export function keysView(main, signal) {
     if (identity !== shownFilter) {
       shownFilter = identity;
       search.value = parameter("match") ?? "";
-      types.value = parameter("type") ?? "";
-      ttls.value = parameter("ttl") ?? "";
-      fill(
-        scope,
-        prefix && button(`In ${prefix} ✕`, () => go(amended({ prefix: null })), "", { title: "Show all keys" }),
-      );
-      scope.hidden = !prefix;
+      choose(types, parameter("type") ?? "");
+      choose(ttls, parameter("ttl") ?? "");
+      const part = prefix || groupText(filter());
+      fill(scope, part && button(`In ${part} ✕`, () => go(amended(UNSCOPED)), "", { title: "Show all keys" }));
+      scope.hidden = !part;
       tree.reset(prefix, chosenLayout === "list" ? null : key?.key);
       refresh(false, true, true);
     }

@@ -51,9 +51,14 @@ function layout(items, width, height) {
 
 const keysLink = (values) => link("keys", { db: parameter("db"), ...values });
 
-// In a prefix, * stands for a number or an id.
-const prefixLink = (prefix) =>
-  keysLink(prefix.includes("*") ? { match: `${prefix.replace(/[?[\]]/g, "\\$&")}*` } : { prefix });
+// In a prefix, * stands for a number or an id, which no glob pattern can express.
+const prefixLink = (prefix) => keysLink(prefix.includes("*") ? { group: prefix } : { prefix });
+
+// The keys of a prefix that are in none of the longer prefixes shown.
+function restLink({ prefix, below }) {
+  const without = below.map((each) => each.prefix.slice(prefix.length)).join("");
+  return without ? keysLink({ group: prefix, without }) : prefixLink(prefix);
+}
 
 // A prefix whose keys all share a longer one is shown as that one.
 const longest = (node) => (node.below.length === 1 && node.below[0].keys === node.keys ? longest(node.below[0]) : node);
@@ -62,6 +67,7 @@ function partsOf(node) {
   const parts = node.below.map(longest).map((each) => ({
     ...each,
     name: each.prefix,
+    link: prefixLink(each.prefix),
     href: each.below.length ? amended({ prefix: each.prefix }) : prefixLink(each.prefix),
   }));
   const rest = (field) => node[field] - parts.reduce((sum, each) => sum + each[field], 0);
@@ -72,7 +78,8 @@ function partsOf(node) {
       prefix: node.prefix,
       keys: rest("keys"),
       memory_bytes: rest("memory_bytes"),
-      href: prefixLink(node.prefix),
+      link: restLink(node),
+      href: restLink(node),
     });
   return parts.sort((a, b) => b.memory_bytes - a.memory_bytes);
 }
@@ -166,12 +173,7 @@ export function memoryView(main, signal) {
       h(
         "div.columns",
         {},
-        amounts(
-          "Prefixes",
-          ["Prefix", ".data"],
-          parts.map((part) => ({ ...part, link: prefixLink(part.prefix) })),
-          node.memory_bytes,
-        ),
+        amounts("Prefixes", ["Prefix", ".data"], parts, node.memory_bytes),
         card(
           "Biggest keys",
           table(

@@ -14,47 +14,70 @@ const VERDICTS = {
   added: ["Only live", 150],
 };
 
-// Shows a dialog that restores what `request()` names, and reports the result.
-function restoreDialog(db, title, content, request, done) {
-  const progress = progressLine();
+// Shows a dialog that restores what `request()` names, and reports the result. `total()` counts its keys.
+function restoreDialog(db, title, content, { request, total, overwrites }, done) {
+  const progress = progressLine(),
+    anyway = h("input", { type: "checkbox", name: "anyway" }),
+    where = h("p.quiet");
   const submit = async () => {
-    const started = await api("change/restore", request());
-    modal.cancel.textContent = "Close";
+    const started = await api("change/restore", { ...request(), confirmed: overwrites() && anyway.checked });
+    for (const box of modal.element.querySelectorAll("input")) box.disabled = true;
     modal.confirm.hidden = true;
     modal.cancel.focus();
     await followChange(progress, started, (job) => `${count(job.restored)} of ${plural(job.total, "key")} restored.`);
     done();
     return false;
   };
+  const option = h(
+    "div",
+    {},
+    h("label.bar.title", {}, anyway, "Do not skip keys that have changed since the comparison"),
+  );
   const note = h(
     "p.quiet",
     {},
-    `In ${destination(db)}. Keys get the TTL that they had left in the backup. No other key is changed or deleted.`,
+    "Keys get the TTL that they had left in the backup. No other key is changed or deleted.",
   );
-  const modal = dialog(title, [content, note, progress.element], { action: "Restore", submit, danger: true });
+  const modal = dialog(title, [where, content, note, option, progress.element], {
+    action: "Restore",
+    submit,
+    danger: true,
+  });
+  const draw = () => {
+    where.textContent = `${plural(total(), "key")} in ${destination(db)}.`;
+    modal.confirm.textContent = `Restore ${plural(total(), "key")}`;
+    option.hidden = !overwrites();
+  };
+  modal.element.addEventListener("change", draw);
+  draw();
 }
 
-function restoreMany(scan, pattern, done) {
+// `shownVerdict` is that of the keys in the list; null if it shows all.
+function restoreMany(scan, pattern, shownVerdict, done) {
   const choices = Object.entries(VERDICTS)
     .filter(([verdict, [, , meaning]]) => meaning && scan.counts[verdict])
     .map(([verdict, [, , meaning]]) => {
-      const box = h("input", { type: "checkbox", value: verdict, checked: verdict === "missing" });
+      const box = h("input", { type: "checkbox", value: verdict, checked: verdict === (shownVerdict ?? "missing") });
       return { box, label: h("label.bar.title", {}, box, `${plural(scan.counts[verdict], "key")} ${meaning}`) };
     });
+  const chosen = () => choices.filter(({ box }) => box.checked).map(({ box }) => box.value);
   restoreDialog(
     database(),
     `Restore keys that match ${pattern}`,
     choices.map((choice) => choice.label),
-    () => {
-      const verdicts = choices.filter(({ box }) => box.checked).map(({ box }) => box.value);
-      if (!verdicts.length) throw new Error("Choose which keys to restore.");
-      return { id: scan.id, verdicts };
+    {
+      request() {
+        if (!chosen().length) throw new Error("Choose which keys to restore.");
+        return { id: scan.id, verdicts: chosen() };
+      },
+      total: () => chosen().reduce((sum, verdict) => sum + scan.counts[verdict], 0),
+      overwrites: () => chosen().some((verdict) => !["missing", "expired"].includes(verdict)),
     },
     done,
   );
 }
 
-function differenceView(target, { backup, live, differences, note }, done) {
+function differenceView(target, { backup, live, differences, note, version }, done) {
   const sides = (text) => [backup, live].map((side) => (side ? text(side) : "–"));
   const value = (cell, classes) =>
     cell
@@ -65,7 +88,11 @@ function differenceView(target, { backup, live, differences, note }, done) {
       target.db,
       "Restore this key?",
       [h("p.mono", {}, keyText(target.key)), live && notice("Its live value is overwritten.", "warning")],
-      () => ({ ...target, replaces: Boolean(live) }),
+      {
+        request: () => ({ ...target, version, replaces: Boolean(live) }),
+        total: () => 1,
+        overwrites: () => Boolean(live),
+      },
       done,
     );
   const open = (text, source) =>
@@ -139,6 +166,7 @@ export function recoveryView(main, signal) {
     spellcheck: "false",
   });
   const progress = progressLine(),
+    scope = h("span"),
     filters = h("div.bar"),
     list = h("section.card", { "aria-label": "Keys that differ", tabindex: -1 });
   const pane = h("section.card.padded", { id: "difference", "aria-label": "Difference", tabindex: -1 });
@@ -159,7 +187,7 @@ export function recoveryView(main, signal) {
       { onsubmit },
       input,
       h("button.primary", { type: "submit" }, "Compare"),
-      h("span.quiet", {}, `with the backup of ${time(backup.frozen_ms)}`),
+      h("span.quiet", {}, `with the backup of ${time(backup.frozen_ms)}`, scope),
     ),
     progress.element,
     filters,
@@ -197,7 +225,7 @@ export function recoveryView(main, signal) {
         ),
       h("span.grow"),
       canRestore &&
-        button("Restore…", () => restoreMany(scan, parameter("match"), again), "", {
+        button("Restore…", () => restoreMany(scan, parameter("match"), parameter("verdict"), again), "", {
           disabled: scan.state !== "complete",
         }),
     );
@@ -244,6 +272,7 @@ export function recoveryView(main, signal) {
   const refresh = poller(
     signal,
     async (own) => {
+      if (!parameter("match")) return false;
       const verdicts = [parameter("verdict")].filter(Boolean);
       const answer = await api(
         "recovery",
@@ -271,17 +300,23 @@ export function recoveryView(main, signal) {
   );
 
   function update() {
+    if (signal.aborted) return;
     const pattern = parameter("match"),
       identity = `${database()} ${pattern}`;
     if (identity !== shownPattern) {
       scan = null;
+      // The previous comparison must not stay on the screen under the new pattern.
+      fill(filters);
+      fill(scope, database() !== null && `, in database ${database()}`);
+      fill(list);
+      progress.show({ state: pattern ? "running" : "" }, "");
       input.value = pattern ?? "";
     }
     if (identity !== shownPattern || parameter("verdict") !== shownVerdict) starts = [null];
     [shownPattern, shownVerdict] = [identity, parameter("verdict")];
     main.classList.toggle("has-key", target() !== null);
-    if (pattern) refresh();
-    else
+    refresh();
+    if (!pattern)
       fill(
         list,
         empty("What has changed since the backup?", [

@@ -14,6 +14,7 @@ const EDITABLE_BYTES = 1 << 20;
 export function showValue(pane, target, signal, onChange) {
   const view = {
     target,
+    signal,
     request: {},
     positions: [""],
     choice: {},
@@ -92,7 +93,7 @@ function head(view, value) {
   });
   const leave = (key) => {
     view.onChange();
-    go(amended({ key }));
+    if (!view.signal.aborted) go(amended({ key, keydb: key === null ? null : target.db }));
   };
   const length =
     value.length === null || !exists
@@ -137,9 +138,9 @@ function head(view, value) {
         h(
           "div.bar.trailing",
           {},
-          button("Set TTL", () => setTtl(target, value.ttl_ms, view.changed)),
-          button("Rename", () => renameKey(target, leave)),
-          button("Delete", () => deleteKey(target, () => leave(null)), ".danger"),
+          button("Set TTL", () => setTtl(target, value, view.changed)),
+          button("Rename", () => renameKey(target, value, leave)),
+          button("Delete", () => deleteKey(target, value, () => leave(null)), ".danger"),
         ),
     ),
   );
@@ -203,7 +204,7 @@ function stringView(view, value) {
   const tools =
     source().writable &&
     value.length <= EDITABLE_BYTES &&
-    button("Edit", () => editElement(view.target, "string", null, view.changed));
+    button("Edit", () => editElement(view, "string", { name: null }));
   return bytesView(value, view.choice, { tools, rawFooter });
 }
 
@@ -212,6 +213,9 @@ function jsonView(view, value) {
     event.preventDefault();
     view.restart({ path: event.target.elements[0].value || "$" });
   };
+  // A path that selects by index or by search may lead to another element by now.
+  const selects = /\[\s*[^"'\s]|\*|\.\./.test(value.path);
+  const shown = { name: { text: value.path }, version: selects ? value.path_version : undefined };
   const open = (path) => () => view.restart({ path });
   return [
     h(
@@ -219,9 +223,7 @@ function jsonView(view, value) {
       { onsubmit },
       h("input.mono.grow", { "aria-label": "JSON path", value: value.path, spellcheck: "false" }),
       value.path !== "$" && button("Root", open("$")),
-      source().writable &&
-        value.decoded &&
-        button("Edit", () => editElement(view.target, value.type, { text: value.path }, view.changed)),
+      source().writable && value.decoded && button("Edit", () => editElement(view, value.type, shown)),
     ),
     value.decoded
       ? decodedView(value.decoded)
