@@ -120,8 +120,7 @@ check: $(STAMPS)/libraries $(STAMPS)/test-tools ## lint, formatting, strict type
 	$(call biome,check --error-on-warnings)
 	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache src/gossamer buildtools
 	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache-darwin --platform darwin src/gossamer
-	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache-win32 --platform win32 --follow-imports silent \
-		src/gossamer/testing src/gossamer/fakeredis src/gossamer/server/process/file_lock.py
+	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache-win32 --platform win32 src/gossamer
 	$(BIN)/python -m buildtools.check_c
 	PYTHONPATH=$(CURDIR)/src $(BIN)/python -m pytest -q tests/test_layers.py tests/test_dialect.py tests/check_narrowing.py
 

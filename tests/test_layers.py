@@ -32,6 +32,7 @@ LAYERS = {
     "replication": 7,
     "cluster": 6,
     "sentinel": 6,
+    "system": 7.5,
     "server": 8,
     "ops": 8,
     "web": 9,

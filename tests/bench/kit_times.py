@@ -22,7 +22,7 @@ import redis
 import gossamer
 import gossamer.fakeredis
 from gossamer.base import build
-from gossamer.server.process.system import resident_bytes
+from gossamer.system.resources import resident_bytes
 from support.servers import start_peer
 
 CALLS = 200

@@ -77,7 +77,9 @@ class ForkServer:
     def can_start(self, args: Sequence[str], environment: Mapping[str, str]) -> bool:
         names = [name for name in {*environment, *self.environment} if name.startswith(READ_AT_START)]
         is_same = all(environment.get(name) == self.environment.get(name) for name in names)
-        return is_same and list(args[:3]) == COMMAND and args[3] in ("serve", "sentinel")
+        return (
+            hasattr(os, "fork") and is_same and list(args[:3]) == COMMAND and args[3] in ("serve", "sentinel")
+        )
 
     def start(
         self, args: Sequence[str], environment: Mapping[str, str], directory: Path, log: int

@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import gossamer
+from gossamer.system.sockets import allow_rebinding
 from support.fork_server import ForkedProcess, ForkServer
 from support.wire import Argument, Reply, WireClient, parse_info
 
@@ -75,7 +76,7 @@ def free_port(count: int = 1) -> int:
 
 def can_bind(port: int) -> bool:
     with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        allow_rebinding(probe)
         try:
             probe.bind(("127.0.0.1", port))
         except OSError:

@@ -20,6 +20,7 @@ from gossamer.base.compat import REDIS_72
 from gossamer.server.log import Log
 from gossamer.server.main import read_configuration, set_up_process
 from gossamer.server.server import Server
+from gossamer.system.processes import Parent
 
 PARENT_CHECK_MS = 500
 
@@ -37,8 +38,9 @@ class FrozenWallClock(Clock):
         return now_us
 
 
-def exit_without_parent(parent_id: int, directory: str) -> int:
-    if os.getppid() != parent_id:
+def exit_without_parent(parent: Parent, directory: str) -> int:
+    if not parent.is_alive():
+        os.chdir(os.path.dirname(directory))  # Windows cannot remove a working directory
         shutil.rmtree(directory, ignore_errors=True)
         os._exit(0)
     return PARENT_CHECK_MS
@@ -47,13 +49,13 @@ def exit_without_parent(parent_id: int, directory: str) -> int:
 def main(parent_id: int, unix_ms: int, directives: list[str]) -> int:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the parent
     directory = directives[directives.index("--dir") + 1]
-    log = Log()
+    parent, log = Parent(parent_id), Log()
     config = read_configuration(directives, REDIS_72, log)
     if config is None:
         return 1
     set_up_process(config, log)
     server = Server(config, log, FrozenWallClock(unix_ms))
-    server.loop.add_timer(PARENT_CHECK_MS, lambda: exit_without_parent(parent_id, directory))
+    server.loop.add_timer(PARENT_CHECK_MS, lambda: exit_without_parent(parent, directory))
     server.listen()
     gc.disable()
     try:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import sys
 from pathlib import Path
 from typing import Final
 
@@ -11,19 +9,19 @@ from gossamer.cli import roles
 from gossamer.cli.options import Arguments, Option, flag
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.ops.common.guard import check_change
+from gossamer.system.programs import installed_command, link_program
 
 
 def link(arguments: Arguments) -> None:
     directory = Path(arguments.directory)
-    program = Path(sys.executable).parent / "gossamer"
+    program = installed_command("gossamer")
     if not program.exists():
         raise OSError(f"{program} does not exist: install the package first")
     check_change(f"create links to {program} in {directory}")
     directory.mkdir(parents=True, exist_ok=True)
     for role in roles.SUBCOMMANDS:
-        link_path = directory / f"{'valkey' if arguments.valkey else 'redis'}-{role}"
-        if not link_path.is_symlink() or os.readlink(link_path) != str(program):
-            link_path.symlink_to(program)
+        link_path = directory / f"{'valkey' if arguments.valkey else 'redis'}-{role}{program.suffix}"
+        if link_program(program, link_path):
             print(link_path)
 
 
@@ -39,6 +37,6 @@ SUBCOMMANDS: Final = (
         Writes.FILES,
         ["gossamer link ~/.local/bin"],
         details="The links are redis-server, redis-sentinel, redis-check-rdb, redis-check-aof and redis-cli. "
-        "Existing files are never replaced.",
+        "Existing files are never replaced. On Windows they are copies of the launcher gossamer.exe.",
     ),
 )

@@ -16,6 +16,8 @@ from typing import Final
 
 from gossamer.cli.tools import TOOLS, module_of, subcommands_of
 from gossamer.ops.common.console import drop_output
+from gossamer.system.kind import IS_WINDOWS, refusal
+from gossamer.system.terminal import prepare_streams
 
 # These subcommands run servers. Unlike the tools (tools.py), they take no address of a server to work on.
 SERVERS: Final = {
@@ -33,6 +35,8 @@ DATA_TOOLS_GC_THRESHOLD: Final = 50_000
 
 def main(argv: list[str] | None = None) -> int:
     """Run the command line and return the exit status. Output is flushed; if that fails, the error is reported."""
+    if argv is None:
+        prepare_streams()
     try:
         status = dispatch(argv)
         sys.stdout.flush()
@@ -53,7 +57,7 @@ def main(argv: list[str] | None = None) -> int:
 def dispatch(argv: list[str] | None) -> int:
     """Run the subcommand that the command line names."""
     if argv is None and os.path.basename(sys.argv[0]) != "gossamer":
-        status = run_as_link(sys.argv[0], sys.argv[1:])
+        status = run_as_link(sys.argv[0].removesuffix(".exe"), sys.argv[1:])
         if status is not None:
             return status
     words = sys.argv[1:] if argv is None else argv
@@ -70,6 +74,9 @@ def dispatch(argv: list[str] | None) -> int:
         first = "sentinel"
     if argv is None and first in DATA_TOOLS:
         gc.set_threshold(DATA_TOOLS_GC_THRESHOLD)
+    if first == "pod" and IS_WINDOWS:
+        print(refusal("gossamer pod", "it runs in the chart's Linux containers"), file=sys.stderr)
+        return 1
     subcommand = find(first)
     if subcommand is None:
         kind = "option" if first.startswith("-") else "subcommand"
@@ -163,12 +170,15 @@ def version_text() -> str:
     """The version, the build mode, and which parts are compiled."""
     from gossamer import __version__
     from gossamer.base import build
+    from gossamer.base.free_threading import FREE_THREADED
 
     lines = [f"gossamer {__version__}"]
     if build.compiled():
         lines += ["compiled: yes", *(f"  {name}" for name in build.HOT_MODULES)]
     else:
         lines.append("compiled: no (interpreted)")
+        if FREE_THREADED:
+            lines.append("  a free-threaded Python cannot run the compiled modules")
     lines.append(f"python {sys.version.split()[0]}")
     return "\n".join(lines)
 

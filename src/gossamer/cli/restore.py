@@ -146,7 +146,7 @@ OPTIONS: Final = (
     flag("--if-backup-exists", help="do nothing if there is no backup"),
     flag(
         "--follow",
-        help="copy a live system, then keep applying its writes; SIGUSR1 switches over",
+        help="copy a live system, then keep applying its writes; SIGUSR1 (Windows: Ctrl-Break) switches over",
         not_with="--to --system --replay-server --if-backup-exists --key-file --scan",
         needs="psync @write pfcount command publish spublish multi exec client|pause client|unpause",
     ),

@@ -111,11 +111,12 @@ def expected_errors(subcommand: Subcommand) -> tuple[type[BaseException], ...]:
 def event_on(*signal_names: str) -> Iterator[threading.Event]:
     """An event that these signals set within the block."""
     import signal
-    import threading
 
-    event = threading.Event()
+    from gossamer.system.events import InterruptibleEvent
+    from gossamer.system.signals import signals_named
+
+    event = InterruptibleEvent()
     with ExitStack() as handlers:
-        for name in signal_names:
-            number = signal.Signals[name]
+        for number in signals_named(*signal_names):
             handlers.callback(signal.signal, number, signal.signal(number, lambda *_: event.set()))
         yield event

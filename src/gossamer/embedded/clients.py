@@ -9,7 +9,6 @@ import asyncio
 import atexit
 import inspect
 import os
-import socket
 import threading
 import weakref
 from contextlib import suppress
@@ -26,6 +25,7 @@ from gossamer.embedded.arguments import check_options
 from gossamer.embedded.installation import NOT_RUN
 from gossamer.embedded.opener import Opener
 from gossamer.server.embedded_directory import ENDS_WITHIN_S, EmbeddedDirectory
+from gossamer.system.resources import open_files_max
 
 START_TIMEOUT_S = 120.0
 PROBE_TIMEOUT_S = 5.0
@@ -99,7 +99,8 @@ class AsyncEmbeddedConnection(redis.asyncio.connection.UnixDomainSocketConnectio
     async def _connect(self) -> None:
         sock = await asyncio.to_thread(self.opener.connect)
         self.diagnosis = Diagnosis(self.opener)
-        self._reader, self._writer = await asyncio.open_unix_connection(sock=sock)
+        open_streams = getattr(asyncio, "open_unix_connection", asyncio.open_connection)
+        self._reader, self._writer = await open_streams(sock=sock)
 
     async def read_response(self, *arguments: Any, **options: Any) -> Any:
         try:
@@ -242,15 +243,13 @@ def check_password(opener: Opener, arguments: dict[str, Any]) -> None:
     protected."""
     if not arguments.get("password") or arguments.get("username"):
         return
-    with opener.directory.short_socket_path() as path, socket.socket(socket.AF_UNIX) as probe:
-        probe.settimeout(PROBE_TIMEOUT_S)
-        with suppress(OSError):  # the server is busy or stopping; the first command will report it
-            probe.connect(path)
-            probe.sendall(b"PING\r\n")
-            if probe.recv(64).startswith(b"+PONG"):
-                raise ValueError(
-                    f"password= logs in, but {opener.directory.path} has no password: use requirepass= to set one"
-                )
+    # An OSError means that the server is busy or stopping; the first command will report it.
+    with suppress(OSError), opener.directory.connect(PROBE_TIMEOUT_S) as probe:
+        probe.sendall(b"PING\r\n")
+        if probe.recv(64).startswith(b"+PONG"):
+            raise ValueError(
+                f"password= logs in, but {opener.directory.path} has no password: use requirepass= to set one"
+            )
 
 
 def blocking_pool(pool: Any, limit: int | None, timeout_s: float) -> Any:
@@ -260,8 +259,8 @@ def blocking_pool(pool: Any, limit: int | None, timeout_s: float) -> Any:
     library = (
         redis.connection if isinstance(pool, redis.connection.ConnectionPool) else redis.asyncio.connection
     )
-    open_files_max = os.sysconf("SC_OPEN_MAX")  # -1: no limit
-    default = open_files_max // 3 if 0 < open_files_max < 3 * CONNECTIONS else CONNECTIONS
+    files_max = open_files_max()
+    default = files_max // 3 if 0 < files_max < 3 * CONNECTIONS else CONNECTIONS
     kept = {
         name: value
         for name in ("cache", "metadata_resolver")

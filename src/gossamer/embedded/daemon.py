@@ -16,6 +16,7 @@ from pathlib import Path
 
 from gossamer.base.limits import POLICY_LFU, POLICY_LRU
 from gossamer.embedded.disk_space import DiskSpace
+from gossamer.embedded.frozen import LISTENING
 from gossamer.embedded.installation import ImportGuard, is_replaced
 from gossamer.persistence.persistence import Persistence
 from gossamer.rdb.crc64 import crc64
@@ -24,6 +25,10 @@ from gossamer.server.host import AddTimer, Host
 from gossamer.server.log import LINE_MAX_BYTES
 from gossamer.server.main import run
 from gossamer.server.process.file_lock import FileLock
+from gossamer.system.files import open_file
+from gossamer.system.kind import IS_WINDOWS
+from gossamer.system.processes import detach, fork
+from gossamer.system.signals import reset_inherited
 
 USERS_CHECK_MS = 50
 LOG_MAX_BYTES = 1 << 20  # a larger log is rotated at the next start
@@ -61,7 +66,7 @@ class EmbeddedHost(Host):
         sys.meta_path.insert(0, ImportGuard(lambda: scripts.running is not None))
         with suppress(BrokenPipeError):  # the opener has stopped waiting
             os.write(1, self.listening_mark)
-        with LOG.open("ab") as log:
+        with open(LOG, "ab", opener=open_file) as log:
             os.dup2(log.fileno(), 1)
             os.dup2(log.fileno(), 2)
         add_timer(USERS_CHECK_MS, lambda: self.stop_if_unused(stop))
@@ -124,8 +129,7 @@ def reason_for_refusal() -> str:
 
 def serve(path: str, listening_mark: bytes = b"") -> None:
     """Run the server and exit. It prints `listening_mark` before it closes its output."""
-    signal.pthread_sigmask(signal.SIG_SETMASK, ())
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if the opener ignores it, rewrites would seem to fail
+    reset_inherited()
     os.chdir(path)
     if LOG.exists() and LOG.stat().st_size > LOG_MAX_BYTES:
         LOG.replace(f"{LOG}.1")
@@ -139,6 +143,8 @@ def serve(path: str, listening_mark: bytes = b"") -> None:
 
 
 if __name__ == "__main__":
-    if os.fork():  # so that no opener has a child to wait for
+    if IS_WINDOWS:
+        detach(1, LISTENING)
+    elif fork():  # so that no opener has a child to wait for
         os._exit(0)
-    serve(sys.argv[1])
+    serve(sys.argv[1], LISTENING if IS_WINDOWS else b"")

@@ -14,22 +14,13 @@ from pathlib import Path
 from gossamer.commands.table import DENYOOM
 from gossamer.engine.client import Client
 from gossamer.persistence.persistence import MISCONF_AOF, Persistence
+from gossamer.system.files import free_bytes
 
 NEARLY_FULL_BYTES = 256 << 20  # with more room than this, no write is checked
 RESERVE_BYTES = 64 << 10  # kept free for deletions, and for the rewrite that reclaims their space
 FRAMING_BYTES = 16  # maximum AOF overhead per argument
 NO_SPACE = MISCONF_AOF + os.strerror(errno.ENOSPC).encode()
 NO_SPACE_TO_DELETE = NO_SPACE + b". Even a deletion must be logged: remove another file from this disk first"
-
-
-def free_bytes() -> int | None:
-    """The space available to this process in its directory; None if the file system does not report it."""
-    try:
-        status = os.statvfs(".")
-    except OSError:
-        return None
-    blocks = status.f_bavail if os.geteuid() else status.f_bfree
-    return blocks * status.f_frsize if status.f_blocks else None
 
 
 class DiskSpace:
@@ -40,7 +31,7 @@ class DiskSpace:
         persistence.engine.backends.space_refusal = self.refusal
 
     def measure(self) -> None:
-        free = free_bytes()
+        free = free_bytes(".")
         self.persistence.disk_is_nearly_full = free is not None and free < NEARLY_FULL_BYTES
         self.persistence.refuse_or_allow_writes()
         if not self.has_reserve and free is not None and free > 4 * RESERVE_BYTES:
@@ -55,7 +46,7 @@ class DiskSpace:
 
     def refusal(self, client: Client, argv: list[bytes], flags: int) -> bytes | None:
         """The error reply for a write that would not fit on the disk, or None."""
-        free = free_bytes()
+        free = free_bytes(".")
         if free is None or not self.persistence.aof.is_open():
             return None
         requests = [*(client.queued or ()), argv] if argv[0].upper() == b"EXEC" else [argv]
@@ -65,5 +56,5 @@ class DiskSpace:
             return NO_SPACE if needed + RESERVE_BYTES > free else None
         if free < needed <= free + RESERVE_BYTES and self.has_reserve:
             self.release_reserve()
-            free = free_bytes() or 0
+            free = free_bytes(".") or 0
         return NO_SPACE_TO_DELETE if needed > free else None

@@ -30,10 +30,11 @@ def freeze_support() -> None:
 
 
 def launch(path: str) -> None:
-    import signal
     import subprocess
 
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # the bootloader waits for its child
+    from gossamer.system.signals import reset_inherited
+
+    reset_inherited()  # the bootloader waits for its child
     server = subprocess.Popen(
         [sys.executable, SERVE, path],
         stdout=subprocess.PIPE,

@@ -55,7 +55,7 @@ def module_path() -> str:
     own = os.path.dirname(os.path.dirname(PACKAGE_FILE))
 
     def rank(entry: str) -> int:
-        if entry == library or os.path.basename(entry) == "lib-dynload":
+        if entry == library or os.path.basename(entry) in ("lib-dynload", "DLLs"):
             return 0
         return 1 if entry == own or any(Path(entry).glob("*.dist-info")) else 2
 

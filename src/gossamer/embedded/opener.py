@@ -25,8 +25,8 @@ from gossamer.embedded.frozen import LAUNCH_COMMAND
 from gossamer.embedded.installation import IS_FROZEN, is_installed, module_path, python_program
 from gossamer.server.embedded_directory import DURABLE, ENDS_WITHIN_S, EmbeddedDirectory
 from gossamer.server.process.file_lock import POLL_S, FileLock, poll
-from gossamer.server.process.system import IS_POSIX
 from gossamer.server.storage import SystemDisk
+from gossamer.system.files import make_private_directory, sync_directory
 
 STARTS_MAX = 10  # the number of start attempts, in case servers are killed before they listen
 
@@ -60,10 +60,6 @@ def effective_values(settings: bytes) -> dict[str, object]:
 
 class Opener:
     def __init__(self, path: str | os.PathLike[str], timeout_s: float) -> None:
-        if not IS_POSIX:
-            raise OSError(
-                "gossamer.open() needs a POSIX system; use gossamer.Server(dir=..., appendonly=True)"
-            )
         if not isinstance(timeout_s, int | float):
             raise TypeError(f"start_timeout must be a number of seconds, not {timeout_s!r}")
         self.directory = EmbeddedDirectory(directory_path(path))
@@ -236,7 +232,11 @@ class Opener:
 def create_durably(path: str) -> None:
     """Create a private directory and its missing parents, so that they survive a power loss."""
     parent = os.path.dirname(path)
-    if not os.path.isdir(parent):
+    if parent != path and not os.path.isdir(parent):  # a missing drive is its own parent
         create_durably(parent)
-    os.makedirs(path, 0o700, exist_ok=True)
-    SystemDisk().sync_directory(parent)
+    try:
+        make_private_directory(path)
+    except OSError:
+        if not os.path.isdir(path):
+            raise
+    sync_directory(parent)

@@ -428,6 +428,7 @@ class Backends:
         # effect: it is run again when the look-ups have ended.
         self.waits_for_names: Callable[[Client, list[bytes], list[bytes], float], bool] = no_names
         self.debugger: DebuggerBackend = DebuggerBackend()
+        self.can_fork: bool = True
 
     def add_info_source(self, sections: i64, add_info_fields: Callable[[InfoFields], None]) -> None:
         self.info_sources.append(InfoSource(sections, add_info_fields))

@@ -20,7 +20,7 @@ TOLERATED_US: Final = 10_000  # the process may be descheduled between reading t
 def monotonic_s() -> float:
     """Monotonic seconds, even if a test has frozen time.monotonic()."""
     if sys.platform == "win32":
-        return clock.monotonic()
+        return clock.perf_counter()  # before Python 3.13, monotonic() advances in steps of 16 ms
     return clock.clock_gettime(clock.CLOCK_MONOTONIC)
 
 
@@ -50,7 +50,7 @@ class SystemClock(Clock):
 
     def monotonic_us(self) -> i64:
         if BOOT_CLOCK >= 0:
-            return truncated(clock.clock_gettime(BOOT_CLOCK) * 1000000.0)
+            return truncated(clock.clock_gettime(BOOT_CLOCK) * 1000000.0)  # type: ignore[attr-defined,unused-ignore]
         return truncated(monotonic_s() * 1000000.0)
 
     def compare(self, unix_us: i64) -> None:

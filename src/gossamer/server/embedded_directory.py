@@ -20,23 +20,28 @@ Invariant: only the AOF lock decides who may write. The locks above merely keep 
 needlessly, and from stopping one that is in use.
 """
 
-import errno
 import os
 import re
 import socket
-import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from gossamer.server.process.file_lock import FileLock, is_free, poll
-from gossamer.server.process.system import IS_POSIX, UNIX_FAMILY, sync_file
-from gossamer.server.storage import SystemDisk
+from gossamer.system.files import (
+    as_file_name,
+    make_private,
+    replace,
+    return_to_owner,
+    sync_data,
+    sync_directory,
+)
+from gossamer.system.local_sockets import PATH_MAX_BYTES, connect_local
+from gossamer.system.processes import is_running
 
 SNAPSHOT, AOF_DIRECTORY, AOF_PREFIX = "dump.rdb", "appendonlydir", "appendonly.aof"
 # Each start replays the AOF, so it is rewritten at a smaller size than usual.
 DURABLE = b'appendonly yes\nappendfsync always\nsave ""\nauto-aof-rewrite-min-size 4mb\n'
 WRITE_ERROR = "write-error."
-SOCKET_PATH_MAX = 100  # bytes; macOS allows 103, Linux 107
 ENDS_WITHIN_S = 10.0
 LOADS_WITHIN_S = 3600.0
 
@@ -69,45 +74,14 @@ class EmbeddedDirectory:
     def make_private(self) -> None:
         """Restore the file mode that keeps other users away from the socket; archives and copies lose it. Raises
         OSError."""
-        path = self.path_of("")
-        status = os.stat(path)
-        if stat.S_IMODE(status.st_mode) & 0o777 != 0o700:
-            with suppress(OSError):  # the result is checked
-                os.chmod(path, 0o700)
-            status = os.stat(path)
-        is_own = os.geteuid() in (0, status.st_uid)
-        if not is_own and (
-            status.st_mode & 0o007 or not os.access(path, os.W_OK | os.X_OK, effective_ids=True)
-        ):
-            raise PermissionError(
-                errno.EACCES,
-                f"{self.path} belongs to the user with id {status.st_uid}, and only its owner can open it: "
-                "run as that user, or change the owner with chown -R",
-            )
-        if is_own and status.st_mode & 0o077:
-            raise PermissionError(
-                errno.EPERM, f"{path} is open to other users, and chmod 700 has no effect on it"
-            )
+        make_private(self.path_of(""), self.path)
 
     def return_to_owner(self) -> None:
         """Chown the files that root created in another user's directory to that user, who must be able to write
         them."""
-        owner = os.stat(self.path_of(""))
-        if os.geteuid() != 0 or owner.st_uid == 0:
-            return
-        for name in (self.NAME, AOF_DIRECTORY):
-            with suppress(OSError):  # a link, or not created yet
-                folder = os.open(os.path.join(self.path, name), os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
-                try:
-                    for entry in (".", *os.listdir(folder)):
-                        with suppress(FileNotFoundError):
-                            status = os.stat(entry, dir_fd=folder, follow_symlinks=False)
-                            if status.st_uid == 0 and (entry == "." or status.st_nlink == 1):
-                                os.chown(
-                                    entry, owner.st_uid, owner.st_gid, dir_fd=folder, follow_symlinks=False
-                                )
-                finally:
-                    os.close(folder)
+        return_to_owner(
+            self.path_of(""), [os.path.join(self.path, name) for name in (self.NAME, AOF_DIRECTORY)]
+        )
 
     def remove_leftovers(self) -> None:
         """Remove a stale or copied socket file, and the temporary files of killed children."""
@@ -124,7 +98,7 @@ class EmbeddedDirectory:
             for name in os.listdir(self.path_of("")):
                 if name.startswith(WRITE_ERROR):
                     os.unlink(self.path_of(name))
-            open(self.path_of(WRITE_ERROR + reason.replace("/", " ")), "wb").close()
+            open(self.path_of(WRITE_ERROR + as_file_name(reason)), "wb").close()
 
     def write_error(self) -> tuple[str, int] | None:
         """The last reason that was recorded, and its time in nanoseconds."""
@@ -137,27 +111,20 @@ class EmbeddedDirectory:
     @contextmanager
     def short_socket_path(self) -> Iterator[str]:
         """A path to the socket that fits into a socket address, however long the directory's path is."""
-        if len(os.fsencode(self.socket_path)) <= SOCKET_PATH_MAX:
+        if len(os.fsencode(self.socket_path)) <= PATH_MAX_BYTES:
             yield self.socket_path
             return
         import tempfile
 
-        parent = None if len(os.fsencode(tempfile.gettempdir())) < SOCKET_PATH_MAX - 20 else "/tmp"
+        parent = None if len(os.fsencode(tempfile.gettempdir())) < PATH_MAX_BYTES - 20 else "/tmp"
         with tempfile.TemporaryDirectory(dir=parent) as temporary:
             os.symlink(self.socket_path, f"{temporary}/s")
             yield f"{temporary}/s"
 
-    def connect(self) -> socket.socket:
-        """A non-blocking connection to the server. Raises OSError: BlockingIOError if its backlog is full."""
+    def connect(self, timeout_s: float = 0) -> socket.socket:
+        """A connection, by default non-blocking. Raises OSError: BlockingIOError if the server's backlog is full."""
         with self.short_socket_path() as path:
-            sock = socket.socket(UNIX_FAMILY)
-            try:
-                sock.setblocking(False)
-                sock.connect(path)
-            except OSError:
-                sock.close()
-                raise
-            return sock
+            return connect_local(path, timeout_s)
 
     def is_served(self) -> bool:
         try:
@@ -189,25 +156,15 @@ class EmbeddedDirectory:
 
         Returns why it must not start, or empty. The caller must release the lock `starting` once the server listens.
         """
-        if IS_POSIX:
-            self.make_private()
+        self.make_private()
         if not self.starting.acquire(LOADS_WITHIN_S):
             return "another server is still loading it"
         self.wait_for_end()
         if self.is_served() or not poll(lambda: is_free(aof_lock), ENDS_WITHIN_S):
             return "it is in use by another server. An embedded server ends when its last client is closed"
-        if IS_POSIX:
-            self.remove_leftovers()
+        self.remove_leftovers()
         import_snapshot(self.path, SNAPSHOT, AOF_DIRECTORY, AOF_PREFIX)
         return ""
-
-
-def is_running(process_id: int) -> bool:
-    try:
-        os.kill(process_id, 0)
-    except OSError as error:
-        return isinstance(error, PermissionError)
-    return True
 
 
 def has_aof(path: str, directory: str, prefix: str) -> bool:
@@ -228,7 +185,6 @@ def import_snapshot(path: str, snapshot: str, directory: str, prefix: str) -> No
         with open(source, "rb") as original, open(f"{target}.tmp", "wb") as copy:
             shutil.copyfileobj(original, copy)
             copy.flush()
-            sync_file(copy.fileno())
-        os.replace(f"{target}.tmp", target)
-        if IS_POSIX:
-            SystemDisk().sync_directory(path)
+            sync_data(copy.fileno())
+        replace(f"{target}.tmp", target)
+        sync_directory(path)

@@ -4,6 +4,7 @@ This implementation is for a server with its own process, and uses real limits, 
 server inside another program's process gets a different Host (testing/runtime/host.py) and is otherwise unchanged.
 """
 
+import errno
 import os
 import signal
 import socket
@@ -22,12 +23,16 @@ from gossamer.server.network.listener import listen_addresses
 from gossamer.server.network.poller import Poller, new_poller
 from gossamer.server.network.resolver import family_of
 from gossamer.server.process.pipe import SystemPipe
-from gossamer.server.process.process import grant_descriptors
 from gossamer.server.storage import SystemBackground, SystemDisk
+from gossamer.system.files import sync_directory, sync_file
+from gossamer.system.inline import InlineProcesses, MemoryPipe
+from gossamer.system.kind import IS_WINDOWS
+from gossamer.system.resources import grant_descriptors
+from gossamer.system.sockets import CONNECTING, error_text
 
 AddTimer = Callable[[i64, Callable[[], int]], object]
 Target = tuple[int, Any]  # an address family and a socket address
-IN_PROGRESS: Final = (0, 115, 36, 11)  # EINPROGRESS of Linux and of the BSDs, EAGAIN of a unix socket
+IN_PROGRESS: Final = [0, errno.EAGAIN, *CONNECTING]  # EAGAIN is that of a unix socket
 
 
 class NotAnAddress(GossamerError):
@@ -82,11 +87,11 @@ class Host:
 
     def sync(self, descriptor: int) -> None:
         """Return when everything written to this descriptor is on the disk."""
-        os.fsync(descriptor)
+        sync_file(descriptor)
 
     def sync_directory(self, path: str) -> None:
         """Return when every creation, renaming and removal in the directory is on the disk."""
-        SystemDisk().sync_directory(path)
+        sync_directory(path)
 
     def new_disk(self) -> Disk:
         """The directory in which the server keeps its files."""
@@ -94,6 +99,10 @@ class Host:
 
     def new_processes(self) -> Processes | None:
         """The implementation of child processes for snapshots; None selects real fork()."""
+        if (
+            IS_WINDOWS
+        ):  # the job ids are random, because they name files in a directory that servers may share
+            return InlineProcesses(first_job=int.from_bytes(os.urandom(3), "little"))
         return None
 
     def new_background(self) -> Background:
@@ -107,7 +116,7 @@ class Host:
     def new_pipe(self, add: Callable[[int, Endpoint], None], remove: Callable[[int], None]) -> ChildPipe:
         """A pipe from the next child. `add` and `remove` register and unregister the server's end with its event
         loop."""
-        return SystemPipe(add, remove)
+        return MemoryPipe() if IS_WINDOWS else SystemPipe(add, remove)
 
     # -- the network --------------------------------------------------------------------------------------
 
@@ -162,7 +171,7 @@ def connect_from(source: Target | None, target: Target) -> socket.socket:
             sock.bind(source[1])
         error_number = sock.connect_ex(address)
         if error_number not in IN_PROGRESS:
-            raise OSError(error_number, os.strerror(error_number))
+            raise OSError(error_number, error_text(error_number))
     except OSError:
         sock.close()
         raise

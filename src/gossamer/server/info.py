@@ -19,7 +19,8 @@ from gossamer.engine.observation.info_values import (
     ratio,
 )
 from gossamer.server.network.listener import Listener, describe_listeners
-from gossamer.server.process.system import processor_times, resident_bytes, system_memory_bytes, system_name
+from gossamer.system.kind import system_name
+from gossamer.system.resources import processor_times, resident_bytes, system_memory_bytes
 
 LISTENER_FIELDS: Final = [b"listener0", b"listener1", b"listener2"]
 RESIDENT_VALID_S: Final = 0.001  # reading it from /proc takes longer than the rest of INFO memory

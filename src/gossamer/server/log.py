@@ -18,6 +18,8 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.event_log import LOG_DEBUG, LOG_NOTICE, LOG_VERBOSE, LOG_WARNING, EventLog
 from gossamer.base.quoting import one_line
+from gossamer.system.files import open_file
+from gossamer.system.system_log import open_system_log, write_system_log
 
 NOTHING: Final = 4  # valid only as a `loglevel`
 
@@ -111,10 +113,7 @@ class Log(EventLog):
 
     def open_syslog(self, ident: bytes, facility: bytes) -> None:
         """`syslog-enabled`: lines go to the system log as well."""
-        import syslog
-
-        code: int = getattr(syslog, "LOG_" + facility.decode().upper())
-        syslog.openlog(ident.decode("utf-8", "replace"), syslog.LOG_PID | syslog.LOG_NDELAY, code)
+        open_system_log(ident.decode("utf-8", "replace"), facility.decode())
         self.to_syslog = True
 
     def bug(self, what: str, error: BaseException) -> None:
@@ -140,11 +139,8 @@ class Log(EventLog):
             )
         )
         if self.to_syslog:
-            import syslog
-
-            priorities = (syslog.LOG_DEBUG, syslog.LOG_INFO, syslog.LOG_NOTICE, syslog.LOG_WARNING)
             line = one_line(text.encode("utf-8", "replace"), b" ").replace(b"\0", b" ")
-            syslog.syslog(priorities[level], line.decode())
+            write_system_log(int(level), line.decode())
 
     def raw(self, text: str) -> None:
         """Lines without a prefix (the logo)."""
@@ -157,7 +153,7 @@ class Log(EventLog):
                 sys.stdout.flush()
                 os.write(1, line)
                 return
-            descriptor = os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
+            descriptor = open_file(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
         except (OSError, ValueError):
             return
         try:

@@ -34,10 +34,11 @@ from gossamer.server.process.process import (
     supervisor_of,
 )
 from gossamer.server.process.start_code import release_start_code
-from gossamer.server.process.system import resident_bytes
 from gossamer.server.process.title import ProcessTitle
 from gossamer.server.server import Server
 from gossamer.server.takeover import take_over
+from gossamer.system.kind import IS_WINDOWS, refusal
+from gossamer.system.resources import resident_bytes
 
 HELP: Final = """Usage: gossamer serve [file.conf] [--directive value ...] [-]
 
@@ -89,12 +90,30 @@ def read_configuration(
 ) -> Config | None:
     """Read the configuration that a command line names. If it is unusable, print why and return None."""
     try:
-        return start([os.fsencode(word) for word in argv], FileSystemBackend(), compat, lines)
+        config = start([os.fsencode(word) for word in argv], FileSystemBackend(), compat, lines)
+        problem = problem_on_windows(config, argv) if IS_WINDOWS else ""
+        if not problem:
+            return config
+        print(f"gossamer: {problem}", file=sys.stderr)
     except FileError as error:
         sys.stderr.buffer.write(error.explained().encode("utf-8", "surrogateescape"))
     except UnreadableFile as unreadable:
         log.warning(str(unreadable))
     return None
+
+
+def problem_on_windows(config: Config, argv: list[str]) -> str:
+    """Why this configuration cannot run on Windows, or empty."""
+    settings = config.settings
+    if settings.syslog_enabled:
+        return refusal("syslog-enabled", "use logfile")
+    if settings.unixsocketperm & 0o077 or settings.unixsocketgroup:
+        return refusal("sharing a socket by unixsocketperm or unixsocketgroup", "use a port and a password")
+    if settings.supervised in (b"systemd", b"upstart"):
+        return refusal(f"supervised {settings.supervised.decode()}")
+    if settings.daemonize and "-" in argv[:1] + argv[-1:]:
+        return refusal("daemonize with directives from standard input", "put them in a file")
+    return ""
 
 
 def set_up_process(config: Config, log: Log) -> str:
@@ -219,6 +238,10 @@ def announce(config: Config, log: Log) -> None:
             "use gossamer serve /path/to/redis.conf"
         )
     warn_of_ignored(config, log)
+    if IS_WINDOWS:
+        log.notice("Windows cannot fork: clients wait during background saves, AOF rewrites and full syncs.")
+        if config.settings.unixsocket:
+            log.notice("On Windows, only Gossamer's tools can connect to the unixsocket.")
     for line in config.overridden:
         log.warning(f"'{line.decode()}' has no effect, because group-members is set")
 

@@ -19,6 +19,7 @@ from gossamer.resp.parser import RequestParser
 from gossamer.server.log import Log
 from gossamer.server.network.connection import Connection, ConnectionTransport
 from gossamer.server.process.children import close_sockets, end_with
+from gossamer.system.processes import exit_code, fork, kill_child
 
 READ_BYTES = 1 << 16
 
@@ -63,7 +64,7 @@ class SocketDebuggerBackend(DebuggerBackend):
     def is_in_child(self, connection: Connection) -> bool:
         """Fork; whether this is the child."""
         parent_id = os.getpid()
-        process_id = os.fork()
+        process_id = fork()
         if process_id:
             self.children.append(process_id)
             self.log.notice(f"Lua debugging session started in a child process, pid {process_id}")
@@ -116,15 +117,14 @@ class SocketDebuggerBackend(DebuggerBackend):
         """Collect the child processes that have ended."""
         for process_id in list(self.children):
             try:
-                ended, _ = os.waitpid(process_id, os.WNOHANG)
+                ended = exit_code(process_id) is not None
             except ChildProcessError:
-                ended = process_id
+                ended = True
             if ended:
                 self.children.remove(process_id)
 
     def close(self) -> None:
         """Kill all sessions at shutdown."""
         for process_id in self.children:
-            os.kill(process_id, signal.SIGKILL)
-            os.waitpid(process_id, 0)
+            kill_child(process_id)
         self.children = []

@@ -3,9 +3,8 @@
 import errno
 import os
 import socket
-import sys
 import time
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, final
 
 from mypy_extensions import i64
 
@@ -16,12 +15,10 @@ from gossamer.base.processes import (
 )
 from gossamer.server.process.file_lock import FileLock
 from gossamer.server.process.process import run_signal_handlers
-from gossamer.server.process.system import OPEN_FLAGS, sync_file
+from gossamer.system.files import generation, open_file, replace, sync_data, sync_directory
 
 if TYPE_CHECKING:
     import queue
-
-FS_IOC_GETVERSION: Final = 0x80087601  # of 64-bit Linux
 
 
 @final
@@ -29,7 +26,7 @@ class SystemOutputFile(OutputFile):
     """A file descriptor that is written to; `mode` is O_TRUNC, O_APPEND or 0."""
 
     def __init__(self, name: str, mode: int) -> None:
-        self.descriptor: int = os.open(name, os.O_WRONLY | os.O_CREAT | mode | OPEN_FLAGS, 0o644)
+        self.descriptor: int = open_file(name, os.O_WRONLY | os.O_CREAT | mode, 0o644)
         self.is_new: bool = mode == os.O_TRUNC
 
     def write(self, data: bytes) -> None:
@@ -51,7 +48,7 @@ class SystemOutputFile(OutputFile):
         os.lseek(self.descriptor, int(size), os.SEEK_SET)
 
     def sync(self) -> None:
-        sync_file(self.descriptor)
+        sync_data(self.descriptor)
 
     def close(self) -> None:
         os.close(self.descriptor)
@@ -62,7 +59,7 @@ class SystemInputFile(InputFile):
     """A file descriptor that is read from."""
 
     def __init__(self, name: str) -> None:
-        self.descriptor: int = os.open(name, os.O_RDONLY | OPEN_FLAGS)
+        self.descriptor: int = open_file(name, os.O_RDONLY)
 
     def size_bytes(self) -> i64:
         return os.fstat(self.descriptor).st_size
@@ -117,7 +114,7 @@ class SystemDisk(Disk):
             return None
 
     def rename(self, name: str, new_name: str) -> None:
-        os.replace(name, new_name)
+        replace(name, new_name)
 
     def remove(self, name: str) -> None:
         try:
@@ -141,28 +138,13 @@ class SystemDisk(Disk):
         return os.stat(name).st_ino if os.path.exists(name) else 0
 
     def generation(self, name: str) -> int:
-        import fcntl
-
-        if os.uname().sysname != "Linux" or not os.path.exists(name):
-            return 0
-        descriptor = os.open(name, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            answer = fcntl.ioctl(descriptor, FS_IOC_GETVERSION, bytes(8))
-        except OSError:
-            return 0  # the file system has no generations; the error code varies
-        finally:
-            os.close(descriptor)
-        return int.from_bytes(answer[:4], sys.byteorder)
+        return generation(name)
 
     def location(self) -> tuple[str, str, str]:
         return socket.gethostname(), str(self.inode("/proc/self/ns/net")), os.getcwd()
 
     def sync_directory(self, name: str = ".") -> None:
-        descriptor = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        sync_directory(name)
 
 
 @final

@@ -10,7 +10,6 @@ from gossamer.persistence.persistence import LoadingFailed
 from gossamer.server.config_backend import embedded_directory
 from gossamer.server.embedded_directory import AOF_DIRECTORY, AOF_PREFIX, EmbeddedDirectory
 from gossamer.server.network.listener import ListenError, listen_unix
-from gossamer.server.process.system import IS_POSIX
 from gossamer.server.server import Server
 
 
@@ -55,12 +54,11 @@ def take_over(server: Server) -> None:
             sock = listen_unix(path, 0o666, settings.tcp_backlog)
         except ListenError as refusal:
             raise LoadingFailed(str(refusal)) from None
-        if IS_POSIX:
-            ownership = Ownership(server)
-            ownership.on_cron(0)
-            server.cron.tasks.append(ownership.on_cron)
-            server.when_closed.append(ownership.restore)
-            os.chmod(path, 0o600)
+        ownership = Ownership(server)
+        ownership.on_cron(0)
+        server.cron.tasks.append(ownership.on_cron)
+        server.when_closed.append(ownership.restore)
+        os.chmod(path, 0o600)
         server.listening.add(sock, False)
         server.listening.unix_path = server.listening.unix_path or path  # removed at shutdown
         directory.starting.release()

@@ -39,6 +39,8 @@ from gossamer.ops.monitor.metrics import exposition
 from gossamer.ops.monitor.node_actions import ActionError
 from gossamer.ops.monitor.readings import Reading
 from gossamer.ops.monitor.stat import print_readings
+from gossamer.system.kind import IS_WINDOWS, refusal
+from gossamer.system.processes import fork, new_session
 from gossamer.web.serving import REQUEST_TIMEOUT_S, PageOptions, PageRequest, PageServer, Site
 
 WATCHERS_MAX: Final = 64
@@ -81,12 +83,12 @@ def reading_document(reading: Reading) -> dict[str, Any]:
 
 def go_into_background() -> None:
     """Continue in a child process without a terminal. The parent exits."""
-    child = os.fork()
+    child = fork()
     if child:
         print_line(f"Running in the background as process {child}")
         sys.stdout.flush()
         os._exit(0)  # the child has the connections
-    os.setsid()
+    new_session()
     signal.signal(signal.SIGTERM, signal.SIG_DFL)  # the parent process may have set it to be ignored
     nothing = os.open(os.devnull, os.O_RDWR)
     for stream in (0, 1, 2):
@@ -116,6 +118,8 @@ class Page(Site):
     def run(self, options: StatOptions, is_daemon: bool) -> int:
         """Serve the page. Also print lines, unless the process goes into the background."""
         if is_daemon:
+            if IS_WINDOWS:
+                raise OSError(refusal("--daemon", "leave it out, and use `start /b` or a service manager"))
             check_change("start the monitor in the background")
         with self.open() as server:
             self.announce(server)

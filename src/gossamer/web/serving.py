@@ -22,6 +22,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from gossamer.ops.common.console import print_error
+from gossamer.system.sockets import REUSES_ADDRESS
 
 PASSWORD_VARIABLE: Final = "GOSSAMER_STAT_PASSWORD"
 REQUEST_TIMEOUT_S: Final = 20.0
@@ -86,6 +87,7 @@ class PageServer(ThreadingHTTPServer):
     """The HTTP server; each request has its own thread."""
 
     daemon_threads = True
+    allow_reuse_address = REUSES_ADDRESS
 
     def __init__(self, address: tuple[str, int], page: Site, handler: type[PageRequest]) -> None:
         if ":" in address[0]:

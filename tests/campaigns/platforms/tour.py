@@ -283,8 +283,10 @@ def replication() -> None:
 @step
 def test_server() -> None:
     port = free_ports()
-    with background("test-server", "--port", port, port=port), redis.Redis(HOST, port) as client:
-        wait_until(lambda: Path(f"test-server-{port}.log").read_bytes().startswith(b"redis://"), "its URL")
+    with background("test-server", "--port", port, port=port) as process, redis.Redis(HOST, port) as client:
+        output = Path(f"test-server-{port}.log")
+        wait_until(lambda: output.read_bytes() or process.poll() is not None, "its URL")
+        assert output.read_bytes().startswith(b"redis://"), output.read_bytes()
         assert client.incr("a") == 1
         tool("cli", "-p", port, "shutdown")
 

@@ -58,6 +58,7 @@ def test_the_allowlist_agrees_with_the_command_table(address):
 CHANGES = re.compile(
     r"""open\(.*"(w|a|x|r\+)b?"|O_WRONLY|path\.write_(text|bytes)\(|\.mkdir\(|\.unlink\(|rmtree\("""
     r"|subprocess\.(run|Popen)\(|os\.(fork|kill|remove|rename|replace|makedirs)\("
+    r"|\b(fork|start_connected|link_program|make_private_directory|files\.replace)\("
 )
 EXEMPT = {
     "cli/frozen_server.py": "a temporary server that removes its own directory",

@@ -33,7 +33,7 @@ from gossamer.server.host import Host
 from gossamer.server.loop import Loop, LoopHooks
 from gossamer.server.network.connection import adopt
 from gossamer.server.network.poller import Poller
-from gossamer.testing.runtime.host import MemoryPipe
+from gossamer.system.inline import MemoryPipe
 from sim.disk.disk_model import Image, ModelDisk, Replay
 from sim.quorum.network import Network
 from sim.replication.simulator import SlowProcesses

@@ -34,7 +34,7 @@ from gossamer.replication.replicas import Replicas
 from gossamer.replication.replication import Replication
 from gossamer.resp.parser import RequestParser
 from gossamer.server.assembly import assemble_engine
-from gossamer.testing.runtime.host import InlineProcesses, MemoryPipe
+from gossamer.system.inline import InlineProcesses, MemoryPipe
 from sim.replication.fingerprint import fingerprint
 from sim.simulation import Timeline
 from support.engines import BugsKept

@@ -325,6 +325,8 @@ def debug_set_disable_deny_scripts(client: Caller, argv: list[bytes]) -> None:
 
 
 def debug_pause_after_fork(client: Caller, argv: list[bytes]) -> None:
+    if not client.engine.backends.can_fork:
+        raise CommandError(b"ERR DEBUG PAUSE-AFTER-FORK needs fork(), which this system lacks")
     client.engine.debug.stops_after_fork = leading_integer(argv[2]) != 0
     client.reply.ok()
 

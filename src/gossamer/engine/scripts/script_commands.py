@@ -104,6 +104,10 @@ def script_debug(client: Caller, argv: list[bytes]) -> None:
     mode = DEBUG_MODES.get(argv[2].lower())
     if mode is None:
         raise CommandError(b"ERR Use SCRIPT DEBUG YES/SYNC/NO")
+    if argv[2].lower() == b"yes" and not client.engine.backends.can_fork:
+        raise CommandError(
+            b"ERR SCRIPT DEBUG YES needs fork(), which this system lacks; use SCRIPT DEBUG SYNC"
+        )
     refusal = client.engine.backends.debugger.refusal(client) if mode != DEBUG_OFF else None
     if refusal is not None:
         raise CommandError(refusal)

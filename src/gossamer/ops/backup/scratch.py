@@ -7,7 +7,6 @@ Gossamer unless the user names another program. Must not know what is compared o
 from __future__ import annotations
 
 import os
-import shlex
 import shutil
 import signal
 import subprocess
@@ -28,12 +27,16 @@ from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
+from gossamer.system.files import open_file
+from gossamer.system.processes import python_launch
+from gossamer.system.programs import split_command
+from gossamer.system.signals import signals_named
 
 START_S: Final = 60.0
 ANSWER_S: Final = 600.0  # the server may be busy with a long stream on a slow machine
 POLL_S: Final = 0.01
 DATABASES: Final = 1024
-ENDING_SIGNALS: Final = [each for each in signal.Signals if each.name in ("SIGTERM", "SIGHUP")]
+ENDING_SIGNALS: Final = signals_named("SIGTERM", "SIGHUP", "SIGBREAK")
 SCRATCH: Final = Access(is_scratch=True)
 
 
@@ -59,14 +62,16 @@ class ScratchServer(ConnectedServer, AbstractContextManager["ScratchServer"]):
             if frozen_ms
             else ["gossamer", "serve"]
         )
-        own = [sys.executable, "-m", *module, "--compat", compat, "--allow-newer-data", "yes"]
-        command = shlex.split(program) or own
+        python, environment = python_launch(
+            {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
+        )
+        own = [python, "-m", *module, "--compat", compat, "--allow-newer-data", "yes"]
+        command = split_command(program) or own
         command += ["--port", "0", "--unixsocket", self.address.path, "--save", "", "--dir", str(self.folder)]
         command += ["--databases", str(DATABASES), "--loglevel", "warning", "--rdbcompression", "no"]
         command += ["--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0"]
         command += ["--proto-max-bulk-len", "64gb", "--client-query-buffer-limit", "64gb"]
-        environment = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
-        with cleanup_on_error(self.remove_files), self.log.open("wb") as log:
+        with cleanup_on_error(self.remove_files), open(self.log, "wb", opener=open_file) as log:
             self.process = subprocess.Popen(
                 [*command, *arguments], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment
             )

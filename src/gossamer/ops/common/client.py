@@ -10,7 +10,6 @@ member of a self-electing group is never forwarded to another member.
 from __future__ import annotations
 
 import os
-import select
 import shlex
 import socket
 from collections.abc import Iterable, Sequence
@@ -29,6 +28,10 @@ from gossamer.ops.common.targets import EMBEDDED_FOLDER, PORT_MAX, Access, Addre
 from gossamer.resp.errors import without_quoted_arguments
 from gossamer.resp.pipelines import read_replies, requests_bytes
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, PushReply, ReplyReader
+from gossamer.system.kind import IS_WINDOWS
+from gossamer.system.local_sockets import connect_local
+from gossamer.system.signals import INTERRUPT_CHECK_S
+from gossamer.system.sockets import is_ready
 
 if TYPE_CHECKING:
     from gossamer.ops.common.tunnel import Tunnel
@@ -169,9 +172,7 @@ class Connection(AbstractContextManager["Connection"]):
             sock = self.tunnel.socket
             sock.settimeout(max(timeout_s, TUNNEL_TIMEOUT_S))
         elif address.path:
-            sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-            sock.settimeout(timeout_s)
-            sock.connect(address.path)
+            sock = connect_local(address.path, timeout_s)
         else:
             sock = socket.create_connection((address.host, address.port), timeout_s)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -407,6 +408,8 @@ class Connection(AbstractContextManager["Connection"]):
 
     def receive_bytes(self, limit: int = READ_BYTES) -> bytes:
         """The next raw bytes, for data that is not a reply (a snapshot, the replication stream)."""
+        while IS_WINDOWS and self.socket.gettimeout() is None and not self.has_bytes(INTERRUPT_CHECK_S):
+            pass  # there, Ctrl-C does not interrupt recv()
         try:
             data = self.socket.recv(limit)
         except OSError as error:
@@ -422,9 +425,7 @@ class Connection(AbstractContextManager["Connection"]):
             return True
         if sock.fileno() < 0:
             raise self.lost("the connection is closed")
-        poller = select.poll()  # select() cannot handle descriptors above 1,023
-        poller.register(sock, select.POLLIN)
-        return bool(poller.poll(max(0, int(timeout_s * 1000))))
+        return is_ready(sock, timeout_s)
 
     def set_timeout(self, timeout_s: float | None) -> None:
         """Set how long a reply may take from now on; None means for ever."""

@@ -112,10 +112,11 @@ def load_with_suites(suites: str) -> None:
 
     variable = "OPENSSL_CONF"
     before = os.environ.get(variable)
-    with tempfile.NamedTemporaryFile("w", suffix=".cnf") as file:
-        file.write(DEFAULTS.format(suites))
-        file.flush()
-        os.environ[variable] = file.name
+    with tempfile.TemporaryDirectory() as directory:
+        path = os.path.join(directory, "openssl.cnf")
+        with open(path, "w", encoding="utf-8") as file:
+            file.write(DEFAULTS.format(suites))
+        os.environ[variable] = path
         try:
             import ssl  # noqa: F401
         finally:

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import errno
 import os
-import shlex
-import socket
 import subprocess
 from typing import Final
 
-from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Address
+from gossamer.system.kind import IS_WINDOWS
+from gossamer.system.programs import split_command, start_connected
 
 CONNECT_TIMEOUT_S: Final = 15
 LAST_WORDS_S: Final = 1.0  # how long to wait for ssh to exit and print its error
@@ -25,7 +24,7 @@ DIRECTORY_MAX: Final = 40  # characters: the system limits the path of a socket
 def sharing() -> list[str]:
     """The ssh options by which all connections to a machine share one login; none if its socket cannot be stored."""
     directory = os.environ.get("XDG_RUNTIME_DIR") or os.path.expanduser("~/.ssh")
-    if not os.access(directory, os.W_OK) or len(directory) > DIRECTORY_MAX:
+    if IS_WINDOWS or not os.access(directory, os.W_OK) or len(directory) > DIRECTORY_MAX:
         return []
     return ["ControlMaster=auto", f"ControlPath={directory}/gossamer-%C", f"ControlPersist={PERSIST_S}"]
 
@@ -37,14 +36,11 @@ class Tunnel:
         if via.startswith("-") or ("://" in via and not via.startswith("ssh://")):
             raise OSError(errno.EINVAL, f"not a jump host: {via}; write ssh://user@host")
         self.last_error = ""  # the last error message of ssh; empty while it works
-        self.socket, theirs = socket.socketpair()
-        command = shlex.split(os.environ.get("GOSSAMER_SSH") or "ssh")
+        command = split_command(os.environ.get("GOSSAMER_SSH") or "ssh")
         for option in (f"ConnectTimeout={CONNECT_TIMEOUT_S}", "BatchMode=yes", "LogLevel=ERROR", *sharing()):
             command += ["-o", option]
         command += ["-W", str(address), "--", via]
-        ends = theirs.fileno()
-        with theirs, cleanup_on_error(self.socket.close):
-            self.process = subprocess.Popen(command, stdin=ends, stdout=ends, stderr=subprocess.PIPE)
+        self.process, self.socket = start_connected(command, subprocess.PIPE)
 
     def close(self) -> None:
         """End the ssh process. It ends by itself with the connection, unless other connections share it."""

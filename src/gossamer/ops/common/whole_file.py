@@ -8,7 +8,6 @@ a device or a pipe is written directly.
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 from contextlib import AbstractContextManager, ExitStack, suppress
 from pathlib import Path
@@ -16,6 +15,7 @@ from typing import BinaryIO, Final
 
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.suppress import cleanup_on_error
+from gossamer.system import files
 
 INCOMPLETE: Final = ".incomplete"
 
@@ -40,8 +40,8 @@ class WholeFile(AbstractContextManager["WholeFile"]):
             if self.is_special:
                 self.file.close()
                 return
-            os.fsync(self.file.fileno())
-            os.replace(self.part, self.path)
+            files.sync_file(self.file.fileno())
+            files.replace(self.part, self.path)
         self.file.close()  # closing it releases the lock, so another run may begin now
         sync_directory(self.path)
 
@@ -64,10 +64,10 @@ def open_alone(path: str, mode: int) -> BinaryIO:
     """Open an empty file, and lock it against other runs."""
     while True:
         with ExitStack() as on_failure:
-            descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, mode)
+            descriptor = files.open_file(path, os.O_WRONLY | os.O_CREAT, mode)
             file = on_failure.enter_context(open(descriptor, "wb"))
             try:
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                files.lock_file(descriptor)
             except BlockingIOError:
                 raise OSError(errno.EBUSY, "another run is writing it", path) from None
             with suppress(FileNotFoundError):  # try again if another run has just finished and renamed it
@@ -79,8 +79,4 @@ def open_alone(path: str, mode: int) -> BinaryIO:
 
 def sync_directory(path: str) -> None:
     """Make new names in the directory of `path` durable."""
-    descriptor = os.open(os.path.dirname(path) or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    files.sync_directory(os.path.dirname(path) or ".")

@@ -6,7 +6,6 @@ It is for passes over all keys, and takes whole batches. Keys that must be looke
 from __future__ import annotations
 
 import marshal
-import os
 import tempfile
 from array import array
 from collections import defaultdict
@@ -19,6 +18,7 @@ from gossamer.rdb.entries import Entry
 from gossamer.rdb.entry_batches import keys_of
 from gossamer.rdb.entry_times import end_times_ms
 from gossamer.rdb.key_fingerprints import KeyFingerprints
+from gossamer.system.files import read_at
 
 CHUNK_KEYS: Final = 500  # the least that a KeyLog writes at once, because each chunk takes some memory
 
@@ -52,7 +52,7 @@ class Partitions:
     def read_chunk(self, offset: int, size: int) -> bytes:
         assert self.file is not None
         try:
-            chunk = os.pread(self.file.fileno(), size, offset)
+            chunk = read_at(self.file.fileno(), size, offset)
         except OSError as error:
             raise temporary_file_error("read", error) from None
         if len(chunk) < size:

@@ -51,6 +51,7 @@ from gossamer.ops.stores.object_store import (
 )
 from gossamer.ops.stores.retries import Retries
 from gossamer.ops.stores.stores import reason_line
+from gossamer.system.local_sockets import is_local_socket
 
 ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[\w.-]*):\d{1,5}")
 FOLDER_PATTERNS: Final = ("*.rdb", "*.rdb.gz", "*.rdb.zst")
@@ -191,7 +192,7 @@ def is_server(word: str) -> bool:
     if "://" in word or word.startswith("@"):
         return True
     if os.path.exists(word):
-        return stat.S_ISSOCK(os.stat(word).st_mode)
+        return is_local_socket(word)
     hosts, _, tail = word.rpartition("@")[2].partition("/")
     if os.path.isdir(hosts) and not re.fullmatch(r"\d{1,2}", tail) and "@" not in word:
         return False  # a pattern or a missing file, in a folder that is named after a server

@@ -5,7 +5,6 @@ still the same file that was checked.
 """
 
 import errno
-import fcntl
 import os
 import re
 import shutil
@@ -18,6 +17,7 @@ from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.whole_file import sync_directory
 from gossamer.ops.files.check_rdb import CheckError
 from gossamer.persistence.aof_rewrite import lock_name
+from gossamer.system.files import lock_file, sync_file
 
 BACKUP_SUFFIX: Final = ".before-fix"
 PART_SUFFIX: Final = re.compile(r"\.\d+\.(base\.(rdb|aof)|incr\.aof)\Z")
@@ -71,7 +71,7 @@ def servers_excluded(path: str) -> Iterator[None]:
         for lock in locks:
             try:
                 # A shared lock blocks the server's exclusive one, and on NFS it needs no write permission.
-                fcntl.flock(held.enter_context(open(lock, "rb")), fcntl.LOCK_SH | fcntl.LOCK_NB)
+                lock_file(held.enter_context(open(lock, "rb")).fileno(), shared=True)
             except BlockingIOError:
                 raise CheckError(f"{path} is in use by a running server: stop it first") from None
             except OSError as error:
@@ -90,7 +90,7 @@ def cut_file(request: CutRequest, state_file: str = "") -> str:
     with open(request.path, "r+b", buffering=0) as file:
         refuse_change(request)
         file.truncate(request.keep_bytes)
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
     return kept
 
 
@@ -108,7 +108,7 @@ def copy_beside(path: str) -> str:
         with open(path, "rb") as source, open(target, "xb") as output:
             shutil.copyfileobj(source, output, 1 << 20)
             output.flush()
-            os.fsync(output.fileno())
+            sync_file(output.fileno())
     except OSError:
         if os.path.exists(target):
             os.unlink(target)

@@ -20,6 +20,7 @@ from gossamer.ops.data.dataset import now_ms
 from gossamer.ops.files.rdb_findings import FORMS, RdbFindings, content_from, scan_rdb, shown
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.format import MAGIC_REDIS, MAGIC_VALKEY, OPCODE_EOF, TYPE_MODULE_2, VERSION_WITH_CHECKSUM
+from gossamer.system import files
 
 COPY_BYTES: Final = 1 << 20
 INDENT: Final = "  "
@@ -199,7 +200,7 @@ def save_rest(file: BinaryIO, findings: RdbFindings, target: str) -> None:
         raise CheckError("nothing can be salvaged: the header is damaged, or of a newer version")
     check_change(f"write {target}")
     try:
-        descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644)
+        descriptor = files.open_file(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o644)
     except OSError as error:
         raise CheckError(f"cannot create {target}: {error.strerror}") from error
     with open(descriptor, "wb") as output:
@@ -218,7 +219,7 @@ def save_rest(file: BinaryIO, findings: RdbFindings, target: str) -> None:
         if findings.version >= VERSION_WITH_CHECKSUM:
             output.write(crc64(end, checksum).to_bytes(8, "little"))
         output.flush()
-        os.fsync(output.fileno())
+        files.sync_file(output.fileno())
     sync_directory(target)
     print_line(f"{INDENT}{number_of(findings.counts.keys, 'key')} salvaged to {target}")
 

@@ -19,6 +19,7 @@ from gossamer.ops.data.sources import Source, file_source
 from gossamer.ops.files.rdb_reading import Selection, measure_source
 from gossamer.ops.files.rdb_report import Report
 from gossamer.rdb.summary import Summary
+from gossamer.system.kind import IS_WINDOWS
 
 WORTH_SHARING_BYTES: Final = 16 << 20
 POLL_S: Final = 0.1
@@ -57,6 +58,10 @@ class SharedProgress(Progress):
 
 
 DONE: list[Any] = []  # in a worker process: the counter that all workers share
+
+
+def share_progress(done: object) -> None:
+    DONE.append(done)
 
 
 def sum_unit(unit: Unit, request: ReportRequest) -> dict[str, object]:
@@ -100,13 +105,13 @@ def summarize(sources: Sequence[Source], request: ReportRequest, progress: Progr
 def add_in_parallel(
     report: Report, units: list[Unit], total_bytes: int, request: ReportRequest, progress: Progress, jobs: int
 ) -> None:
-    context = multiprocessing.get_context("fork")
+    context = multiprocessing.get_context("spawn" if IS_WINDOWS else "fork")
     done = context.Value("d", 0)
     title = os.path.basename(units[0].path) if len({unit.path for unit in units}) == 1 else "snapshots"
     workers = min(jobs or usable_cores(), len(units))
     with (
         progress.showing(title, total_bytes),
-        ProcessPoolExecutor(workers, context, DONE.append, (done,)) as pool,
+        ProcessPoolExecutor(workers, context, share_progress, (done,)) as pool,
     ):
         names = {pool.submit(sum_unit, unit, request): unit.path for unit in units}
         try:
@@ -122,4 +127,6 @@ def add_in_parallel(
 
 def usable_cores() -> int:
     """The cores that this process may run on; all of them on systems without CPU affinity."""
+    if IS_WINDOWS:
+        return min(os.cpu_count() or 1, 61)  # the most that a process pool can wait for
     return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1

@@ -11,7 +11,6 @@ what the fields mean.
 
 from __future__ import annotations
 
-import fcntl
 import gzip
 import json
 import time
@@ -24,6 +23,7 @@ from typing import Any, BinaryIO, Final
 
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.monitor.samples import NodeSample, Sample, SystemSample
+from gossamer.system.files import lock_file
 
 READ_BYTES: Final = 1 << 16
 PACKED_READ_BYTES: Final = 1 << 10  # small: the piece in which a killed run's gzip data ends may be lost
@@ -44,7 +44,7 @@ class Recorder:
         self.is_first = True
         try:
             self.plain = path.open("ab")
-            fcntl.flock(self.plain, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(self.plain.fileno())
         except BlockingIOError:
             raise RecordingError(f"{path}: another process is recording to it") from None
         except OSError as error:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import secrets
-import select
 import sys
 import time
 from collections.abc import Iterator
@@ -18,6 +17,7 @@ from gossamer.base.text_files import UTF8_MARK
 from gossamer.ops.common.client import REPLY_LIMIT_BYTES, Connection, encode, reason_of
 from gossamer.ops.shell.reply_text import ERROR
 from gossamer.resp.reply_reader import KindReply, ReplyReader
+from gossamer.system.sockets import is_ready
 
 READ_BYTES: Final = 1 << 18
 SLOW_KINDS: Final = (b"$", b"-", b"*", b"%", b"~", b">", b"|", b"_", b"#", b",", b"(", b"=", b"!")
@@ -79,7 +79,6 @@ def load(connection: Connection, timeout_s: float) -> int:
     sock = connection.socket
     sock.setblocking(False)
     chunks = chunks_of(sys.stdin.fileno())
-    poller = select.poll()
     pending = memoryview(b"")
     at_end = False
     last_reply_s = time.monotonic()
@@ -92,8 +91,7 @@ def load(connection: Connection, timeout_s: float) -> int:
                 print("All data transferred. Waiting for the last reply...", flush=True)
                 last_reply_s = time.monotonic()
             pending = memoryview(data)
-        poller.register(sock, select.POLLIN | (select.POLLOUT if pending else 0))
-        poller.poll(1000)
+        is_ready(sock, 1.0, writes=bool(pending))
         try:
             if pending:
                 pending = pending[sock.send(pending) :]

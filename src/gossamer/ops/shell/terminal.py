@@ -22,6 +22,7 @@ from prompt_toolkit.lexers import Lexer
 from gossamer.base.quoting import quote
 from gossamer.ops.shell import command_help
 from gossamer.ops.shell.command_help import typed_words
+from gossamer.system.files import open_file
 
 SECRETS: Final = ("auth", "requirepass", "setuser", "hello", "migrate", "key-file-pass", "sentinel-pass")
 
@@ -115,8 +116,8 @@ class LineHistory(History):
         if any(secret in string.lower() for secret in SECRETS):
             return
         with suppress(OSError):  # the shell also works without a history
-            descriptor = os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
-            with open(descriptor, "a", encoding="utf-8") as file:
+            descriptor = open_file(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+            with open(descriptor, "a", encoding="utf-8", newline="\n") as file:
                 file.write(string + "\n")
 
 

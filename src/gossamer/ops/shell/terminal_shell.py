@@ -6,12 +6,10 @@ module imports only what the first prompt needs.
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
 import sys
-import termios
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word
@@ -19,9 +17,10 @@ from gossamer.ops.common.console import printable
 from gossamer.ops.shell.reply_text import INTEGER, STANDARD, STRING
 from gossamer.ops.shell.shell import Failed, Shell, ShellOptions, print_error
 from gossamer.resp.reply_reader import NOTHING, KindReply
+from gossamer.system.signals import INTERRUPT_CHECK_S
+from gossamer.system.terminal import terminal_flags
 
 LOOKUP_TIMEOUT_S: Final = 0.5
-INTERRUPT_CHECK_S: Final = 0.2
 SCAN_ROUNDS: Final = 5
 SCAN_COUNT: Final = 500
 FOUND_MAX: Final = 50
@@ -42,12 +41,13 @@ class TerminalShell(Shell):
         if data.count(b"\n") < lines:
             super().write(data)
             return
-        import shlex
         import subprocess
+
+        from gossamer.system.programs import split_command
 
         sys.stdout.flush()
         try:
-            subprocess.run(shlex.split(os.environ.get("PAGER") or "less -FRX"), input=data, check=False)
+            subprocess.run(split_command(os.environ.get("PAGER") or "less -FRX"), input=data, check=False)
         except (OSError, ValueError):
             super().write(data)
 
@@ -116,19 +116,6 @@ class TerminalShell(Shell):
         return ask(f"{reason} on {self.address}: are you sure? (yes/no) ").strip().lower() in ("y", "yes")
 
 
-@contextlib.contextmanager
-def terminal_flags(on: int = 0, off: int = 0) -> Iterator[None]:
-    """Change local modes of the terminal within a block."""
-    before = termios.tcgetattr(sys.stdin)
-    changed = [*before]
-    changed[3] = (changed[3] | on) & ~off
-    try:
-        termios.tcsetattr(sys.stdin, termios.TCSANOW, changed)
-        yield
-    finally:
-        termios.tcsetattr(sys.stdin, termios.TCSANOW, before)
-
-
 def run_terminal(options: ShellOptions) -> int:
     """Read lines until the user leaves. Returns the exit status.
 
@@ -138,7 +125,7 @@ def run_terminal(options: ShellOptions) -> int:
     options.follows = True
     shell = TerminalShell(options)
     shell.open_quietly()
-    with terminal_flags(off=termios.ECHO | termios.ICANON | termios.ISIG | termios.IEXTEN):
+    with terminal_flags(off="ECHO ICANON ISIG IEXTEN"):
         shell.write(shell.prompt().encode("utf-8", "surrogateescape"))
         try:
             from gossamer.ops.shell.terminal import line_reader, read_answer
@@ -166,7 +153,7 @@ def read_lines(
     while True:
         try:
             line = read_line(shell.prompt())
-            with terminal_flags(on=termios.ISIG):
+            with terminal_flags(on="ISIG"):
                 try:
                     if shell.is_confirmed(line, answer) and not shell.run_line(os.fsencode(line)):
                         return 0

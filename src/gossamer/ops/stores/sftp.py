@@ -10,14 +10,14 @@ from __future__ import annotations
 import io
 import os
 import re
-import select
-import shlex
+import socket
 import stat
 import subprocess
 import tempfile
 import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import IO, Final, TypeVar
 
 from gossamer.ops.common.console import print_error
@@ -25,6 +25,8 @@ from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.suppress import SuppressIf, cleanup_on_error
 from gossamer.ops.common.whole_file import INCOMPLETE
 from gossamer.ops.stores.retries import Retries, TemporaryFailure
+from gossamer.system.files import read_at
+from gossamer.system.programs import split_command, start_connected
 
 INIT, VERSION = 1, 2
 OPEN, CLOSE, READ, WRITE, OPENDIR, READDIR, REMOVE, MKDIR, RMDIR, STAT = 3, 4, 5, 6, 11, 12, 13, 14, 15, 17
@@ -113,8 +115,8 @@ class Answer:
         return self
 
 
-def end_process(process: subprocess.Popen[bytes], errors: IO[bytes]) -> None:
-    with process, errors:
+def end_process(process: subprocess.Popen[bytes], sock: socket.socket, errors: IO[bytes]) -> None:
+    with process, sock, errors:
         process.kill()
 
 
@@ -125,16 +127,12 @@ class Channel:
         self.host = host
         self.errors = tempfile.TemporaryFile()
         try:
-            process = subprocess.Popen(
-                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.errors, bufsize=0
-            )
+            process, self.socket = start_connected(command, self.errors)
         except OSError as error:
             self.errors.close()
             raise SftpFailure(f"cannot run {command[0]}: {error.strerror}") from None
-        self.close = weakref.finalize(self, end_process, process, self.errors)
-        assert process.stdin is not None and process.stdout is not None
-        self.output, self.input = process.stdin.fileno(), process.stdout.fileno()
-        os.set_blocking(self.output, False)
+        self.close = weakref.finalize(self, end_process, process, self.socket, self.errors)
+        self.socket.settimeout(SILENCE_S)
         with cleanup_on_error(self.close):
             self.start()
 
@@ -157,31 +155,29 @@ class Channel:
             raise SftpFailure(f"{self.host} does not speak SFTP")
 
     def messages(self) -> list[str]:
-        printed = os.pread(self.errors.fileno(), 1 << 16, 0).decode("utf-8", "replace")
+        printed = read_at(self.errors.fileno(), 1 << 16, 0).decode("utf-8", "replace")
         return [line for line in printed.splitlines() if line.strip()]
 
-    def wait(self, descriptor: int, event: int) -> None:
-        poller = select.poll()
-        poller.register(descriptor, event)
-        if not poller.poll(SILENCE_S * 1000):
-            raise ConnectionLost(f"{self.host} did not answer for {SILENCE_S:.0f} s")
+    def transfer(self, call: Callable[[], T]) -> T:
+        """The result of a send or a receive. Raises ConnectionLost."""
+        try:
+            if result := call():
+                return result
+        except TimeoutError:
+            raise ConnectionLost(f"{self.host} did not answer for {SILENCE_S:.0f} s") from None
+        except ConnectionError:
+            pass  # ssh has exited without reading everything
+        raise ConnectionLost(f"the connection to {self.host} ended")
 
     def send(self, kind: int, body: bytes) -> None:
         rest = text(bytes([kind]) + body)
         while rest:
-            self.wait(self.output, select.POLLOUT)
-            try:
-                rest = rest[os.write(self.output, rest) :]
-            except BrokenPipeError:
-                raise ConnectionLost(f"the connection to {self.host} ended") from None
+            rest = rest[self.transfer(partial(self.socket.send, rest)) :]
 
     def exactly(self, size: int) -> bytes:
         data = b""
         while len(data) < size:
-            self.wait(self.input, select.POLLIN)
-            if not (more := os.read(self.input, size - len(data))):
-                raise ConnectionLost(f"the connection to {self.host} ended")
-            data += more
+            data += self.transfer(partial(self.socket.recv, size - len(data)))
         return data
 
     def receive(self) -> Answer:
@@ -206,7 +202,7 @@ class SftpClient:
     """The files of one server, for one thread at a time."""
 
     def __init__(self, user: str, host: str, port: int | None, retries: Retries) -> None:
-        command = shlex.split(os.environ.get("GOSSAMER_SSH") or "ssh")
+        command = split_command(os.environ.get("GOSSAMER_SSH") or "ssh")
         command += [word for option in SSH_OPTIONS for word in ("-o", option)]
         command += [*(["-p", str(port)] if port else []), *(["-l", user] if user else [])]
         self.command = [*command, "-s", "--", host, "sftp"]

@@ -38,6 +38,7 @@ from gossamer.ops.stores.object_store import (
 )
 from gossamer.ops.stores.retries import Retries
 from gossamer.ops.stores.sftp import ABSENT, RMDIR, SftpClient, SftpFailure, SftpFile, SftpUpload
+from gossamer.system.files import make_private_directory, open_file
 
 SMALL_BYTES: Final = 1 << 18  # an upload that even a slow link completes within the read timeout
 # Likely mistakes, not local folders: locations as scp and restic write them, a URL that lost a slash, and a ~ that no
@@ -194,10 +195,10 @@ class Store:
 
 def make_folder(path: Path) -> bool:
     """Create a folder and its parents, durably. Returns False if it exists."""
-    if not path.parent.exists():
+    if path.parent != path and not path.parent.exists():  # a missing drive is its own parent
         make_folder(path.parent)
     try:
-        path.mkdir(0o700)
+        make_private_directory(str(path))
     except FileExistsError:
         return False
     sync_directory(str(path))
@@ -214,7 +215,7 @@ class Folder:
         return WholeFile(path, 0o600)
 
     def open(self, name: str) -> Readable:
-        return open(self.root / name, "rb", buffering=0)
+        return open(self.root / name, "rb", buffering=0, opener=open_file)
 
     def claim(self, folder: str) -> bool:
         return make_folder(self.root / folder)

@@ -15,7 +15,8 @@ from gossamer.base.errors import ConfigError
 from gossamer.cluster.nodes import State
 from gossamer.cluster.nodes_file import read_file
 from gossamer.server.host import Host
-from gossamer.server.process.system import IS_POSIX, OPEN_FLAGS, lock_file
+from gossamer.system.files import lock_file, open_file, replace
+from gossamer.system.kind import IS_WINDOWS
 
 
 @final
@@ -31,7 +32,7 @@ class NodesFile:
     def load(self, now_ms: i64) -> State | None:
         """Lock the file and read it. Raises ConfigError."""
         try:
-            self.descriptor = os.open(self.name, os.O_WRONLY | os.O_CREAT | OPEN_FLAGS, 0o644)
+            self.descriptor = open_file(self.name, os.O_WRONLY | os.O_CREAT, 0o644)
             lock_file(self.descriptor)
             with io.FileIO(self.name) as file:  # the test kit's user may have mocked open()
                 text = file.read()
@@ -47,7 +48,7 @@ class NodesFile:
     def write(self, text: bytes, durable: bool) -> None:
         """Replace the content. With `durable` it is on disk on return, otherwise after sync(). Raises OSError."""
         temporary = f"{self.name}.tmp-{os.getpid()}"
-        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | OPEN_FLAGS, 0o644)
+        descriptor = open_file(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o644)
         try:
             lock_file(descriptor)
             rest = memoryview(text)
@@ -56,17 +57,15 @@ class NodesFile:
                 rest = rest[taken:]
             if durable:
                 self.host.sync(descriptor)
-            if IS_POSIX:
-                os.replace(temporary, self.name)
+            if IS_WINDOWS:  # only some of its file systems can replace an open file
+                self.is_behind = False
+                self.unlock()
+            replace(temporary, self.name)
         except BaseException:
             os.close(descriptor)
             os.unlink(temporary)
             raise
         self.unlock()
-        if not IS_POSIX:  # Windows neither renames nor replaces an open file
-            os.close(descriptor)
-            os.replace(temporary, self.name)
-            descriptor = os.open(self.name, os.O_WRONLY | OPEN_FLAGS)
         self.descriptor = descriptor  # the lock moves to the new file
         self.is_behind = not durable
         if durable:

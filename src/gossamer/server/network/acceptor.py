@@ -20,7 +20,7 @@ from gossamer.server.network.certificate_reload import CertificateReload
 from gossamer.server.network.connection import FREE_REPLY_BYTES, TlsError, Transport, adopt
 from gossamer.server.network.output_limits import OutputLimits
 from gossamer.server.network.tcp_options import has_inherited, tune
-from gossamer.server.process.system import UNIX_FAMILY
+from gossamer.system.local_sockets import UNIX_FAMILY
 
 DESCRIPTORS_RESERVED: Final = 32
 # Connections beyond maxclients (member_places.py): the most, and how many fit into the reserved descriptors.

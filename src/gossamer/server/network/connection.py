@@ -535,7 +535,7 @@ class Connection(ClientEndpoint):
         before: i64 = self.unsent.size
         try:
             if self.has_sendmsg:
-                self.unsent.write_gathered(self.socket.sendmsg)
+                self.unsent.write_gathered(self.socket.sendmsg)  # type: ignore[attr-defined,unused-ignore]
             else:
                 self.unsent.write(self.socket.send)
         except (BlockingIOError, InterruptedError):

@@ -3,13 +3,13 @@
 import errno
 import os
 import socket
-import stat
 from collections.abc import Callable
 from typing import Final, cast
 
 from gossamer.base.errors import GossamerError
 from gossamer.server.network.endpoint import Endpoint
-from gossamer.server.process.system import UNIX_FAMILY
+from gossamer.system.local_sockets import UNIX_FAMILY, is_local_socket, listen_local
+from gossamer.system.sockets import allow_rebinding
 
 ACCEPTS_PER_ITERATION: Final = 1000
 BARE_SOCKET: Final = socket.SocketType  # the base class of socket.socket, written in C
@@ -108,7 +108,7 @@ def listen_tcp(host: str, port: int, backlog: int, ipv6: bool) -> socket.socket:
     """A non-blocking TCP listening socket."""
     sock = socket.socket(socket.AF_INET6 if ipv6 else socket.AF_INET, socket.SOCK_STREAM)
     try:
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        allow_rebinding(sock)
         if ipv6:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         sock.setblocking(False)
@@ -153,21 +153,14 @@ def listen_addresses(binds: list[str], port: int, backlog: int) -> list[socket.s
 def listen_unix(path: str, permissions: int, backlog: int) -> socket.socket:
     """A listening unix socket; a stale socket file is removed first."""
     try:
-        if stat.S_ISSOCK(os.stat(path).st_mode):
+        if is_local_socket(path):
             os.unlink(path)
     except FileNotFoundError:
         pass
-    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        sock.setblocking(False)
-        sock.bind(path)
-        if permissions:
-            os.chmod(path, permissions)
-        sock.listen(backlog)
+        return listen_local(path, permissions, backlog)
     except OSError as error:
-        sock.close()
         raise ListenError(f"Failed opening Unix socket: bind: {error.strerror}") from error
-    return sock
 
 
 def set_group(path: str, group: str) -> None:

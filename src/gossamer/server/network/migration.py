@@ -6,8 +6,6 @@ Invariants: at most TARGETS_MAX are kept, none longer than IDLE_S after its last
 returns or raises within the timeout that it was given.
 """
 
-import errno
-import select
 import socket
 import time
 from typing import Any, Final, final
@@ -22,6 +20,7 @@ from gossamer.engine.observation.info_values import InfoFields
 from gossamer.server.host import target_of
 from gossamer.server.network.connection import TlsError
 from gossamer.server.network.resolver import Resolver
+from gossamer.system.sockets import CONNECTING, is_ready
 
 TARGETS_MAX: Final = 64
 IDLE_S: Final = 10
@@ -161,10 +160,8 @@ def connect(sock: socket.socket, address: Any, timeout_s: float) -> None:
     """Connect, or raise OSError. As in Redis, a refused connection is detected only by the first write."""
     sock.setblocking(False)
     error = sock.connect_ex(address)
-    if error == errno.EINPROGRESS:
-        poller = select.poll()
-        poller.register(sock, select.POLLOUT)
-        if not poller.poll(timeout_s * 1000):
+    if error in CONNECTING:
+        if not is_ready(sock, timeout_s, reads=False, writes=True):
             raise TimeoutError
     elif error != 0:
         raise OSError(error, "connect")

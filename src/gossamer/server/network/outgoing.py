@@ -22,6 +22,7 @@ from gossamer.server.network.listener import printable_address
 from gossamer.server.network.poller import READ, WRITE
 from gossamer.server.network.resolver import POLL_MS, family_of
 from gossamer.server.network.send_queue import SendQueue
+from gossamer.system.sockets import error_text
 
 OUTGOING_READ_BYTES: Final = 64 * 1024
 
@@ -145,7 +146,7 @@ class OutgoingConnection(Endpoint):
         assert sock is not None
         error_number = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if error_number:
-            self.lose(os.strerror(error_number))
+            self.lose(error_text(error_number))
             return False
         self.connected = True
         if self.tls is None:

@@ -6,6 +6,9 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
+from gossamer.system.kind import IS_WINDOWS
+from gossamer.system.sockets import select_many
+
 READ: Final = 1  # the values of EPOLLIN and EPOLLOUT
 WRITE: Final = 4
 EVENTS_MAX: Final = 256  # per iteration
@@ -85,6 +88,33 @@ class SelectorPoller(Poller):
         self.selector.close()
 
 
+class SelectPoller(Poller):
+    """The poller for Windows, where the standard library's takes at most 512 sockets."""
+
+    def __init__(self) -> None:
+        self.masks: dict[int, int] = {}
+
+    def set(self, descriptor: int, mask: int, known: bool) -> None:
+        self.masks[descriptor] = mask
+
+    def remove(self, descriptor: int) -> None:
+        del self.masks[descriptor]
+
+    def poll(self, timeout_s: float) -> list[tuple[int, int]]:
+        readers = [descriptor for descriptor, mask in self.masks.items() if mask & READ]
+        writers = [descriptor for descriptor, mask in self.masks.items() if mask & WRITE]
+        readable, writable = select_many(readers, writers, timeout_s)
+        ready = {descriptor: READ for descriptor in readable}
+        for descriptor in writable:
+            ready[descriptor] = ready.get(descriptor, 0) | WRITE
+        return list(ready.items())
+
+    def close(self) -> None:
+        self.masks.clear()
+
+
 def new_poller() -> Poller:
     """The best poller of this system."""
+    if IS_WINDOWS:
+        return SelectPoller()
     return EpollPoller() if hasattr(select, "epoll") else SelectorPoller()

@@ -13,7 +13,7 @@ from mypy_extensions import i64
 from gossamer.config.settings import Settings
 from gossamer.engine.memory import MemoryAccount
 from gossamer.keyspace.defrag import Defragmenter
-from gossamer.server.process.system import resident_bytes
+from gossamer.system.resources import resident_bytes
 
 WORTHWHILE_BYTES: Final = 2 << 20
 PAUSE_FACTOR: Final = 50  # trimming takes at most 1/50 of the server's time

@@ -14,8 +14,10 @@ from gossamer.base.processes import (
     Processes,
 )
 from gossamer.server.process.oom_score import OomScore
-from gossamer.server.process.system import nonblocking_pipe
 from gossamer.server.process.title import ProcessTitle
+from gossamer.system.processes import exit_code, fork, kill_child
+from gossamer.system.resources import open_files_max
+from gossamer.system.signals import nonblocking_pipe, signals_named
 
 PR_SET_PDEATHSIG: Final = 1  # prctl(2)
 
@@ -41,7 +43,7 @@ class SystemProcesses(Processes):
         parent_id = os.getpid()
         reader, writer = nonblocking_pipe()
         try:
-            process_id = os.fork()
+            process_id = fork()
         except OSError:
             os.close(reader)
             os.close(writer)
@@ -67,14 +69,13 @@ class SystemProcesses(Processes):
 
     def exit_status(self, process_id: i64) -> i64 | None:
         try:
-            ended, status = os.waitpid(int(process_id), os.WNOHANG)
+            code = exit_code(int(process_id))
         except ChildProcessError:
             return 255
-        if not ended:
+        if code is None:
             return None
         self.read_copied_bytes()
-        code = os.waitstatus_to_exitcode(status)
-        return CANCELLED_STATUS if code == -signal.SIGUSR1 else code
+        return CANCELLED_STATUS if -code in signals_named("SIGUSR1") else code
 
     def read_copied_bytes(self) -> None:
         """Read the copy-on-write size that the exited child reported."""
@@ -97,11 +98,7 @@ class SystemProcesses(Processes):
 
     def kill(self, process_id: i64) -> None:
         self.close_pipe()
-        try:
-            os.kill(int(process_id), signal.SIGKILL)
-            os.waitpid(int(process_id), 0)
-        except (ChildProcessError, ProcessLookupError):
-            return
+        kill_child(int(process_id))
 
 
 def end_with(parent_id: int) -> None:
@@ -123,7 +120,7 @@ def close_sockets(kept: int = -1) -> None:
     try:
         descriptors = [int(name) for name in os.listdir(listing) if int(name) > 2]
     except OSError:
-        descriptors = list(range(3, os.sysconf("SC_OPEN_MAX")))
+        descriptors = list(range(3, open_files_max()))
     for descriptor in descriptors:
         try:
             if descriptor != kept and stat.S_ISSOCK(os.fstat(descriptor).st_mode):

@@ -6,7 +6,6 @@ Finally the default action ends the process, with its core file and exit status.
 """
 
 import contextlib
-import ctypes
 import faulthandler
 import os
 import signal
@@ -18,20 +17,11 @@ from gossamer.base import build
 from gossamer.engine.clients.listing import client_line
 from gossamer.engine.engine import Engine
 from gossamer.server.log import Log
+from gossamer.system.fatal_signals import FatalSignals, write_native_stack
+from gossamer.system.files import open_file
+from gossamer.system.kind import system_name
 
-FATAL: Final = (signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGABRT)
-FRAMES_MAX: Final = 100
-STACK_BYTES: Final = 1 << 20
-REPORT_MAX_S: Final = 10  # after this, SIGALRM ends the process
 REOPEN_MS: Final = 1000  # a log may be rotated
-
-HANDLER: Final = ctypes.CFUNCTYPE(None, ctypes.c_int)
-
-
-class SignalStack(ctypes.Structure):
-    """stack_t"""
-
-    _fields_ = (("place", ctypes.c_void_p), ("flags", ctypes.c_int), ("size", ctypes.c_size_t))
 
 
 class CrashReport:
@@ -43,9 +33,7 @@ class CrashReport:
         self.descriptor = -1
         self.reopened_ms = 0
         self.last_iteration_ms = 0
-        self.library = ctypes.CDLL(None, use_errno=True)
-        self.handler = HANDLER(self.on_signal)
-        self.stack = ctypes.create_string_buffer(STACK_BYTES)
+        self.signals = FatalSignals(self.on_signal)
 
     # -- crashes ------------------------------------------------------------------------------------------
 
@@ -56,22 +44,14 @@ class CrashReport:
         self.configure()
 
     def configure(self) -> None:
-        faulthandler.disable()
-        enabled = self.engine.config.settings.crash_log_enabled
-        for number in FATAL:
-            self.library.signal(int(number), self.handler if enabled else None)
         self.reopen()  # the watchdog writes there too
-        if enabled:
-            if self.descriptor >= 0:
-                faulthandler.enable(self.descriptor)
-            stack_address = ctypes.cast(self.stack, ctypes.c_void_p).value
-            self.library.sigaltstack(ctypes.byref(SignalStack(stack_address, 0, STACK_BYTES)), None)
+        self.signals.configure(self.engine.config.settings.crash_log_enabled, self.descriptor)
 
     def reopen(self) -> None:
         """Point faulthandler's descriptor at the current log file."""
         try:
-            flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
-            opened = os.open(self.log.path, flags, 0o644) if self.log.path else os.dup(1)
+            flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT
+            opened = open_file(self.log.path, flags, 0o644) if self.log.path else os.dup(1)
         except OSError:
             return  # the log cannot be opened now; keep the old descriptor
         if self.descriptor < 0:
@@ -81,30 +61,24 @@ class CrashReport:
             os.close(opened)
 
     def on_signal(self, number: int) -> None:
-        """The second handler. Whatever fails here, the signal still ends the process."""
-        signal.alarm(REPORT_MAX_S)  # a crash inside malloc may leave its lock held forever
-        self.library.signal(number, None)  # libc's signal(): Python's works only in the main thread
+        """The second handler."""
         self.log.warning(
             f"Gossamer {__version__} crashed by signal: {number} ({signal.Signals(number).name})"
         )
         for line in self.crash_context():
             self.log.warning(line)
         self.log.warning("Stack of the machine code (addr2line -f -e FILE OFFSET names a function):")
-        with contextlib.suppress(Exception):
-            frames = (ctypes.c_void_p * FRAMES_MAX)()
-            count = self.library.backtrace(frames, FRAMES_MAX)
-            self.library.backtrace_symbols_fd(frames, count, self.descriptor)
+        write_native_stack(self.descriptor)
         self.log.warning(
             "End of the crash report. Please send all of it, from 'Fatal Python error' on, with what you did."
         )
-        os.kill(os.getpid(), number)
 
     def crash_context(self) -> list[str]:
         """Version, mode, and the running command and client. Arguments are omitted: they may be secret."""
         engine = self.engine
         lines = [
             f"version={__version__}, mode={build.mode()}, compat={engine.limits.compat.name}, "
-            f"python={sys.version.split()[0]}, system={' '.join(os.uname()[0:3:2])}, pid={os.getpid()}"
+            f"python={sys.version.split()[0]}, system={system_name()}, pid={os.getpid()}"
         ]
         client = engine.loop_state.running
         if client is None:

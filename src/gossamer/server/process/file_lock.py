@@ -5,15 +5,13 @@ exclusive locks. A lock file is never removed: a second one of the same name cou
 """
 
 import os
-import sys
 import time
 import weakref
 from collections.abc import Callable
 
-from gossamer.server.process.system import IS_POSIX, OPEN_FLAGS
+from gossamer.system.files import lock_file, open_file, unlock_file
 
 POLL_S = 0.01
-WINDOWS_OFFSET = 1 << 30  # Windows blocks reads of locked bytes, so lock far beyond the end
 
 
 class FileLock:
@@ -30,16 +28,16 @@ class FileLock:
         if self.closer is not None:
             return True
         try:
-            descriptor = os.open(self.path, os.O_RDWR | os.O_CREAT | OPEN_FLAGS, 0o644)
+            descriptor = open_file(self.path, os.O_RDWR | os.O_CREAT, 0o644)
         except PermissionError:  # another user's file can still be locked
-            descriptor = os.open(self.path, os.O_RDONLY | os.O_CREAT | OPEN_FLAGS, 0o644)
+            descriptor = open_file(self.path, os.O_RDONLY | os.O_CREAT, 0o644)
         closer = weakref.finalize(self, os.close, descriptor)
         closer.atexit = False
         self.descriptor, self.closer = descriptor, closer
         if not self.shared:
             EXCLUSIVE.add(self)
         try:
-            flock(descriptor, "LOCK_SH" if self.shared else "LOCK_EX")
+            lock_file(descriptor, self.shared)
         except OSError as error:
             self.close()
             if isinstance(error, BlockingIOError | PermissionError):
@@ -54,26 +52,13 @@ class FileLock:
     def release(self) -> None:
         """Release the lock. A shared lock lasts until forked children have released it too."""
         if self.closer is not None and not self.shared:
-            flock(self.descriptor, "LOCK_UN")  # a child that is just starting has a copy of the descriptor
+            unlock_file(self.descriptor)  # a child that is just starting has a copy of the descriptor
         self.close()
 
     def close(self) -> None:
         closer, self.closer = self.closer, None
         if closer is not None and closer.detach():  # closer() would do nothing in an atexit handler
             os.close(self.descriptor)
-
-
-def flock(descriptor: int, operation: str) -> None:
-    """flock(2) without waiting. Windows has exclusive locks only."""
-    if sys.platform == "win32":
-        import msvcrt
-
-        os.lseek(descriptor, WINDOWS_OFFSET, os.SEEK_SET)
-        msvcrt.locking(descriptor, msvcrt.LK_UNLCK if operation == "LOCK_UN" else msvcrt.LK_NBLCK, 1)
-    elif IS_POSIX:
-        import fcntl
-
-        fcntl.flock(descriptor, getattr(fcntl, operation) | fcntl.LOCK_NB)
 
 
 def is_free(path: str, shared: bool = False) -> bool:

@@ -30,7 +30,7 @@ class SystemPipe(ChildPipe):
         self.reader: int = -1
         self.writer: int = -1
         self.reader, self.writer = os.pipe()
-        os.set_blocking(self.reader, False)
+        os.set_blocking(self.reader, False)  # type: ignore[attr-defined,unused-ignore]
 
     def write(self, data: bytes) -> None:
         if self.reader >= 0:

@@ -11,7 +11,10 @@ import sys
 from collections.abc import Callable
 
 from gossamer.server.network.endpoint import Endpoint
-from gossamer.server.process.system import nonblocking_pipe
+from gossamer.system.kind import IS_WINDOWS, refusal
+from gossamer.system.local_sockets import UNIX_FAMILY
+from gossamer.system.processes import detach, set_suspended
+from gossamer.system.signals import STOP_SIGNALS, WakeupPipe, signals_named
 
 DEFAULT_PID_FILE = b"/var/run/gossamer.pid"
 
@@ -26,6 +29,8 @@ class Launch:
 
     def problem(self) -> str:
         """Why the process cannot be restarted, or empty."""
+        if IS_WINDOWS:
+            return refusal("replacing a running process")
         if os.access(self.executable, os.X_OK) and os.path.isdir(self.directory):
             return ""
         return f"no permission to run {self.executable} in {self.directory}"
@@ -39,21 +44,7 @@ class Launch:
 
 def daemonize() -> None:
     """Continue in a child with its own session. The parent relays its standard error, and exits at release_parent()."""
-    sys.stdout.flush()
-    reading, writing = os.pipe()
-    if os.fork() != 0:
-        os.close(writing)
-        while output := os.read(reading, 4096):
-            if output.endswith(b"\0"):
-                os._exit(0)
-            os.write(2, output)
-        os.write(2, b"gossamer: the server did not start; see its logfile, or start it without daemonize\n")
-        os._exit(1)
-    os.setsid()
-    os.close(reading)
-    os.dup2(writing, 2)
-    if writing > 2:
-        os.close(writing)
+    detach(2, b"\0", b"gossamer: the server did not start; see its logfile, or start it without daemonize\n")
     silence((0, 1))
 
 
@@ -90,25 +81,6 @@ def remove_file(path: bytes) -> None:
         return
 
 
-def grant_descriptors(wanted: int) -> int:
-    """Raise the open file limit to `wanted`, or as far as the system allows; returns the result."""
-    try:
-        import resource
-    except ImportError:  # Windows has no such limit to raise
-        return wanted
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft >= wanted or soft == resource.RLIM_INFINITY:
-        return wanted
-    granted = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
-    for limits in ((wanted, max(wanted, hard)), (granted, hard)):
-        try:
-            resource.setrlimit(resource.RLIMIT_NOFILE, limits)
-        except (OSError, ValueError):
-            continue  # beyond the hard limit, which only root may raise
-        return limits[0]
-    return soft
-
-
 def supervisor_of(mode: bytes) -> str:
     """The supervisor according to `supervised`: "upstart", "systemd", or "" for none."""
     if mode == b"auto":
@@ -128,7 +100,7 @@ def notify_supervisor(supervisor: str, message: str) -> bool:
     if supervisor == "upstart":
         if "READY=1" in message:
             os.environ.pop("UPSTART_JOB", None)
-            os.kill(os.getpid(), signal.SIGSTOP)
+            set_suspended(os.getpid(), True)
         return True
     address = os.environ.get("NOTIFY_SOCKET", "")
     if supervisor != "systemd" or not address.startswith(("/", "@")):
@@ -136,7 +108,7 @@ def notify_supervisor(supervisor: str, message: str) -> bool:
     if address.startswith("@"):
         address = "\0" + address[1:]
     try:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
+        with socket.socket(UNIX_FAMILY, socket.SOCK_DGRAM) as channel:
             channel.sendto(message.encode(), address)
     except OSError:
         return False
@@ -152,30 +124,22 @@ class Signals(Endpoint):
 
     def __init__(self, on_stop: Callable[[str], None]) -> None:
         self.on_stop = on_stop
-        self.descriptor, self.writer = nonblocking_pipe()
-        for number in (signal.SIGTERM, signal.SIGINT):
+        self.pipe = WakeupPipe()
+        self.descriptor = self.pipe.descriptor
+        for number in STOP_SIGNALS:
             signal.signal(number, ignore)
-        signal.signal(signal.SIGHUP, signal.SIG_IGN)
-        signal.signal(signal.SIGPIPE, signal.SIG_IGN)
-        signal.set_wakeup_fd(self.writer, warn_on_full_buffer=False)
+        for number in signals_named("SIGHUP", "SIGPIPE"):
+            signal.signal(number, signal.SIG_IGN)
 
     def on_readable(self) -> None:
-        try:
-            numbers = os.read(self.descriptor, 4096)
-        except BlockingIOError:
-            return
-        for number in numbers:
-            if number in (signal.SIGTERM, signal.SIGINT):
+        for number in self.pipe.take():
+            if number in STOP_SIGNALS:
                 signal.signal(signal.SIGINT, signal.SIG_DFL)
                 self.on_stop(signal.Signals(number).name)
 
     def take_stop_request(self) -> bool:
         """Whether SIGTERM or SIGINT has arrived, for a caller that blocks the event loop and will exit."""
-        try:
-            numbers = os.read(self.descriptor, 4096)
-        except BlockingIOError:
-            return False
-        return any([number in (signal.SIGTERM, signal.SIGINT) for number in numbers])
+        return any([number in STOP_SIGNALS for number in self.pipe.take()])
 
     def remove_on_interrupt(self, path: str) -> None:
         """The final save is about to write this file: remove it if a SIGINT ends the process."""
@@ -196,8 +160,7 @@ class Signals(Endpoint):
         """The process is about to end: from now on a second SIGTERM does not change its exit status."""
         restore_signals()
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
-        os.close(self.descriptor)
-        os.close(self.writer)
+        self.pipe.close()
 
 
 def run_signal_handlers() -> None:
@@ -212,5 +175,5 @@ def ignore(number: int, frame: object) -> None:
 def restore_signals() -> None:
     """Restore default signal handling: for a SIGINT during shutdown, and so that signals can kill a child."""
     signal.set_wakeup_fd(-1)
-    for number in (signal.SIGTERM, signal.SIGINT):
+    for number in STOP_SIGNALS:
         signal.signal(number, signal.SIG_DFL)

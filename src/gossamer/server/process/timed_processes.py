@@ -1,7 +1,6 @@
 """Measures fork time and child progress, for INFO and the latency monitor."""
 
 import os
-import signal
 from typing import final
 
 from mypy_extensions import i64
@@ -10,6 +9,7 @@ from gossamer.base.processes import Job, Processes
 from gossamer.engine.engine import Engine
 from gossamer.engine.observation.info_values import INFO_PERSISTENCE
 from gossamer.server.process.child_progress import ChildProgress
+from gossamer.system.processes import set_suspended
 
 
 @final
@@ -35,7 +35,7 @@ class TimedProcesses(Processes):
             self.engine.backends.log.notice(
                 "The process stops until somebody continues it (DEBUG PAUSE-AFTER-FORK)."
             )
-            os.kill(os.getpid(), signal.SIGSTOP)
+            set_suspended(os.getpid(), True)
         now_us: i64 = clock.now_us()
         self.engine.statistics.forks += 1
         self.engine.statistics.latest_fork_us = now_us - started_us

@@ -12,6 +12,8 @@ import os
 import sys
 from typing import TYPE_CHECKING, Final
 
+from gossamer.system.kind import IS_WINDOWS
+
 if TYPE_CHECKING:
     from gossamer.config.config import Config
 
@@ -61,6 +63,8 @@ def server_mode(config: Config) -> bytes:
 
 def title_memory() -> tuple[int, int]:
     """The address and size of the memory for a title; zeros if it cannot be found."""
+    if IS_WINDOWS:  # under Wine, /proc describes another process
+        return 0, 0
     try:
         with open("/proc/self/stat", "rb") as file:
             # Skip the name, which is in parentheses and may contain anything.

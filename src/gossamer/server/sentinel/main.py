@@ -19,9 +19,9 @@ from gossamer.server.main import announce, read_configuration, refuse_start, set
 from gossamer.server.network.listener import ListenError
 from gossamer.server.process.lifecycle import Lifecycle
 from gossamer.server.process.process import notify_supervisor, release_parent
-from gossamer.server.process.system import resident_bytes
 from gossamer.server.process.title import ProcessTitle
 from gossamer.server.sentinel.server import SentinelServer
+from gossamer.system.resources import resident_bytes
 
 ROLE_LETTER: Final = "X"
 HELP: Final = """Usage: gossamer sentinel sentinel.conf [--directive value ...]

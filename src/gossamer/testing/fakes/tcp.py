@@ -5,14 +5,14 @@ from __future__ import annotations
 import socketserver
 import threading
 
-from gossamer.server.process.system import IS_POSIX
+from gossamer.system.sockets import REUSES_ADDRESS
 from gossamer.testing.fakes.server import FakeServer, Version
 
 
 class TcpFakeServer(socketserver.ThreadingTCPServer):
     """Serves requests as soon as it is activated; serve_forever() only waits for shutdown()."""
 
-    allow_reuse_address = IS_POSIX
+    allow_reuse_address = REUSES_ADDRESS
     server_address: tuple[str, int]
 
     def __init__(

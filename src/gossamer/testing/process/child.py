@@ -18,7 +18,8 @@ from typing import IO, Any
 
 from gossamer.server.host import AddTimer, Host
 from gossamer.server.main import run
-from gossamer.testing.process.server import LOG_FILE, SEED_VARIABLE
+from gossamer.system.processes import Parent
+from gossamer.testing.process.server import LOG_FILE, SEED_VARIABLE, STOP_VARIABLE
 from gossamer.testing.runtime.host import Directory
 from gossamer.testing.transport.ports import Ports
 
@@ -36,7 +37,8 @@ class TestHost(Host):
         self.details = details
         self.as_json = as_json
         self.output = output
-        self.parent_id = os.getppid()
+        self.parent = Parent()
+        self.stop_request = os.environ.get(STOP_VARIABLE, "")
         self.is_orphan = False
         seed = os.environ.get(SEED_VARIABLE)
         self.random = random.Random(seed) if seed else random.SystemRandom()
@@ -55,7 +57,10 @@ class TestHost(Host):
         )
 
         def check_parent() -> int:
-            if os.getppid() == self.parent_id:
+            if self.stop_request and os.path.isdir(self.stop_request):
+                os.rmdir(self.stop_request)
+                signal.raise_signal(signal.SIGTERM)
+            if self.parent.is_alive():
                 return PARENT_CHECK_MS
             if not self.is_orphan:  # first try a shutdown that saves
                 self.is_orphan = True
@@ -91,6 +96,7 @@ def run_test_server(words: list[str]) -> int:
             print(Path(log_file).read_text(encoding="utf-8", errors="replace"), end="", file=sys.stderr)
         return status
     finally:
+        os.chdir(os.path.abspath(os.sep))  # Windows cannot remove a working directory
         directory.remove()
 
 

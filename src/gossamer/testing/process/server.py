@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import signal
 import subprocess
 import sys
 from contextlib import suppress
@@ -12,7 +11,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from gossamer.base.errors import CommandError
-from gossamer.server.process.system import IS_POSIX
+from gossamer.system.kind import IS_WINDOWS
+from gossamer.system.processes import python_launch, set_suspended
 from gossamer.testing.directives import Options, Value
 from gossamer.testing.runtime.host import Directory
 from gossamer.testing.runtime.runtime import Runtime
@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     import redis.asyncio
 
 SEED_VARIABLE = "GOSSAMER_TEST_SERVER_SEED"
+STOP_VARIABLE = "GOSSAMER_TEST_SERVER_STOP"  # names a directory whose creation replaces SIGTERM, on Windows
+STOP_REQUEST = "stop"
 LOG_FILE = "server.log"
 REFUSES_TO_END = "can't exit"  # logged when a shutdown cannot save
 RUNNING: set[InChildProcess] = set()  # keeps unreferenced servers and their files until this process exits
@@ -43,8 +45,6 @@ class InChildProcess(Startable):
         self.process: subprocess.Popen[str] | None = None
 
     def check(self, options: Options) -> None:
-        if not IS_POSIX:
-            raise ValueError("process=True needs a POSIX system")
         if options.replicas:
             raise ValueError("replicas= cannot be combined with process=True: start each with replicaof=")
         options.login()
@@ -63,12 +63,17 @@ class InChildProcess(Startable):
         words = ["--dir", self.directory, "--include", str(settings), "--logfile", str(self.log_file())]
         words += ["--compat", options.compat.name, "--tls-port" if self.has_only_tls() else "--port"]
         seed = "" if options.seed is None else f"{options.seed} {self.runtime.random.random()}"
+        variables = {"PYTHONPATH": os.pathsep.join(sys.path), SEED_VARIABLE: seed}
+        if IS_WINDOWS:
+            variables[STOP_VARIABLE] = self.scratch.path_of(STOP_REQUEST)
+        python, environment = python_launch({**os.environ, **variables})
         process = subprocess.Popen(
-            [sys.executable, "-m", "gossamer", "test-server", "--json", *words, str(self.wanted_port)],
+            [python, "-m", "gossamer", "test-server", "--json", *words, str(self.wanted_port)],
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
-            text=True,
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path), SEED_VARIABLE: seed},
+            encoding="utf-8",
+            errors="replace",
+            env=environment,
         )
         self.process = process
         RUNNING.add(self)
@@ -97,7 +102,10 @@ class InChildProcess(Startable):
         process = self.child()
         known = len(self.log) if process.poll() is None else 0
         self.resume()
-        process.terminate()
+        if not IS_WINDOWS:
+            process.terminate()
+        elif process.poll() is None:
+            Path(self.scratch.path_of(STOP_REQUEST)).mkdir(exist_ok=True)
         while process.poll() is None:
             with suppress(subprocess.TimeoutExpired):
                 process.wait(0.1)
@@ -131,10 +139,12 @@ class InChildProcess(Startable):
         self.start()
 
     def pause(self) -> None:
-        self.child().send_signal(signal.Signals["SIGSTOP"])
+        if self.child().poll() is None:
+            set_suspended(self.pid, True)
 
     def resume(self) -> None:
-        self.child().send_signal(signal.Signals["SIGCONT"])
+        if self.child().poll() is None:
+            set_suspended(self.pid, False)
 
     def drop_clients(self) -> None:
         for kind in ("normal", "pubsub"):

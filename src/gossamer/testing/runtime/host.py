@@ -31,22 +31,20 @@ from gossamer.base.processes import (
     Background,
     BackgroundTask,
     ChildPipe,
-    Job,
     Processes,
 )
 from gossamer.server.clock import monotonic_s
 from gossamer.server.config_backend import FileSystemBackend
 from gossamer.server.host import Host
 from gossamer.server.log import Log
-from gossamer.server.process.system import IS_POSIX
 from gossamer.server.storage import SystemDisk
+from gossamer.system.inline import InlineProcesses, MemoryPipe
 
 if TYPE_CHECKING:
     from gossamer.server.network.endpoint import Endpoint
     from gossamer.server.network.poller import Poller
     from gossamer.testing.transport.network import MemoryPoller
 
-FIRST_JOB_ID = 1 << 22  # above any Linux process id
 SLEEP_S = 0.02
 LOG_LINES = 1000
 
@@ -91,16 +89,15 @@ class InProcessDisk(Disk):
     def __init__(self, directory: Directory) -> None:
         self.directory = directory
         self.disk = SystemDisk()
-        self.writing: dict[str, InProcessFile] = {}  # the open files by name
 
     def create(self, name: str) -> OutputFile:
-        return InProcessFile(self, name, self.disk.create(self.directory.path_of(name)))
+        return InProcessFile(self.directory, self.disk.create(self.directory.path_of(name)))
 
     def append(self, name: str) -> OutputFile:
-        return InProcessFile(self, name, self.disk.append(self.directory.path_of(name)))
+        return InProcessFile(self.directory, self.disk.append(self.directory.path_of(name)))
 
     def update(self, name: str) -> OutputFile:
-        return InProcessFile(self, name, self.disk.update(self.directory.path_of(name)))
+        return InProcessFile(self.directory, self.disk.update(self.directory.path_of(name)))
 
     def lock(self, name: str) -> bool:
         return self.disk.lock(self.directory.path_of(name))
@@ -109,22 +106,10 @@ class InProcessDisk(Disk):
         self.disk.unlock()
 
     def open(self, name: str) -> InputFile | None:
-        path = os.path.join(self.directory.path, name)
-        if not IS_POSIX and os.path.isfile(path):  # Windows cannot remove a file that is being read
-            return Bytes(Path(path).read_bytes())
-        return self.disk.open(path)
+        return self.disk.open(os.path.join(self.directory.path, name))
 
     def rename(self, name: str, new_name: str) -> None:
-        path_of = self.directory.path_of
-        file = None if IS_POSIX else self.writing.get(name)  # Windows cannot rename an open file
-        if file is not None:
-            file.close()
-        try:
-            self.disk.rename(path_of(name), path_of(new_name))
-            name = new_name
-        finally:
-            if file is not None:
-                file.name, file.file, self.writing[name] = name, self.disk.append(path_of(name)), file
+        self.disk.rename(self.directory.path_of(name), self.directory.path_of(new_name))
 
     def remove(self, name: str) -> None:
         self.disk.remove(os.path.join(self.directory.path, name))
@@ -145,7 +130,7 @@ class InProcessDisk(Disk):
         return "", "", self.directory.path
 
     def sync_directory(self, name: str = ".") -> None:
-        if IS_POSIX and not self.directory.is_own:
+        if not self.directory.is_own:
             self.disk.sync_directory(self.directory.path_of(name))
 
 
@@ -171,11 +156,9 @@ class Bytes(InputFile):
 class InProcessFile(OutputFile):
     """A file that is fsynced only if it outlives the server."""
 
-    def __init__(self, disk: InProcessDisk, name: str, file: OutputFile) -> None:
-        self.disk = disk
-        self.name = name
+    def __init__(self, directory: Directory, file: OutputFile) -> None:
+        self.directory = directory
         self.file = file
-        disk.writing[name] = self
 
     def write(self, data: bytes) -> None:
         self.file.write(data)
@@ -190,70 +173,11 @@ class InProcessFile(OutputFile):
         self.file.truncate(size)
 
     def sync(self) -> None:
-        if not self.disk.directory.is_own:
+        if not self.directory.is_own:
             self.file.sync()
 
     def close(self) -> None:
-        self.disk.writing.pop(self.name, None)
         self.file.close()
-
-
-class InlineProcesses(Processes):
-    """Runs a child's work inline instead of forking, because a fork would not copy this process's threads."""
-
-    def __init__(self, server_id: int = 0) -> None:
-        """`server_id`: replaces the process id in the names of temporary files."""
-        self.server_id = server_id
-        self.next_id = FIRST_JOB_ID + server_id
-        self.running_id = 0
-        self.statuses: dict[int, int] = {}
-
-    def own_id(self) -> i64:
-        return self.running_id or self.server_id or os.getpid()
-
-    def fork(self, job: Job) -> i64:
-        job_id = self.next_id
-        self.next_id += 1
-        self.running_id = job_id
-        try:
-            self.statuses[job_id] = int(job.run())
-        finally:
-            self.running_id = 0
-        return job_id
-
-    def exit_status(self, process_id: i64) -> i64 | None:
-        return self.statuses.pop(int(process_id), 0)
-
-    def kill(self, process_id: i64) -> None:
-        self.statuses.pop(int(process_id), None)
-
-
-class MemoryPipe(ChildPipe):
-    """Keeps what is written in memory: the child has finished its work before the parent reads."""
-
-    def __init__(self) -> None:
-        self.pieces: deque[bytes] = deque()
-
-    def write(self, data: bytes) -> None:
-        if data:
-            self.pieces.append(data)
-
-    def begin_reading(self) -> None:
-        """Nothing to do: the child has already written everything."""
-
-    def read(self, size: int) -> bytes | None:
-        if not self.pieces:
-            return b""
-        data = self.pieces.popleft()
-        if len(data) > size:
-            self.pieces.appendleft(data[size:])
-        return data[:size]
-
-    def watch(self, call: Callable[[], None] | None) -> None:
-        """Nothing to do: the pipe is read at the end of each iteration."""
-
-    def close(self) -> None:
-        self.pieces.clear()
 
 
 class InlineBackground(Background):

@@ -7,7 +7,7 @@ import socket
 from typing import Any, cast
 
 from gossamer.server.network.listener import listen_addresses
-from gossamer.server.process.system import IS_POSIX
+from gossamer.system.sockets import allow_rebinding
 
 LOCAL = "127.0.0.1"
 
@@ -35,8 +35,7 @@ class Ports:
         """Reserve this port, or a free one. Raises OSError."""
         sock = PlainSocket()
         try:
-            if IS_POSIX:  # on Windows, SO_REUSEADDR would share the port with a running server
-                sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            allow_rebinding(sock)
             sock.bind((host, port))
             sock.listen(1)
             return self.keep(sock)
