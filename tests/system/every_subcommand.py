@@ -117,10 +117,12 @@ def import_everything():
 
 def run_tools(stack):
     server, empty, spare = (stack.enter_context(gossamer.Server()) for _ in range(3))
-    nodes = [stack.enter_context(gossamer.Server(cluster_enabled=True, port=free_port())) for _ in range(3)]
+    nodes = [stack.enter_context(gossamer.Server(cluster_enabled=True, cluster_port=free_port())) for _ in range(3)]
     cluster, group = stack.enter_context(gossamer.Cluster()), stack.enter_context(gossamer.Group())
     server.execute("SET", "text", TEXT)
     Path("torn.aof").write_bytes(WRITE + WRITE[:9])
+    for each in (server, empty, spare, cluster, group, *nodes):
+        assert each.url  # from now on it answers over TCP
     named = dict(server=server, empty=empty, spare=spare, node=nodes[0], cluster=cluster.primaries[0])
     named |= dict(group=group.primary, member=group.replicas[0])
     words = {name: f"127.0.0.1:{each.port}" for name, each in named.items()}

@@ -16,7 +16,6 @@ from pathlib import Path
 
 from gossamer.base.limits import POLICY_LFU, POLICY_LRU
 from gossamer.embedded.disk_space import DiskSpace
-from gossamer.embedded.frozen import LISTENING
 from gossamer.embedded.installation import ImportGuard, is_replaced
 from gossamer.persistence.persistence import Persistence
 from gossamer.rdb.crc64 import crc64
@@ -143,8 +142,9 @@ def serve(path: str, listening_mark: bytes = b"") -> None:
 
 
 if __name__ == "__main__":
+    mark = b"\0" if IS_WINDOWS else b""
     if IS_WINDOWS:
-        detach(1, LISTENING)
+        detach(1, mark)
     elif fork():  # so that no opener has a child to wait for
         os._exit(0)
-    serve(sys.argv[1], LISTENING if IS_WINDOWS else b"")
+    serve(sys.argv[1], mark)

@@ -65,6 +65,7 @@ EXEMPT = {
     "ops/backup/scratch.py": "a temporary server",
     "ops/common/console.py": "/dev/null",
     "ops/common/targets.py": "the password command",
+    "ops/common/tls.py": "a temporary file for OpenSSL",
     "ops/common/tunnel.py": "ssh as a transport",
     "ops/stores/sftp.py": "ssh as a transport",
     "ops/shell/terminal.py": "the history",
