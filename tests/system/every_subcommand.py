@@ -16,6 +16,7 @@ import sys
 import threading
 from importlib import import_module
 from pathlib import Path
+from unittest import mock
 
 import redis
 
@@ -55,7 +56,7 @@ rdb split dump.rdb part-{{}}.rdb --like {cluster}
 check-rdb merged.rdb
 check-aof torn.aof --fix --yes
 acl backup
-link bin --dry-run
+link bin
 failover {group} --yes --dry-run
 quorum status {group}
 quorum add {group} {spare} --yes --dry-run
@@ -81,8 +82,13 @@ cluster move {cluster} --to {nodes} --yes --dry-run
 cluster up --dir local --port {page} --dry-run
 cluster down --dir local
 """
-# What a line answers when it has examined healthy servers, and so declines or has advice.
-ANSWERS = {"doctor": "", "quorum force": "majority", "cluster forget": "del-node"}
+# What a line says when it has examined the healthy servers, and then declines or gives advice.
+ANSWERS = {
+    "doctor": "[no-maxmemory]",
+    "quorum remove": "would join again",
+    "quorum force": "majority",
+    "cluster forget": "del-node",
+}
 TEXT = b"a\r\nb\x1a"
 WRITE = b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n"
 
@@ -117,9 +123,13 @@ def import_everything():
 
 def run_tools(stack):
     server, empty, spare = (stack.enter_context(gossamer.Server()) for _ in range(3))
-    nodes = [stack.enter_context(gossamer.Server(cluster_enabled=True, cluster_port=free_port())) for _ in range(3)]
+    nodes = [
+        stack.enter_context(gossamer.Server(cluster_enabled=True, cluster_port=free_port())) for _ in range(3)
+    ]
     cluster, group = stack.enter_context(gossamer.Cluster()), stack.enter_context(gossamer.Group())
     server.execute("SET", "text", TEXT)
+    Path("gossamer.exe").write_bytes(b"launcher")
+    stack.enter_context(mock.patch("gossamer.cli.link.installed_command", lambda name: Path(f"{name}.exe")))
     Path("torn.aof").write_bytes(WRITE + WRITE[:9])
     for each in (server, empty, spare, cluster, group, *nodes):
         assert each.url  # from now on it answers over TCP
@@ -131,7 +141,7 @@ def run_tools(stack):
     )
     words["first_id"] = cluster.primaries[0].execute("CLUSTER", "MYID").decode()
     words["replica_id"] = cluster.replicas[0].execute("CLUSTER", "MYID").decode()
-    declared, ran = all_subcommands(), set()
+    declared, ran, failures = all_subcommands(), set(), []
     for line in LINES.format_map(words).strip().splitlines():
         name = next(each for each in (" ".join(line.split()[:2]), line.split()[0]) if each in declared)
         if name == "browse":
@@ -139,11 +149,14 @@ def run_tools(stack):
         if name == "backup follow":
             stop_when(lambda: list(Path("archive").rglob("manifest.json")))
         status, output = run(line)
-        assert status == 0 or (name in ANSWERS and ANSWERS[name] in output), f"{line}: {status}\n{output}"
+        if status != 0 and not (name in ANSWERS and ANSWERS[name] in output):
+            failures.append(f"{line}: {status}\n{output}")
         ran.add(name)
+    assert not failures, "\n".join(failures)
     assert ran == set(declared), set(declared) - ran
     assert empty.execute("GET", "text") == cluster.client().get("text") == TEXT
     assert Path("torn.aof").read_bytes() == WRITE
+    assert Path("bin", "redis-server.exe").read_bytes() == b"launcher"
     for line in ("pod", f"stat {words['server']} --server=0 --daemon", "serve --syslog-enabled yes"):
         status, output = run(line)
         assert status == 1 and "not available on Windows" in output and output.count("\n") == 1, output
