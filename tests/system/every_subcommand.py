@@ -162,6 +162,16 @@ def run_tools(stack):
         assert status == 1 and "not available on Windows" in output and output.count("\n") == 1, output
 
 
+def replicate(primary, port):
+    """A snapshot of many pieces reaches a replica without a fork."""
+    data = {f"key:{number}": os.urandom(100_000) for number in range(100)}
+    primary.mset(data)
+    primary.config_set("repl-diskless-sync-delay", 0, "rdbcompression", "no", "save", "")
+    with gossamer.Server(process=True, replicaof=f"127.0.0.1 {port}") as replica:
+        wait_until(lambda: b"master_link_status:up" in replica.execute("INFO"))
+        assert replica.execute("MGET", *data) == list(data.values())
+
+
 def run_servers():
     assert set(SERVERS) == {"serve", "sentinel", "test-server", "pod"}
     Path("sentinel.conf").touch()
@@ -172,6 +182,8 @@ def run_servers():
         with redis.Redis("127.0.0.1", port, retry=None) as client:
             try:
                 assert client.info()["os"].startswith("Windows")
+                if command.startswith("serve"):
+                    replicate(client, port)
             finally:
                 os.kill(int(Path("pid").read_text()), signal.SIGBREAK)
         wait_until(lambda: not os.path.exists("pid"))

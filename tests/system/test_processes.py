@@ -83,6 +83,18 @@ def test_command_lines_of_windows_keep_their_paths_and_take_no_unsafe_word(monke
         pytest.raises(OSError, programs.quote_word, word)
 
 
+def test_output_is_utf8_with_lf_and_ends_quietly_when_its_reader_has_gone():
+    with gossamer.Server() as server:
+        server.execute("SET", "ключ", "x" * 1_000_000)
+        command = [sys.executable, "-m", "gossamer", "rdb", server.url]
+        report = subprocess.check_output(command, env=server_environment())
+        assert "ключ".encode() in report and b"\r" not in report
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+        with subprocess.Popen([*command, "-c", "json"], env=server_environment(), **pipes) as tool:
+            tool.stdout.close()
+            assert tool.stderr.read() == b""
+
+
 def test_a_signal_ends_the_wait_for_an_event():
     event = InterruptibleEvent()
     assert not event.wait(0.01)

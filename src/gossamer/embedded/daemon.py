@@ -63,7 +63,7 @@ class EmbeddedHost(Host):
         crc64(b"")  # import the CRC library now, so that a rewrite works after the installation is removed
         scripts = self.persistence.engine.scripts
         sys.meta_path.insert(0, ImportGuard(lambda: scripts.running is not None))
-        with suppress(BrokenPipeError):  # the opener has stopped waiting
+        with suppress(OSError):  # the opener has stopped waiting, so the pipe is broken
             os.write(1, self.listening_mark)
         with open(LOG, "ab", opener=open_file) as log:
             os.dup2(log.fileno(), 1)

@@ -1,9 +1,25 @@
 """The standard streams and the terminal's modes."""
 
 import contextlib
+import errno
 import io
+import os
+import stat
 import sys
 from collections.abc import Iterator
+from typing import Any
+
+
+class WindowsPipe(io.FileIO):
+    """Raises BrokenPipeError when the reader has gone, which Windows reports as an invalid argument."""
+
+    def write(self, data: Any, /) -> int:
+        try:
+            return super().write(data)
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+            raise BrokenPipeError(errno.EPIPE, "Broken pipe") from None
 
 
 def prepare_streams() -> None:
@@ -13,6 +29,10 @@ def prepare_streams() -> None:
 
         if isinstance(sys.stdin, io.TextIOWrapper):
             sys.stdin.reconfigure(encoding="utf-8", errors="surrogateescape")
+        if sys.stdout is sys.__stdout__ is not None and stat.S_ISFIFO(os.fstat(1).st_mode):
+            is_unbuffered = sys.__stdout__.write_through
+            pipe = io.BufferedWriter(WindowsPipe(1, "wb", closefd=False))
+            sys.stdout = io.TextIOWrapper(pipe, "utf-8", line_buffering=is_unbuffered)
         for stream, errors in ((sys.stdout, "surrogateescape"), (sys.stderr, "backslashreplace")):
             if isinstance(stream, io.TextIOWrapper):
                 stream.reconfigure(encoding="utf-8", errors=errors, newline="\n")

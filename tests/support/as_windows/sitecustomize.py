@@ -33,6 +33,9 @@ class WindowsSys:
     def __getattr__(self, name):
         return getattr(sys, name)
 
+    def __setattr__(self, name, value):
+        setattr(sys, name, value)
+
 
 def import_as_on_windows(name, globals=None, locals=None, fromlist=(), level=0):
     importer = (globals or {}).get("__name__") or ""

@@ -18,6 +18,7 @@ from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
 from gossamer.resp.reply_reader import ErrorReply
+from gossamer.system.files import as_file_name
 
 NODE_TIMEOUT_MIN_MS = 100
 READ_BYTES = 1 << 18
@@ -108,7 +109,8 @@ def run_backup(session: Session, directory: Path) -> int:
         missing = view.uncovered()
         for member in view.primaries():
             session.print_line(f">>> Node {member} -> Saving RDB...")
-            name = f"{session.product.lower()}-node-{member.address.host}-{member.address.port}-{member.node_id}.rdb"
+            host = as_file_name(member.address.host)
+            name = f"{session.product.lower()}-node-{host}-{member.address.port}-{member.node_id}.rdb"
             save_snapshot(session, member, directory / name)
         path = directory / "nodes.json"
         session.print_line(f"Saving cluster configuration to: {path}")

@@ -23,7 +23,8 @@ def unread_data_by_path(names: Iterable[str], is_whole_folder: bool) -> dict[str
     """Map each path or object URL to the reason why some keys of its backup would not be read, if there is one."""
     folders: dict[str, dict[str, str]] = {}
     for name in names:
-        folder, _, file = (name if is_object_url(name) else os.path.realpath(name)).rpartition("/")
+        path = name if is_object_url(name) else os.path.realpath(name).replace(os.sep, "/")
+        folder, _, file = path.rpartition("/")
         if SHARD_FILE.fullmatch(file):
             folders.setdefault(folder or "/", {})[name] = file
     return {
