@@ -155,6 +155,9 @@ def on_delete(release: Release, setting: Setting) -> str:
 def scale(release: Release, setting: Setting) -> str:
     """Up, and down again with a primary on a pod that is removed; in a cluster, the shards and then the replicas."""
     started_s = time.time()
+    if release.values.get("onePodPerNode"):  # there is no node for another pod
+        release.helm({"onePodPerNode": False})
+        release.verify(started_s)
     name, usual = {
         "cluster": ("shards", 3),
         "group": ("members", release.copies()),
