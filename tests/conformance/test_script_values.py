@@ -36,7 +36,7 @@ tostring(cjson.decode(tostring(x)))
 cmsgpack.pack(x)
 {double=cmsgpack.unpack(cmsgpack.pack(x))}
 struct.pack('>df', x, x)
-math.abs(x) < 2^63 and struct.pack('>i4i8', x, x)
+struct.pack('>i4i8', x, x)
 math.abs(x) < 2^51 and {bit.tobit(x), bit.tohex(x), bit.band(x, 255), bit.rshift(x, 1)}
 """
 VALUES = r"nil true false 2 2.5 '2' '' 'a' '-A\32b' 'a\r\nb\32c\n' 'a\0b' {} {1,nil,3} cjson.null".split()

@@ -28,6 +28,15 @@ def test_recorded_replies_and_dumps(protocol):
     check_recording("timeseries", protocol)
 
 
+def test_a_computed_nan_is_stored_with_the_same_bits_on_every_processor(client):
+    run(client, "CONFIG SET rdbcompression no;TS.CREATE a;TS.CREATE b UNCOMPRESSED;TS.CREATE c UNCOMPRESSED")
+    run(client, "TS.CREATERULE a b AGGREGATION var.p 10;TS.CREATERULE a c AGGREGATION twa 100")
+    run(client, "TS.MADD a 1 1e308 a 2 1e308 a 3 -1e308 a 4 -1e308 a 11 1")
+    for key in "ab":  # the open bucket of the second rule, and the sample of the first
+        dump = client.answer("DUMP", key)
+        assert bytes.fromhex("000000000000f87f") in dump and bytes.fromhex("000000000000f8ff") not in dump
+
+
 def test_extreme_arguments():
     check_extreme_arguments("timeseries")
 

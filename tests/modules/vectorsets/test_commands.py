@@ -49,6 +49,20 @@ def test_replies_are_those_recorded(client, protocol):
                 client.call(*argv)
 
 
+@pytest.mark.parametrize("quantization", ["Q8", "BIN"])
+def test_quantized_distances_do_not_depend_on_the_order_of_summation(client, quantization):
+    """BLAS chooses that order by the processor. Reversing the dimensions changes it here."""
+    vectors = np.random.default_rng(1).integers(-50, 50, (80, 67)).astype("<f4")  # their norms are exact
+    answers = []
+    for key, step in (("forward", 1), ("backward", -1)):
+        blobs = [vector[::step].tobytes() for vector in vectors]
+        for name, blob in enumerate(blobs):
+            client.call("VADD", key, "FP32", blob, name, quantization, "M", 4)
+        answers.append([client.answer("VSIM", key, "FP32", blob, "WITHSCORES") for blob in blobs])
+        answers[-1] += [client.answer("VLINKS", key, name, "WITHSCORES") for name in range(len(blobs))]
+    assert answers[0] == answers[1]
+
+
 def test_filters_give_the_recorded_results(client):
     client.call("VSETATTR", "n", "a", RECORDED["attributes"])
     beyond_redis = {".t == true": True, "not not 1e-2": True, '.u == "é"': True, r'"a\"b" in .q': True}

@@ -3,6 +3,7 @@
 Retention drops whole chunks, so the first chunk can hold expired samples. Reads skip them.
 """
 
+import math
 from typing import Final, final
 
 from mypy_extensions import i64, mypyc_attr
@@ -32,6 +33,11 @@ _KEEP_SUM: Final = 6
 _SERIES_BYTES: Final = 400
 _CHUNK_BYTES: Final = 208
 _RULE_BYTES: Final = 320
+
+
+def with_one_nan(value: float) -> float:
+    """The value to store. A computed NaN is negative on x86 and positive on Arm, and files would show that."""
+    return value if value == value else math.nan
 
 
 def _resolve(policy: int, old: float, new: float) -> float:
@@ -170,7 +176,7 @@ class Series:
         self.replace_chunks(start, stop, pack(samples, 0, size_of(samples), self.compressed, self.chunk_size))
 
     def append(self, time: int, value: float) -> None:
-        sample = one_sample(time, value)
+        sample = one_sample(time, with_one_nan(value))
         if self.chunks:
             last = self.chunks[-1]
             allocated = last.allocated
@@ -193,7 +199,7 @@ class Series:
             value = _resolve(policy, value_at(samples, at), value)
             rest += 1
         later = part(samples, rest, size_of(samples))
-        self._rewrite(index, index + 1, part(samples, 0, at) + one_sample(time, value) + later)
+        self._rewrite(index, index + 1, part(samples, 0, at) + one_sample(time, with_one_nan(value)) + later)
 
     def delete(self, start: int, end: int) -> int:
         chunks = self.overlapping(start, end)

@@ -24,7 +24,7 @@ from gossamer.modules.timeseries.aggregation import (
 from gossamer.modules.timeseries.chunks import MAX_CHUNK_BYTES, MIN_CHUNK_BYTES, SLACK_BYTES, Chunk, pack
 from gossamer.modules.timeseries.labels import label_pairs, pack_labels
 from gossamer.modules.timeseries.samples import SAMPLE_BYTES, is_ascending
-from gossamer.modules.timeseries.series import POLICIES, Rule, Series
+from gossamer.modules.timeseries.series import POLICIES, Rule, Series, with_one_nan
 
 _UNCOMPRESSED: Final = 1
 _COMPRESSED: Final = 2
@@ -100,7 +100,7 @@ def _write_rule(writer: FieldWriter, rule: Rule) -> None:
     writer.string(rule.destination)
     for field in (rule.buckets.duration, rule.buckets.alignment, rule.kind, rule.start, *_state_fields(rule)):
         if isinstance(field, float):
-            writer.double(field)
+            writer.double(with_one_nan(field))
         else:
             writer.unsigned(field % _WORD)
 

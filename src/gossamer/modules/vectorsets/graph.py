@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 
 import numpy as np
 
-from gossamer.modules.vectorsets.vectors import Array, Vectors
+from gossamer.modules.vectorsets.vectors import Array, Encoded, Vectors
 
 ROW: Final = 0xFFFFFFFF
 MIN_M: Final = 4
@@ -55,15 +55,15 @@ class Graph:
         """A row's links in each of its layers, from the bottom up."""
         return [layer[row] for layer in self.layers if row in layer]
 
-    def measure(self, probe: Array, rows: Array) -> Array:
+    def measure(self, probe: Encoded, rows: Array) -> Array:
         return as_hits(self.vectors.distances(probe, rows), rows)
 
-    def probe_of(self, row: int) -> Array:
+    def probe_of(self, row: int) -> Encoded:
         return self.vectors.probe(self.vectors.get(row))
 
     # -- searching ----------------------------------------------------------------------------------------
 
-    def search(self, probe: Array, width: int, level: int = 0) -> Array:
+    def search(self, probe: Encoded, width: int, level: int = 0) -> Array:
         """The nearest `width` hits of a layer, in order; all of them if it has fewer."""
         layer = self.layers[level]
         if len(layer) > max(_SCAN_ROWS, width * _SCAN_ROWS_PER_WIDTH):
@@ -75,7 +75,7 @@ class Graph:
         rows = np.fromiter(layer, np.int64, len(layer)) if level else np.arange(len(layer))
         return np.sort(self.measure(probe, rows))[:width]
 
-    def _walk(self, layer: Layer, probe: Array, best: Array, width: int) -> Array:
+    def _walk(self, layer: Layer, probe: Encoded, best: Array, width: int) -> Array:
         if not self.vectors.count <= len(self.marks) <= 2 * self.vectors.count:
             self.marks = np.zeros(self.vectors.count * 9 // 8, np.int32)
         marks = self.marks  # by row; positive: its distance is known; negative: its links were followed too

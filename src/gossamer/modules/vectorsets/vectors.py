@@ -2,6 +2,9 @@
 
 What is stored is computed in float32, in a fixed order, so that every replica holds the same bytes. A distance
 is 1 - cosine, from 0 to 2.
+
+BLAS adds in an order that depends on the processor. Quantized vectors are therefore multiplied as whole numbers and
+scaled afterwards: such sums are exact in any order while they stay below 2**24, which holds up to 1,040 dimensions.
 """
 
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -20,6 +23,7 @@ MAX_PROJECTION_CELLS: Final = 1 << 24
 
 _BLOCK_CELLS: Final = 1 << 16  # elements converted to float32 at a time, so that they stay in the CPU cache
 _STEPS: Final = np.float32(127)
+_SQUARED_STEPS: Final = _STEPS * _STEPS
 _ONES_IN_BYTE: Final = np.array([byte.bit_count() for byte in range(256)], np.uint8)
 _count_ones: Final = getattr(
     np, "bitwise_count", lambda words: _ONES_IN_BYTE[words.view(np.uint8)]
@@ -102,38 +106,40 @@ class Vectors:
             for array in (self.codes, self.norms, self.peaks):
                 array.resize((count + count // 16, *array.shape[1:]), refcheck=False)
 
-    def probe(self, encoded: Encoded) -> Array:
+    def probe(self, encoded: Encoded) -> Encoded:
         """The form in which distances() takes a vector."""
         if self.quantization == INT8:
-            return encoded.code.astype(np.float32) * np.float32(encoded.peak / (_STEPS * _STEPS))
-        return encoded.code
+            return Encoded(encoded.code.astype(np.float32), encoded.norm, encoded.peak)
+        return encoded
 
-    def distances(self, probe: Array, rows: Array) -> Array:
+    def distances(self, probe: Encoded, rows: Array) -> Array:
         products = np.empty(len(rows), np.float32)
-        step = max(_BLOCK_CELLS // len(probe), 1)
+        step = max(_BLOCK_CELLS // len(probe.code), 1)
         for start in range(0, len(rows), step):
             block = self.codes.take(rows[start : start + step], axis=0)
             if self.quantization == BINARY:
-                products[start : start + step] = _count_ones(block ^ probe).sum(axis=1)
+                products[start : start + step] = _count_ones(block ^ probe.code).sum(axis=1)
             else:
                 # Row by row: in a matrix product, the rounding of a row depends on its place in the matrix.
                 stacked = block.astype(np.float32, copy=False)[:, None]
-                np.matmul(stacked, probe, out=products[start : start + step, None])
+                np.matmul(stacked, probe.code, out=products[start : start + step, None])
         if self.quantization == BINARY:
             return products * 2 / np.float32(self.dimensions)
         if self.quantization == INT8:
-            products *= self.peaks.take(rows)
+            products *= self.peaks.take(rows) * np.float32(probe.peak) / _SQUARED_STEPS
         return _as_distances(products)
 
     def between(self, rows: Array) -> Array:
         """The matrix of pairwise distances between these rows."""
         block = self.codes.take(rows, axis=0)
+        block = self._signs(block) if self.quantization == BINARY else block.astype(np.float32, copy=False)
+        products = block @ block.T
         if self.quantization == BINARY:
-            block = self._signs(block) * np.float32(self.dimensions**-0.5)
+            products /= np.float32(self.dimensions)
         elif self.quantization == INT8:
-            block = block.astype(np.float32)
-            block *= (self.peaks.take(rows) / _STEPS)[:, None]
-        return _as_distances(block @ block.T)
+            peaks = self.peaks.take(rows)
+            products *= peaks[:, None] * peaks / _SQUARED_STEPS
+        return _as_distances(products)
 
 
 def _as_distances(products: Array) -> Array:

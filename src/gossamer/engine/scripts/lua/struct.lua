@@ -82,6 +82,12 @@ end
 
 local function integer_bytes(number, size, little)
   local bytes = {}
+  -- Beyond 64 bits, and for NaN: what Redis gives on x86-64.
+  if number >= 2 ^ 64 then
+    number = 0
+  elseif not (number >= -2 ^ 63) then
+    number = -2 ^ 63
+  end
   number = number >= 0 and floor(number) or -floor(-number)
   for i = 1, size do
     local low = number % 256
