@@ -163,3 +163,28 @@ def test_a_server_refuses_what_needs_fork_and_takes_more_clients_than_select():
         for client in clients:
             client.close()
         assert "fatal" not in server.log_tail()
+
+
+@on_windows
+def test_ctrl_c_makes_a_server_save_and_exit(tmp_path):
+    source = """
+import os, signal, subprocess, sys
+signal.signal(signal.SIGINT, lambda *_: None)
+server = subprocess.Popen([sys.executable, "-m", "gossamer", "serve", *sys.argv[1:]])
+sys.stdin.read()
+os.kill(0, signal.CTRL_C_EVENT)
+sys.exit(server.wait(60))
+"""
+    server = ServerProcess("gossamer", directory=tmp_path, start=False)
+    with subprocess.Popen(
+        [sys.executable, "-c", source, "--bind", "127.0.0.1", "--port", str(server.port)],
+        cwd=tmp_path,
+        env=server_environment(),
+        stdin=subprocess.PIPE,
+        creationflags=subprocess.CREATE_NO_WINDOW,  # Ctrl-C goes to all processes of this new console
+    ) as console:
+        wait_until(server.answers)
+        server.call("SET", "a", 1)
+    assert console.returncode == 0
+    with gossamer.Server(dir=tmp_path) as restarted:
+        assert restarted.execute("GET", "a") == b"1"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import gc
 import os
-import resource
 import signal
 import subprocess
 import sys
@@ -33,6 +32,7 @@ def server() -> Iterator[gossamer.Server]:
 
 
 def state_of_process() -> dict[str, object]:
+    resource = pytest.importorskip("resource")
     return {
         "directory": os.getcwd(),
         "threads": threading.enumerate(),

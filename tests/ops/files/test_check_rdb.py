@@ -244,7 +244,7 @@ def test_the_status_is_1_when_one_of_the_files_is_bad(tmp_path: Path, capsys: py
     assert f"cannot read {tmp_path}: Is a directory" in said.err
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="root may read everything")
+@pytest.mark.skipif(os.name == "nt" or os.geteuid() == 0, reason="a file's mode does not bind this user")
 def test_a_file_that_may_not_be_read_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]):
     path = tmp_path / "dump.rdb"
     path.write_bytes(small_file()[0])
