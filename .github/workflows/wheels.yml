@@ -39,14 +39,11 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.13"
-      - run: python -m pip install build
-      - run: python -m build --outdir wheelhouse
-        env:
-          GOSSAMER_COMPILE: "0"
+      - run: make dist ARGS=--plain
       - uses: actions/upload-artifact@v4
         with:
           name: wheels-plain
-          path: wheelhouse/*
+          path: dist/*
 
   windows:
     needs: plain
