@@ -153,7 +153,7 @@ def test_what_windows_cannot_do_is_refused_in_one_sentence(tmp_path, line):
 
 @on_windows
 def test_a_server_refuses_what_needs_fork_and_takes_more_clients_than_select():
-    with ServerProcess("gossamer", ["--enable-debug-command", "yes"]) as server:
+    with ServerProcess("gossamer", ["--enable-debug-command", "yes", "--compat", "valkey:8.0"]) as server:
         assert b"use SCRIPT DEBUG SYNC" in server.value("SCRIPT", "DEBUG", "YES")
         assert b"needs fork" in server.value("DEBUG", "PAUSE-AFTER-FORK", 1)
         assert server.call("DEBUG", "RESTART").is_error

@@ -19,6 +19,7 @@ from gossamer.base.clock import Clock
 from gossamer.base.compat import REDIS_72
 from gossamer.server.log import Log
 from gossamer.server.main import read_configuration, set_up_process
+from gossamer.server.process.process import silence
 from gossamer.server.server import Server
 from gossamer.system.processes import Parent
 
@@ -38,9 +39,12 @@ class FrozenWallClock(Clock):
         return now_us
 
 
-def exit_without_parent(parent: Parent, directory: str) -> int:
+def exit_without_parent(parent: Parent, server: Server, directory: str) -> int:
     if not parent.is_alive():
-        os.chdir(os.path.dirname(directory))  # Windows cannot remove a working directory
+        # Windows removes a directory only when nothing in it is open.
+        server.listening.close()
+        silence((1, 2))
+        os.chdir(os.path.dirname(directory))
         shutil.rmtree(directory, ignore_errors=True)
         os._exit(0)
     return PARENT_CHECK_MS
@@ -55,7 +59,7 @@ def main(parent_id: int, unix_ms: int, directives: list[str]) -> int:
         return 1
     set_up_process(config, log)
     server = Server(config, log, FrozenWallClock(unix_ms))
-    server.loop.add_timer(PARENT_CHECK_MS, lambda: exit_without_parent(parent, directory))
+    server.loop.add_timer(PARENT_CHECK_MS, lambda: exit_without_parent(parent, server, directory))
     server.listen()
     gc.disable()
     try:

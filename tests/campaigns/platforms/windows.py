@@ -20,7 +20,14 @@ from campaigns.platforms.steps import (
 
 VERSION: Final = "3.13"
 TEST_PACKAGES: Final = ("pip", "pytest", "colorama", "hypothesis")
-SUITE: Final = Path(__file__).with_name("windows-tests.txt")  # arguments for pytest
+SUITE: Final = Path(__file__).with_name(
+    "windows-tests.txt"
+)  # its deselected tests use cat, FIFOs or POSIX messages
+# The package cryptography needs a system library that Wine 8 lacks.
+NOT_UNDER_WINE: Final = [
+    f"--deselect=tests/ops/backup/test_released_stores.py::test_a_released_store_lists_verifies_and_restores[{name}"
+    for name in ("encrypted", "archive")
+]
 # Wine 8 lacks three things that every supported Windows has. This keeps Python, not Gossamer, from using them.
 WINE_GAPS: Final = """
 import _socket, _winapi, sys
@@ -39,7 +46,7 @@ def wine(work: Path, *command: object, cwd: Path = ROOT) -> str:
         "sh", "-c", script, "wine", *command, cwd=cwd,
         HOME=str(work), WINEPREFIX=str(work / "wine"), WINEDEBUG="-all", WINEPATH=str(work / "python/Library/bin"),
         WINEDLLOVERRIDES="mscoree,mshtml,winemenubuilder.exe=", DISPLAY="", PYTHONDONTWRITEBYTECODE="",
-        PYTHONPYCACHEPREFIX=str(work / "bytecode"), GOSSAMER_TEST_MODE="interpreted",
+        PYTHONPYCACHEPREFIX=f"Z:{work}/bytecode".replace("/", "\\"), GOSSAMER_TEST_MODE="interpreted",
     )  # fmt: skip
 
 
@@ -73,9 +80,20 @@ def run(work: Path) -> bool:
     require(wine="apt-get install wine wine64", wineserver="apt-get install wine wine64")
     python = install(work)
     report("gossamer.exe", wine(work, python.with_name("gossamer.exe"), "--version"))
-    report("tour", wine(work, python, Path(__file__).with_name("tour.py"), cwd=work))
     report(
         "suite",
-        wine(work, python, "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", f"@Z:{SUITE}"),
+        wine(
+            work,
+            python,
+            "-m",
+            "pytest",
+            "-q",
+            "--tb=short",
+            "-p",
+            "no:cacheprovider",
+            f"@Z:{SUITE}",
+            *NOT_UNDER_WINE,
+        ),
     )
+    report("tour", wine(work, python, Path(__file__).with_name("tour.py"), cwd=work))
     return True

@@ -205,8 +205,8 @@ def test_the_file_comes_after_options_and_before_the_environment(tmp_path, monke
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("GOSSAMER_TARGETS", "names")
     monkeypatch.setenv("REDISCLI_AUTH", "environment")
-    Path("pw").write_text("sécret\r\n", encoding)
-    Path("names").write_text(f"[a]\r\nseeds = ['h']\r\n{line}\r\n", encoding)
+    Path("pw").write_text("sécret\r\n", encoding, newline="")
+    Path("names").write_text(f"[a]\r\nseeds = ['h']\r\n{line}\r\n", encoding, newline="")
     option = Access(password="option")
     targets = [
         parse_target("redis://:url@h", option),

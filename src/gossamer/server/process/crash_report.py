@@ -19,7 +19,7 @@ from gossamer.engine.engine import Engine
 from gossamer.server.log import Log
 from gossamer.system.fatal_signals import FatalSignals, write_native_stack
 from gossamer.system.files import open_file
-from gossamer.system.kind import system_name
+from gossamer.system.kind import IS_WINDOWS, system_name
 
 REOPEN_MS: Final = 1000  # a log may be rotated
 
@@ -59,6 +59,13 @@ class CrashReport:
         else:
             os.dup2(opened, self.descriptor, inheritable=False)
             os.close(opened)
+
+    def release_log(self) -> None:
+        """The server has stopped. On Windows, an open log file can keep its directory from being removed."""
+        if IS_WINDOWS and self.descriptor >= 0:
+            faulthandler.cancel_dump_traceback_later()
+            os.close(self.descriptor)
+            self.descriptor = -1
 
     def on_signal(self, number: int) -> None:
         """The second handler."""

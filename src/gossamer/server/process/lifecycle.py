@@ -50,6 +50,7 @@ class Lifecycle:
                 self.log_bug()
         finally:
             self.signals.close()
+            self.report.release_log()
             if self.pid_file:
                 self.log.notice("Removing the pid file.")
                 remove_file(self.pid_file)
