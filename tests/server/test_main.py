@@ -30,7 +30,9 @@ def serve(*arguments, **options):
 
 
 def test_a_start_imports_nothing_that_only_rare_commands_need():
-    program = "import sys, gossamer.cli.main, gossamer.server.main; print(*sys.modules)"
+    # The crash report needs ctypes, which from Python 3.14 on imports threading. Our own import of it would still show.
+    program = "import sys, ctypes; sys.modules.pop('threading', None); "
+    program += "import gossamer.cli.main, gossamer.server.main; print(*sys.modules)"
     environment = {**os.environ, "PYTHONPATH": str(PACKAGE_ROOT)}
     result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, env=environment)
     rare = {"anycrc", "hashlib", "inspect", "json", "lupa", "platform", "ssl", "threading", "traceback"}
