@@ -80,20 +80,7 @@ def run(work: Path) -> bool:
     require(wine="apt-get install wine wine64", wineserver="apt-get install wine wine64")
     python = install(work)
     report("gossamer.exe", wine(work, python.with_name("gossamer.exe"), "--version"))
-    report(
-        "suite",
-        wine(
-            work,
-            python,
-            "-m",
-            "pytest",
-            "-q",
-            "--tb=short",
-            "-p",
-            "no:cacheprovider",
-            f"@Z:{SUITE}",
-            *NOT_UNDER_WINE,
-        ),
-    )
+    pytest = ["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]
+    report("suite", wine(work, python, *pytest, f"@Z:{SUITE}", *NOT_UNDER_WINE))
     report("tour", wine(work, python, Path(__file__).with_name("tour.py"), cwd=work))
     return True
