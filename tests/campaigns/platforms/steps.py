@@ -72,8 +72,9 @@ def conda_prefix(prefix: Path, *arguments: str) -> Path:
     """An environment from conda-forge, created once."""
     if not any(prefix.glob("conda-meta/*.json")):
         require(micromamba="https://mamba.readthedocs.io")
-        create = ["micromamba", "create", "--quiet", "--yes", "--no-pyc", "--channel", "conda-forge"]
-        call(*create, "--prefix", prefix, *arguments)
+        create = ["micromamba", "create", "--yes", "--no-pyc", "--channel", "conda-forge"]
+        shutil.rmtree(prefix, ignore_errors=True)  # what a failed attempt has left
+        call(*create, "--prefix", prefix, *arguments, CONDA_OVERRIDE_OSX="11.0")
     return prefix
 
 
