@@ -181,6 +181,8 @@ def test_a_server_that_rejects_its_configuration_keeps_the_last_one_and_is_not_r
     reject_configuration(pods, ip, "server.conf", line)
     wait_until(lambda: "not ready: the start with the new server.conf" in pods.log(ip), 60, "the reason")
     assert not pods.is_ready(ip) and pods.accepts(ip, "secret", "shop")
+    assert pods.spawn(f"test --service {ip} --wait 1s", "test").wait(60) == 1
+    assert "has rejected the new configuration" in pods.log("test")
     pods.write(f"config-{ip}/server.conf", f"bind {ip}\nappendonly yes\nmaxmemory-policy allkeys-lfu")
     pods.replace(ip)
     pods.wait_ready()

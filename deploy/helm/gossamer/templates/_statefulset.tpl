@@ -29,7 +29,7 @@ spec:
   replicas: {{ . }}
   {{- end }}
   podManagementPolicy: Parallel
-  {{- /* OnDelete forbids `rollingUpdate`, which Helm removes only if a manifest has set it, or if it is null. */}}
+  {{- /* OnDelete forbids `rollingUpdate`, which Helm removes only if a manifest has set it, or, with client-side apply, if it is null. */}}
   updateStrategy:
     {{- if $isRolling }}
     type: RollingUpdate
@@ -85,7 +85,7 @@ ordinal down, and waits only for higher ones.
 {{- else if not $isReady -}}
 {{- $down = append $down $name -}}
 {{- else if and $down $.restarts -}}
-{{- fail (printf "this upgrade would restart %s while these pods are not ready: %s. Wait for them, or set updateStrategy=OnDelete and delete the pods yourself, those that are not ready first" $name (join ", " $down)) -}}
+{{- fail (printf "this upgrade would restart %s while these pods are not ready: %s. Wait for them, or set updateStrategy=OnDelete and delete the pods yourself, those that are not ready first (from chart 0.3.0, Helm 4 needs --server-side=false for that)" $name (join ", " $down)) -}}
 {{- end -}}
 {{- end -}}
 {{- if and $removesReady (eq (len $down) $kept) -}}

@@ -36,6 +36,7 @@ class Peer:
     is_serving: bool = False  # a primary that accepts writes and replicas
     durability: str = ""  # async or quorum
     node: str = ""  # of Kubernetes
+    is_config_rejected: bool = False
 
     def has_data(self) -> bool:
         return self.copy.keys > 0 or self.copy.offset > 1

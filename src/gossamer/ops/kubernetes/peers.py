@@ -16,6 +16,7 @@ from gossamer.ops.kubernetes.credentials import Credentials
 from gossamer.ops.kubernetes.decisions import WAITING, Peer, majority_of
 from gossamer.ops.kubernetes.dns_cache import open_socket
 from gossamer.ops.kubernetes.release import CONNECT_S, connect, in_parallel
+from gossamer.ops.kubernetes.status import REPORTED
 
 STATUS_MAX_BYTES: Final = 4096
 
@@ -84,7 +85,7 @@ class Observer:
             status = json.loads(connection.getresponse().read(STATUS_MAX_BYTES))
             if status["name"] != (address.hostname or address.host):
                 return None
-            return Peer(status["name"], status["phase"], status["has_files"], node=status.get("node", ""))
+            return Peer(**{key: status[key] for key in REPORTED if key in status})  # 0.3.0 reports fewer
         except ConnectionRefusedError:  # a pod from the manifests of Gossamer 0.2.0 has no status port
             return Peer("")
         except (OSError, http.client.HTTPException, ValueError, KeyError, TypeError):

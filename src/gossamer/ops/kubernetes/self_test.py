@@ -120,7 +120,11 @@ def check_once(release: Release, service: Address) -> list[CheckedServer]:
     credentials = Credentials(release)
     access: Access = replace(credentials.access(), user="")
     servers = []
-    for address in release.server_addresses() + release.sentinel_addresses():
+    addresses = release.server_addresses() + release.sentinel_addresses()
+    for peer in Observer(credentials).pods(addresses).values():
+        if peer and peer.is_config_rejected:
+            raise Stop(f"{peer.name} has rejected the new configuration: see its log")
+    for address in addresses:
         with connect(address, credentials.access()) as connection:
             if address.port == release.servers.port:
                 servers.append(check_server(release, connection))

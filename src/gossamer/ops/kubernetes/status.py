@@ -18,6 +18,7 @@ from gossamer.ops.kubernetes.decisions import RUNNING, WAITING
 
 SILENT_S: Final = 15.0  # a server that has not answered for this long is not ready
 HUNG_S: Final = 300.0
+REPORTED: Final = ("name", "node", "phase", "has_files", "is_config_rejected")  # by /status
 
 
 @dataclass
@@ -27,6 +28,7 @@ class Status:
     name: str
     node: str = ""
     has_files: bool = False
+    is_config_rejected: bool = False  # the child has the last configuration that worked instead
     phase: str = WAITING
     unready: str = "starting"  # why the pod is not ready
     answered_s: float = field(default_factory=time.monotonic)
@@ -40,9 +42,7 @@ class Status:
         if path == "/live":  # only silence counts: loading, and waiting for peers, may take any time
             return (503, silence) if silent_s > HUNG_S else (200, "alive")
         if path == "/status":
-            return 200, json.dumps(
-                {key: getattr(self, key) for key in ("name", "node", "phase", "has_files")}
-            )
+            return 200, json.dumps({key: getattr(self, key) for key in REPORTED})
         return 404, "not found"
 
 

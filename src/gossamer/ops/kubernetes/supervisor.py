@@ -79,7 +79,6 @@ class Supervisor:
         self.certificate = b""
         self.template = ""  # the directives from the ConfigMap, as the child has them
         self.working_config = pod.data_directory / f".{release.topology}-{self.config_name}"
-        self.is_config_rejected = False  # if set, the child starts with `working_config`
         self.files_read_s = 0.0
         self.negotiated_s = time.monotonic()
         self.log_problem = StatusLog()
@@ -111,9 +110,9 @@ class Supervisor:
             if not self.defers_users and len(self.users) > 2:
                 log("starting again without auth.users, in case one has an invalid rule; the others follow")
                 self.defers_users = True
-            elif not self.is_config_rejected and self.read_working_config() not in (None, self.template):
+            elif not self.status.is_config_rejected and self.has_other_config():
                 log(f"starting again with the last {self.config_name} that worked")
-                self.is_config_rejected, self.defers_users = True, False
+                self.status.is_config_rejected, self.defers_users = True, False
             else:
                 break
             self.status.phase = WAITING
@@ -176,7 +175,7 @@ class Supervisor:
         if self.defers_users:
             self.users = {name: self.users[name] for name in ("default", self.release.user)}
         self.certificate = self.release.certificate()
-        earlier = self.read_working_config() if self.is_config_rejected else None
+        earlier = self.read_working_config() if self.status.is_config_rejected else None
         self.template = self.release.config_text(self.config_name) if earlier is None else earlier
         self.child = subprocess.Popen([sys.executable, "-m", "gossamer", *self.prepare()])
         self.status.answered_s = time.monotonic()
@@ -189,13 +188,16 @@ class Supervisor:
         except FileNotFoundError:
             return None
 
+    def has_other_config(self) -> bool:
+        return self.read_working_config() not in (None, self.template)
+
     def rollout_problem(self) -> str:
         """Stops the rollout of an invalid configuration at its first pod, which has the highest ordinal.
 
         The others get that configuration too when they are evicted or restart. They must keep serving.
         """
         count = self.release.number("servers" if self.pods is self.release.servers else "sentinels")
-        if self.is_config_rejected and self.pods.ordinal(self.pod.name) >= count - 1:
+        if self.status.is_config_rejected and self.pods.ordinal(self.pod.name) >= count - 1:
             return f"the start with the new {self.config_name} has failed: correct it, or roll back"
         return ""
 
