@@ -2,11 +2,14 @@
 
 import errno
 import os
+import runpy
 import sys
 import types
 
 import pytest
 
+from gossamer.base.errors import ConfigError
+from gossamer.config import checks
 from gossamer.system import files
 from gossamer.system.kind import IS_WINDOWS
 
@@ -137,3 +140,33 @@ def test_on_macos_every_sync_flushes_the_drives_cache(tmp_path, monkeypatch, fai
         else:
             sync(target)
             assert made == calls
+
+
+@pytest.mark.parametrize(
+    ("text", "on_posix", "on_windows"),
+    [
+        ("file:///C:/backups", "/C:/backups", "C:/backups"),
+        ("file://C:/backups", "C:/backups", "C:/backups"),
+        ("file:///backups", "/backups", "/backups"),
+        ("/C:/backups", "/C:/backups", "/C:/backups"),
+    ],
+)
+def test_a_file_url_may_name_a_drive(monkeypatch, text, on_posix, on_windows):
+    for platform, path in (("linux", on_posix), ("win32", on_windows)):
+        monkeypatch.setattr(files, "sys", types.SimpleNamespace(platform=platform))
+        assert files.path_of_url(text) == path
+
+
+@pytest.mark.parametrize("directive", ["dbfilename", "appenddirname", "appendfilename"])
+@pytest.mark.parametrize("name", ["..\\up", "C:up", "../up"])
+def test_a_file_name_cannot_leave_the_directory_on_windows(monkeypatch, directive, name):
+    if not IS_WINDOWS:
+        if not checks.__file__.endswith(".py"):
+            pytest.skip("Windows runs the interpreted module")
+        with monkeypatch.context() as patch:
+            patch.setattr(sys, "platform", "win32")
+            check_file_name = runpy.run_path(checks.__file__)["check_file_name"]
+    else:
+        check_file_name = checks.check_file_name
+    with pytest.raises(ConfigError, match="can't be a path"):
+        check_file_name(directive)(name.encode(), None)

@@ -1,9 +1,13 @@
 """Validators for directive values. Each takes the value and the emulated release, and raises ConfigError."""
 
+import sys
+
 from gossamer.base.compat import Compat
 from gossamer.base.errors import ConfigError
 from gossamer.base.peers import AllowedPeers
 from gossamer.config.kinds import Check
+
+PATH_CHARACTERS = b"/\\:" if sys.platform == "win32" else b"/"  # a colon follows a drive, or names a stream
 
 
 def check_file_name(name: str, needed_in: str = "") -> Check:
@@ -15,7 +19,8 @@ def check_file_name(name: str, needed_in: str = "") -> Check:
     def check(word: bytes, compat: Compat) -> None:
         if not word and compat.has(needed_in):
             raise ConfigError(f"{name} can't be empty")
-        if b"/" in word or (name == "appendfilename" and b"\\" in word):  # the manifest allows no backslash
+        is_path = any(code in word for code in PATH_CHARACTERS)
+        if is_path or (name == "appendfilename" and b"\\" in word):  # the manifest allows no backslash
             raise ConfigError(f"{name} can't be a path, just a {'dirname' if 'dir' in name else 'filename'}")
 
     return check

@@ -49,6 +49,13 @@ def as_file_name(text: str) -> str:
     return "".join(" " if character in forbidden else character for character in text)
 
 
+def path_of_url(text: str) -> str:
+    """The path in a file:// URL, which on Windows may be file:///C:/path. Any other text is unchanged."""
+    path = text.removeprefix("file://")
+    has_drive = sys.platform == "win32" and path != text and path[:1] + path[2:3] == "/:"
+    return path[1:] if has_drive else path
+
+
 def generation(path: str) -> int:
     """The number that tells a file from an earlier one with the same inode; 0 if there is none."""
     if sys.platform == "linux" and os.path.exists(path):

@@ -38,6 +38,7 @@ from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.sources import NoSnapshotFound, is_server, sources_of
 from gossamer.ops.stores.object_store import is_object_url
 from gossamer.ops.stores.stores import Absent, Store, open_location
+from gossamer.system.files import path_of_url
 
 NEWEST_SNAPSHOT: Final = -1
 LATEST: Final = NO_END_MS
@@ -71,7 +72,7 @@ class CollapsedBackup(DataError):
 
 def may_be_store(word: str) -> bool:
     is_remote = is_object_url(word) and not word.partition("?")[0].endswith((".rdb", ".gz", ".zst"))
-    return word.startswith("sftp://") or is_remote or os.path.isdir(word.removeprefix("file://"))
+    return word.startswith("sftp://") or is_remote or os.path.isdir(path_of_url(word))
 
 
 def parts_of(
@@ -81,7 +82,7 @@ def parts_of(
 
     A live system that is read by SCAN is not asked for the keys outside `scope`.
     """
-    word = word.removeprefix("file://")
+    word = path_of_url(word)
     try:
         if may_be_store(word):
             store, backups = backups_at(word, choice.key, choice.system)

@@ -38,7 +38,7 @@ from gossamer.ops.stores.object_store import (
 )
 from gossamer.ops.stores.retries import Retries
 from gossamer.ops.stores.sftp import ABSENT, RMDIR, SftpClient, SftpFailure, SftpFile, SftpUpload
-from gossamer.system.files import make_private_directory, open_file
+from gossamer.system.files import make_private_directory, open_file, path_of_url
 
 SMALL_BYTES: Final = 1 << 18  # an upload that even a slow link completes within the read timeout
 # Likely mistakes, not local folders: locations as scp and restic write them, a URL that lost a slash, and a ~ that no
@@ -386,4 +386,4 @@ def open_location(text: str) -> Store:
                     "not a store: write s3://..., sftp://..., a full path, or ./ before a local name"
                 )
             print_error(f"warning: {without_passwords(text)} is a directory below the current one")
-        return Store(text.rstrip("/") or "/", Folder(text.removeprefix("file://")))
+        return Store(text.rstrip("/") or "/", Folder(path_of_url(text)))
