@@ -40,3 +40,15 @@ def test_the_port_of_a_store_runs_no_command_without_the_secret(tmp_path):
             assert sock.recv(100) == b""
         assert db.dbsize() == 0
     assert not os.path.exists(db.socket_path)
+
+
+def test_a_store_can_be_moved_as_soon_as_it_is_closed(tmp_path):
+    for number in range(3):
+        with gossamer.open(tmp_path / str(number)) as client:
+            assert client.incr("runs") == number + 1
+            killed = server_id(client)
+            os.kill(killed, getattr(signal, "SIGKILL", signal.SIGTERM))
+            wait_until(lambda client=client: not client.opener.directory.is_served())
+            client.connection_pool.disconnect()
+            assert server_id(client) != killed
+        (tmp_path / str(number)).rename(tmp_path / str(number + 1))

@@ -56,7 +56,9 @@ class EmbeddedHost(Host):
         self.space = DiskSpace(persistence, Path(HERE.path_of("reserve")))
 
     def ready(self, add_timer: AddTimer, stop: Callable[[], None]) -> None:
-        self.alive.acquire(ENDS_WITHIN_S)
+        if self.alive.acquire(ENDS_WITHIN_S) and IS_WINDOWS:
+            with suppress(OSError):  # the disk is full
+                os.write(self.alive.descriptor, b"%10d" % os.getpid())
         self.space.measure()
         HERE.return_to_owner()
         RESTART.unlink(missing_ok=True)

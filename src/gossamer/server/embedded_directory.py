@@ -10,7 +10,7 @@ An "embedded server" is one that `gossamer.open()` started. It ends when its las
         probe.lock            held by a process that tests users.lock
         spawn.lock            held by the client process that starts a server or changes the settings
         start.lock            held by a server from its start until it listens
-        server.lock           held by an embedded server until its process has exited
+        server.lock           held by an embedded server until its process has exited; on Windows it has its id
         server.log
         reserve               disk space that is released for deletions when the disk is full
         restart               empty; asks an embedded server whose installation is gone to stop
@@ -35,6 +35,7 @@ from gossamer.system.files import (
     sync_data,
     sync_directory,
 )
+from gossamer.system.kind import IS_WINDOWS
 from gossamer.system.local_sockets import PATH_MAX_BYTES, connect_local
 from gossamer.system.processes import is_running
 
@@ -43,6 +44,7 @@ SNAPSHOT, AOF_DIRECTORY, AOF_PREFIX = "dump.rdb", "appendonlydir", "appendonly.a
 DURABLE = b'appendonly yes\nappendfsync always\nsave ""\nauto-aof-rewrite-min-size 4mb\n'
 WRITE_ERROR = "write-error."
 ENDS_WITHIN_S = 10.0
+EXITS_WITHIN_S = 1.0  # short, because another process may have the id of an earlier server
 LOADS_WITHIN_S = 3600.0
 
 
@@ -150,6 +152,10 @@ class EmbeddedDirectory:
     def wait_for_end(self, timeout_s: float = LOADS_WITHIN_S) -> None:
         """If an embedded server has lost its last client process, wait until it has exited."""
         poll(lambda: self.sees_client() or is_free(self.path_of("server.lock"), shared=True), timeout_s)
+        if IS_WINDOWS and not self.sees_client():  # it may release the lock before its other files
+            with suppress(FileNotFoundError), open(self.path_of("server.lock"), "rb") as file:
+                text = file.read().strip()
+                poll(lambda: not (text.isdigit() and is_running(int(text))), min(timeout_s, EXITS_WITHIN_S))
 
     def claim(self, aof_lock: str) -> str:
         """Prepare to start a server here.
