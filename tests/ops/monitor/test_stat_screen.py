@@ -154,3 +154,15 @@ def test_the_keys_stay_within_80_columns_when_a_primary_is_down():
                 assert "keys" in table.render_line(0).text[: table.scrollable_content_region.width]
 
             use(options_for(primary), scenario)
+
+
+def test_a_reading_that_arrives_after_the_screen_has_closed_is_dropped():
+    apps = []
+
+    async def scenario(app, pilot):
+        assert app.show_if_current(app.feed, app.reading) and not app.show_if_current(None, app.reading)
+        apps.append(app)
+
+    with ServerProcess("gossamer") as server:
+        use(options_for(server), scenario)
+    assert not apps[0].show_if_current(apps[0].feed, apps[0].reading)

@@ -236,12 +236,17 @@ class StatScreen(App[None]):
             feed.monitor.collects_command_stats = True
         try:
             for reading in feed.readings():
-                if feed is not self.feed or not self.is_running:
+                if not self.is_running or not self.call_from_thread(self.show_if_current, feed, reading):
                     return
-                self.call_from_thread(self.show_reading, reading)
                 self.is_unpaused.wait()
         except (RecordingError, ValueError) as error:
             self.call_from_thread(self.exit, message=f"gossamer stat: {error}")
+
+    def show_if_current(self, feed: Feed, reading: Reading) -> bool:
+        """False if the screen has closed, or has another feed, since the reading was passed to its thread."""
+        if is_current := self.is_running and feed is self.feed:
+            self.show_reading(reading)
+        return is_current
 
     def close_feed(self) -> None:
         self.is_unpaused.set()
