@@ -162,7 +162,7 @@ def test_the_agent_stays_small(records: Records) -> None:
             wait_until(lambda: b"cluster_state:ok" in nodes.call(0, "CLUSTER", "INFO"), 60, "the cluster")
             status = Path(f"/proc/{agent.pid}/status").read_text()
             resident_kb = int(status.partition("VmRSS:")[2].split()[0])
-            assert resident_kb < 40_000
+            assert resident_kb < (40_000 if sys.version_info < (3, 14) else 45_000)  # a larger interpreter
         finally:
             agent.terminate()
             assert agent.wait(60) == 0, "the first process of a container has to hear of its end"

@@ -118,7 +118,9 @@ def load_with_suites(suites: str) -> None:
             file.write(DEFAULTS.format(suites))
         os.environ[variable] = path
         try:
-            import ssl  # noqa: F401
+            import ssl
+
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # on newer Pythons, OpenSSL reads the file only now
         finally:
             del os.environ[variable]
             if before is not None:
