@@ -33,14 +33,14 @@ def replace(source: str, target: str) -> None:
 
 def read_at(descriptor: int, size: int, offset: int) -> bytes:
     """os.pread(). On Windows, nothing else may use the descriptor meanwhile."""
-    if sys.platform != "win32":
-        return os.pread(descriptor, size, offset)
-    position = os.lseek(descriptor, 0, os.SEEK_CUR)
-    try:
-        os.lseek(descriptor, offset, os.SEEK_SET)
-        return os.read(descriptor, size)
-    finally:
-        os.lseek(descriptor, position, os.SEEK_SET)
+    if sys.platform == "win32":
+        position = os.lseek(descriptor, 0, os.SEEK_CUR)
+        try:
+            os.lseek(descriptor, offset, os.SEEK_SET)
+            return os.read(descriptor, size)
+        finally:
+            os.lseek(descriptor, position, os.SEEK_SET)
+    return os.pread(descriptor, size, offset)
 
 
 def as_file_name(text: str) -> str:

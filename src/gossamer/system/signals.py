@@ -50,14 +50,14 @@ class WakeupPipe:
     def take(self) -> bytes:
         """The numbers of the signals that have arrived."""
         try:
-            if sys.platform != "win32":
-                return os.read(self.descriptor, 4096)
-            reader = socket.socket(fileno=self.descriptor)
-            try:
-                reader.setblocking(False)
-                return reader.recv(4096)
-            finally:
-                reader.detach()
+            if sys.platform == "win32":
+                reader = socket.socket(fileno=self.descriptor)
+                try:
+                    reader.setblocking(False)
+                    return reader.recv(4096)
+                finally:
+                    reader.detach()
+            return os.read(self.descriptor, 4096)
         except BlockingIOError:
             return b""
 
