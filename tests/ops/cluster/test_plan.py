@@ -10,8 +10,8 @@ from typing import cast
 import pytest
 
 from gossamer.ops.cluster.key_mover import BatchSizer
-from gossamer.ops.cluster.plan import Journal, Move, moves_from_journal, moves_json
-from gossamer.ops.cluster.rebalance import Share, by_load, by_slots
+from gossamer.ops.cluster.plan import Journal, Move, Share, by_slots, moves_from_journal, moves_json
+from gossamer.ops.cluster.rebalance import by_load
 from gossamer.ops.cluster.reshard import TRIES, ask_count, choose_slots
 from gossamer.ops.cluster.view import Member, ranges_text
 from gossamer.ops.common.client import Connection

@@ -28,7 +28,6 @@ from gossamer.ops.cluster.members import forget_everywhere
 from gossamer.ops.cluster.placement import are_numbered, staying
 from gossamer.ops.cluster.plan import MigrationOptions
 from gossamer.ops.cluster.search_warnings import warn_before_assigning
-from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.steps import (
     Assign,
     Attach,
@@ -252,6 +251,8 @@ class Agent:
                 )
                 by_id[node_id].cluster("ADDSLOTS", *slots)
         elif isinstance(step, Migrate):
+            from gossamer.ops.cluster.slot_mover import Mover  # most agents never need its memory
+
             Mover(self.session, self.joining.migration, view).carry_out(step.moves)
         elif isinstance(step, Attach):
             by_id[step.replica].cluster("REPLICATE", step.primary)

@@ -18,9 +18,8 @@ from typing import Final
 
 from gossamer.ops.cluster.create import knows_all
 from gossamer.ops.cluster.placement import ordinal, ordinal_in, release, roles_step, spread_step, staying
-from gossamer.ops.cluster.plan import Move
+from gossamer.ops.cluster.plan import Move, Share, by_slots
 from gossamer.ops.cluster.quorum_steps import former_member, found_groups, guarded, incomplete_quorum
-from gossamer.ops.cluster.rebalance import Share, by_slots
 from gossamer.ops.cluster.spread import interleave
 from gossamer.ops.cluster.steps import (
     Assign,

@@ -64,6 +64,45 @@ class Cost:
     huge: list[tuple[str, int]] = field(default_factory=list)
 
 
+@dataclass
+class Share:
+    """A primary, how much it has, and how much it should have."""
+
+    member: Member
+    weight: float
+    has: float
+    wanted: float = 0.0
+
+    def surplus(self) -> float:
+        return self.has - self.wanted
+
+
+def by_slots(shares: list[Share]) -> list[list[Move]]:
+    """The fewest moves after which each node has its number of slots."""
+    rest = sum(int(share.surplus()) for share in shares)
+    recipients = [share for share in shares if share.surplus() <= 0]
+    for index in range(rest if recipients else 0):  # distribute what rounding left over
+        recipients[index % len(recipients)].wanted += 1
+    ordered = sorted(shares, key=Share.surplus)
+    recipients = [share for share in ordered if share.surplus() < 0]
+    donors = [share for share in reversed(ordered) if share.surplus() > 0]
+    free = {donor.member.node_id: sorted(donor.member.slots()) for donor in donors}
+    batches = []
+    while recipients and donors:
+        recipient, donor = recipients[0], donors[0]
+        count = int(min(-recipient.surplus(), donor.surplus()))
+        slots = free[donor.member.node_id]
+        batches.append([Move(slot, donor.member.node_id, recipient.member.node_id) for slot in slots[:count]])
+        del slots[:count]
+        recipient.has += count
+        donor.has -= count
+        if recipient.surplus() >= 0:
+            recipients.pop(0)
+        if donor.surplus() <= 0:
+            donors.pop(0)
+    return [batch for batch in batches if batch]
+
+
 def cost_of(view: ClusterView, moves: Sequence[Move]) -> Cost:
     """Count the keys in the slots, and measure some of them, or all if there are few."""
     cost = Cost(seconds=len(moves) / SLOTS_PER_S)

@@ -1,6 +1,6 @@
 """`rebalance`: gives each primary its share of the slots, keys, bytes or CPU time.
 
-Owns the shares and the choice of slots. With `--by slots` (the default) the moves are the same as
+Owns the measures and the weights. With `--by slots` (the default) the moves are the same as
 redis-cli's. With another measure, each slot has a load: its keys, its bytes, or the CPU time that it used.
 """
 
@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.cluster.check import check
-from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move, key_sizes
+from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move, Share, by_slots, key_sizes
 from gossamer.ops.cluster.reshard import carry_out, moves_left, report_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member, settled_view
@@ -20,19 +20,6 @@ from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.session import Session, Stop
 
 SAMPLE_OF_SLOT: Final = 10  # how many keys of a slot are measured to estimate its size
-
-
-@dataclass
-class Share:
-    """A primary, how much it has, and how much it should have."""
-
-    member: Member
-    weight: float
-    has: float
-    wanted: float = 0.0
-
-    def surplus(self) -> float:
-        return self.has - self.wanted
 
 
 @dataclass(frozen=True)
@@ -128,32 +115,6 @@ def is_off(share: Share, threshold: float, in_slots: bool) -> bool:
     if share.has <= 0:
         return share.wanted > (1 if in_slots else 0)
     return abs(100 - 100 * share.wanted / share.has) > threshold
-
-
-def by_slots(shares: list[Share]) -> list[list[Move]]:
-    """The fewest moves after which each node has its number of slots."""
-    rest = sum(int(share.surplus()) for share in shares)
-    recipients = [share for share in shares if share.surplus() <= 0]
-    for index in range(rest if recipients else 0):  # distribute what rounding left over
-        recipients[index % len(recipients)].wanted += 1
-    ordered = sorted(shares, key=Share.surplus)
-    recipients = [share for share in ordered if share.surplus() < 0]
-    donors = [share for share in reversed(ordered) if share.surplus() > 0]
-    free = {donor.member.node_id: sorted(donor.member.slots()) for donor in donors}
-    batches = []
-    while recipients and donors:
-        recipient, donor = recipients[0], donors[0]
-        count = int(min(-recipient.surplus(), donor.surplus()))
-        slots = free[donor.member.node_id]
-        batches.append([Move(slot, donor.member.node_id, recipient.member.node_id) for slot in slots[:count]])
-        del slots[:count]
-        recipient.has += count
-        donor.has -= count
-        if recipient.surplus() >= 0:
-            recipients.pop(0)
-        if donor.surplus() <= 0:
-            donors.pop(0)
-    return [batch for batch in batches if batch]
 
 
 def by_load(shares: list[Share], loads: dict[int, float]) -> list[list[Move]]:
