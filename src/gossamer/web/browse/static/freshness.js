@@ -1,0 +1,55 @@
+// Shows how old a reading is: ages, TTL countdowns and optional auto-refresh.
+import { h, select } from "./dom.js";
+import { duration } from "./format.js";
+
+const TICK_MS = 1000;
+const INTERVALS = [
+  ["0", "No auto-refresh"],
+  ["2", "Refresh every 2s"],
+  ["10", "Refresh every 10s"],
+  ["60", "Refresh every 1m"],
+];
+const texts = new WeakMap();
+
+// An element whose text is computed again every second.
+function ticking(text) {
+  const element = h("span.ticking", {}, text());
+  texts.set(element, text);
+  return element;
+}
+
+setInterval(() => {
+  for (const element of document.querySelectorAll(".ticking")) element.textContent = texts.get(element)();
+}, TICK_MS);
+
+// "just now" or "5s ago". `readAt` is a result of Date.now().
+export const age = (readAt) =>
+  ticking(() => (Date.now() - readAt < 2 * TICK_MS ? "just now" : `${duration(Date.now() - readAt, 1)} ago`));
+
+// What remains of a TTL that was `ttlMs` at `readAt`, and then "expired". For live data only.
+export const countdown = (ttlMs, readAt, parts = 2) =>
+  ticking(() => {
+    const left = ttlMs - (Date.now() - readAt);
+    return left > 0 ? duration(Math.max(left, 1000), parts) : "expired";
+  });
+
+// A control that awaits `refresh` at the chosen interval, until `signal` aborts; `refresh` shows its own errors.
+// It pauses while the tab is hidden or a dialog is open. The tab remembers the choice under `label`.
+export function autoRefresh(label, signal, refresh) {
+  let timer;
+  const schedule = () => {
+    clearTimeout(timer);
+    if (signal.aborted || control.value === "0") return;
+    timer = setTimeout(async () => {
+      if (!document.hidden && !document.querySelector("dialog[open]")) await refresh();
+      schedule();
+    }, control.value * 1000);
+  };
+  const control = select(label, INTERVALS, sessionStorage.getItem(label) ?? "0", (value) => {
+    sessionStorage.setItem(label, value);
+    schedule();
+  });
+  signal.addEventListener("abort", () => clearTimeout(timer));
+  schedule();
+  return control;
+}
