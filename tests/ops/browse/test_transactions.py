@@ -6,7 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from gossamer.ops.browse import changes
-from gossamer.ops.browse.changes import Deletion, Shown
+from gossamer.ops.browse.bulk import Deletion
+from gossamer.ops.browse.changes import Shown
 from gossamer.ops.browse.key_scan import KeyScan, ScanFilter
 from gossamer.ops.browse.recovery import CHANGED, TTL, Comparison, Restore
 from gossamer.ops.browse.source import DataSource

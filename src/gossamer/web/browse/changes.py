@@ -9,13 +9,9 @@ from collections.abc import Callable
 from typing import Final
 
 from gossamer.ops.browse import changes
-from gossamer.ops.browse.key_scan import KeyScan
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.text import BrowseError, Document
-from gossamer.web.browse.keys import filter_of
 from gossamer.web.browse.parameters import Parameters, Route
-
-PREVIEW_ROWS: Final = 100
 
 
 def of_key(change: Callable[[Key, Parameters], None]) -> Route:
@@ -51,27 +47,6 @@ def remove(key: Key, given: Parameters) -> None:
     changes.remove(key, shown(given), given.cell("name"))
 
 
-def preview(given: Parameters) -> Document:
-    """Start a scan that lists the keys to be deleted, or with `id` report on that scan."""
-    workspace = given.workspace
-    given.source().check_writable()
-    if given.text("id"):
-        scan = workspace.previews.get(given.text("id"))
-    else:
-        scan = workspace.previews.start(KeyScan(given.source(), filter_of(given), workspace.separator))
-        scan.wait_for_rows()
-    return {"scan": scan.status(), **scan.listing(b"", (True, b"", 0), PREVIEW_ROWS, True)}
-
-
-def delete_previewed(given: Parameters) -> Document:
-    workspace = given.workspace
-    with workspace.previews.lock:  # a preview is used only once
-        scan = workspace.previews.get(given.text("id"))
-        job = workspace.changes.start(changes.Deletion(scan, given.integer("keys"), workspace.keys_changed))
-        workspace.previews.drop(scan)
-    return job.status()
-
-
 def job_status(given: Parameters) -> Document:
     job = given.workspace.changes.get(given.text("id"))
     if given.flag("stop"):
@@ -87,7 +62,5 @@ ROUTES: Final[dict[str, Route]] = {
     "change/rename": of_key(lambda key, given: changes.rename(key, shown(given), given.name("to"))),
     "change/ttl": of_key(lambda key, given: changes.set_ttl(key, shown(given), given.integer("ttl_ms"))),
     "change/delete": of_key(lambda key, given: changes.delete(key, shown(given))),
-    "change/preview": preview,
-    "change/delete-previewed": delete_previewed,
     "change/status": job_status,
 }

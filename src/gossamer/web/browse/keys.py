@@ -4,24 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from gossamer.ops.browse.key_scan import PAGE_ROWS, KeyScan, ScanFilter
+from gossamer.ops.browse.key_scan import PAGE_ROWS, KeyScan
 from gossamer.ops.browse.text import Document, unescape
+from gossamer.web.browse import bulk
+from gossamer.web.browse.filters import filter_of
 from gossamer.web.browse.parameters import Parameters, Route
 
 FOLDERS_MAX: Final = 64
 ROWS_MAX: Final = 1000
-
-
-def filter_of(given: Parameters) -> ScanFilter:
-    return ScanFilter(
-        given.pattern(),
-        given.database(-1),
-        given.text("type"),
-        given.text("ttl"),
-        given.flag("measure_all"),
-        unescape(given.text("group")),
-        unescape(given.text("without")),
-    )
 
 
 def scan_of(given: Parameters) -> KeyScan:
@@ -59,4 +49,4 @@ def memory(given: Parameters) -> Document:
     return {"scan": scan.status(), **scan.memory()}
 
 
-ROUTES: Final[dict[str, Route]] = {"keys": list_keys, "keys/stop": stop_scan, "memory": memory}
+ROUTES: Final[dict[str, Route]] = {"keys": list_keys, "keys/stop": stop_scan, "memory": memory, **bulk.ROUTES}

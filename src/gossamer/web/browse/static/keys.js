@@ -1,6 +1,7 @@
 // The Keys view: filters, the tree of one scan, and the pane of the selected key.
 import { amended, api, database, go, parameter, poller, source } from "./api.js";
-import { deleteMatching, newKey } from "./changes.js";
+import { deleteMatching } from "./bulk.js";
+import { newKey } from "./changes.js";
 import { button, empty, fill, h, segments, select } from "./dom.js";
 import { TTLS, TYPES } from "./format.js";
 import { keyTree } from "./key_tree.js";
