@@ -86,7 +86,7 @@ class BrowsePage(Page):
 
     def navigation(self, current: str) -> str:
         links = "".join(
-            f'<a href="/{view}"{" aria-current=page" * (view == current)}>{view.title()}</a>'
+            f'<a href="{view}"{" aria-current=page" * (view == current)}>{view.title()}</a>'
             for view in (VIEWS if self.is_live else VIEWS[:3])
         )
         return f'<nav id="views" aria-label="Views"><b>gossamer</b>{links}</nav>'

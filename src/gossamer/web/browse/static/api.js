@@ -1,8 +1,11 @@
 // Requests to the server, and the URL, which holds the state of each view.
+// Every address is relative, because a proxy may serve the page under a sub-path.
 
 export const state = { overview: null, navigate: null };
 
 export const parameter = (name) => new URLSearchParams(location.search).get(name);
+// The last segment of the path of `location` or of an anchor.
+export const viewOf = (address) => address.pathname.split("/").pop();
 export const source = () => (parameter("source") === "backup" && state.overview.backup) || state.overview.main;
 
 // The database in the URL, or else that of the target; null for all.
@@ -21,12 +24,12 @@ export function link(view, values = {}) {
   const query = new URLSearchParams(
     entries.filter(([name, value]) => (value ?? null) !== null && (value !== "" || name === "key")),
   );
-  return `/${view}${query.size ? "?" : ""}${query}`;
+  return `${view}${query.size ? "?" : ""}${query}`;
 }
 
 // The current address with some parameters changed.
 export const amended = (values) =>
-  link(location.pathname.slice(1) || "keys", {
+  link(viewOf(location) || "keys", {
     ...Object.fromEntries(new URLSearchParams(location.search)),
     ...values,
   });
@@ -36,7 +39,7 @@ export const go = (address) => state.navigate(address);
 export async function post(route, values, signal) {
   let response;
   try {
-    response = await fetch(new URL(`/api/${route}`, location.origin), {
+    response = await fetch(new URL(`api/${route}`, location.origin + location.pathname), {
       method: "POST",
       signal,
       body: JSON.stringify({ workspace: state.overview?.workspace, source: parameter("source"), ...values }),

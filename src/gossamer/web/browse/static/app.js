@@ -1,6 +1,6 @@
 // Shows the view of the URL. A view is a function of (main element, abort signal); it may return a function that
 // handles later changes of the query, and is otherwise built again.
-import { amended, api, database, go, link, parameter, sleep, source, state } from "./api.js";
+import { amended, api, database, go, link, parameter, sleep, source, state, viewOf } from "./api.js";
 import { channelsView } from "./channels.js";
 import { consoleView } from "./console.js";
 import { empty, fill, h, notice, refill, segments } from "./dom.js";
@@ -28,7 +28,7 @@ function carriedDatabase(name, view) {
 
 function drawLinks(name) {
   for (const anchor of document.querySelectorAll("#views a")) {
-    const view = anchor.pathname.slice(1);
+    const view = viewOf(anchor);
     anchor.href = link(view, {
       db: carriedDatabase(name, view),
       ...(["keys", "memory", "console"].includes(view) ? {} : { source: null }),
@@ -91,7 +91,7 @@ function closeDialogs() {
 }
 
 async function show() {
-  const name = location.pathname.slice(1) in VIEWS ? location.pathname.slice(1) : "keys";
+  const name = Object.hasOwn(VIEWS, viewOf(location)) ? viewOf(location) : "keys";
   const identity = `${name} ${parameter("source")}`;
   const title = name[0].toUpperCase() + name.slice(1);
   document.title = [parameter("key"), title, "gossamer browse"].filter(Boolean).join(" - ");
@@ -116,7 +116,7 @@ async function show() {
 }
 
 state.navigate = (address) => {
-  if (address !== location.pathname + location.search) history.pushState(null, "", address);
+  if (address !== viewOf(location) + location.search) history.pushState(null, "", address);
   show();
 };
 addEventListener("popstate", () => {
@@ -125,17 +125,10 @@ addEventListener("popstate", () => {
 });
 addEventListener("click", (event) => {
   const anchor = event.target.closest("a[href]");
-  if (
-    !anchor ||
-    event.defaultPrevented ||
-    event.ctrlKey ||
-    event.metaKey ||
-    event.shiftKey ||
-    !(anchor.pathname.slice(1) in VIEWS)
-  )
-    return;
+  if (!anchor || event.defaultPrevented || event.ctrlKey || event.metaKey || event.shiftKey) return;
+  if (!Object.hasOwn(VIEWS, viewOf(anchor))) return;
   event.preventDefault();
-  go(anchor.pathname + anchor.search);
+  go(viewOf(anchor) + anchor.search);
 });
 addEventListener("keydown", (event) => {
   if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target.closest("input, textarea, select, dialog"))
