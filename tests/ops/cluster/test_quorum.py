@@ -7,7 +7,8 @@ import pytest
 
 from gossamer.ops.cluster.agent import Agent, JoinOptions
 from gossamer.ops.cluster.dns_lookup import Lookup
-from gossamer.ops.cluster.steps import DesiredLayout
+from gossamer.ops.cluster.steps import DesiredLayout, RemoveMember
+from gossamer.ops.common.client import Refused
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.session import Session, SessionOptions
 from gossamer.ops.common.targets import parse_address
@@ -221,6 +222,20 @@ def test_the_agent_spreads_shards_again_after_their_pods_have_moved(nodes):
         await_group(primary)
         assert not writer.lost_on(primary)
         assert len(writer.acknowledged) == max(writer.acknowledged) + 1, "a write was refused"
+
+
+def test_the_agent_accepts_that_a_primary_has_removed_a_member_first(nodes):
+    primary, _, last = nodes.shard()
+    succeeds("cluster", "add-node", nodes.start(), primary, "--replica")
+    agent = Agent(Session(SessionOptions(yes=True)), JoinOptions(Lookup(at(primary)), DesiredLayout(1, 3)))
+    step = RemoveMember("a test", node_id(primary), last.info()["quorum_id"])
+    await_group(primary, 4)
+    wait_until(lambda: agent.read_state() or step.primary in agent.state.quorums, what="the agent's view")
+    with pytest.raises(Refused, match="is attached"):
+        agent.act(step)
+    succeeds("cluster", "del-node", primary, node_id(last))
+    agent.act(step)
+    assert primary.info()["quorum_members"] == "3"
 
 
 @pytest.mark.parametrize("layout", [DesiredLayout(2, 2, grace_s=0), DesiredLayout(1, 5, grace_s=0)])

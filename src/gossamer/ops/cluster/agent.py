@@ -259,7 +259,7 @@ class Agent:
         elif isinstance(step, Release):
             by_id[step.replica].cluster("RESET", "SOFT")
         elif isinstance(step, RemoveMember):
-            by_id[step.primary].call("REPLCONF", "QUORUM", "REMOVE", step.member_id)
+            self.remove_member(by_id[step.primary], step.member_id)
         elif isinstance(step, Promote):
             replica = by_id[step.replica]
             refuse_rejecting(replica)
@@ -270,6 +270,15 @@ class Agent:
             wait_for(lambda: status_of(replica).is_primary, MANUAL_FAILOVER_S)
         elif isinstance(step, Forget):
             forget_everywhere(view, step.node_id)
+
+    def remove_member(self, primary: Member, member_id: str) -> None:
+        """The primary changes its members too, one at a time. If it was first, the next round decides again."""
+        try:
+            primary.call("REPLCONF", "QUORUM", "REMOVE", member_id)
+        except Refused as error:
+            planned_for = self.state.quorums[primary.node_id].members
+            if error.code() != "TRYAGAIN" and status_of(primary).quorum.members == planned_for:
+                raise
 
     def number(self, members: Iterable[Member]) -> None:
         """Give new nodes different config epochs, so that they need not resolve collisions."""
