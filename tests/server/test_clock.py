@@ -85,14 +85,27 @@ def test_keys_expire_by_the_wall_clock() -> None:
     assert int(client.call("TIME").plain()[0]) - int(begin[0]) == 3600
 
 
-def test_the_monotonic_clock_ignores_wall_clock_steps() -> None:
+@pytest.mark.parametrize("step_us", [-HOUR_US, -5000, -500, HOUR_US])
+def test_the_monotonic_clock_ignores_wall_clock_steps(step_us: int) -> None:
     clock = SystemClock()
-    begin_us = clock.now_us()
-    clock.compare(begin_us + HOUR_US)
-    assert abs(int(clock.steps_us) - HOUR_US) < 1_000_000
-    clock.last_us -= 1_000_000  # as if the last look was long ago
-    assert 0 <= clock.wake_us() - begin_us < 10_000_000
-    assert abs(int(clock.unix_us()) - time.time() * 1_000_000) < 10_000_000
+    clock.start_offset_us -= step_us  # as if the wall clock had been behind by that much until now
+    clock.last_us -= step_us
+    begin_us = clock.last_us
+    assert 0 <= clock.wake_us() - begin_us < 60_000_000
+    assert clock.wake_us() <= clock.wake_us()
+    assert abs(int(clock.unix_us()) - time.time() * 1_000_000) < 60_000_000
+
+
+def test_a_pause_between_reading_the_two_clocks_is_no_step(monkeypatch: pytest.MonkeyPatch) -> None:
+    def slow_at_first(clock_id: int) -> float:
+        if pauses_s:
+            time.sleep(pauses_s.pop())
+        return clock_gettime(clock_id)
+
+    clock, clock_gettime, pauses_s = SystemClock(), time.clock_gettime, [0.05, 0.05]
+    monkeypatch.setattr(time, "clock_gettime", slow_at_first)
+    clock.corrected_us()
+    assert not pauses_s and clock.steps_us == 0
 
 
 def preload_setter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,7 +14,8 @@ from gossamer.base.rng import Random64
 # A longer gap between two readings may mean that the wall clock was adjusted.
 SUSPECT_US: Final = 20_000
 BOOT_CLOCK: Final[int] = getattr(clock, "CLOCK_BOOTTIME", -1)  # monotonic, including time spent suspended
-TOLERATED_US: Final = 10_000  # the process may be descheduled between reading the two clocks
+TOLERATED_US: Final = 1000  # a smaller change of the offset may be an error of reading
+READING_S: Final = 0.0002  # if reading both clocks takes longer, the process was descheduled meanwhile
 
 
 def monotonic_s() -> float:
@@ -22,6 +23,16 @@ def monotonic_s() -> float:
     if sys.platform == "win32":
         return clock.perf_counter()  # before Python 3.13, monotonic() advances in steps of 16 ms
     return clock.clock_gettime(clock.CLOCK_MONOTONIC)
+
+
+def wall_offset_us() -> i64:
+    """How far the wall clock is ahead of the monotonic one."""
+    allowed_s = READING_S
+    while True:
+        before_s, unix_s, after_s = monotonic_s(), time(), monotonic_s()
+        if after_s - before_s <= allowed_s:
+            return truncated((unix_s - before_s) * 1000000.0)
+        allowed_s *= 1.5  # under a debugger, every reading is slow
 
 
 @final
@@ -33,31 +44,34 @@ class SystemClock(Clock):
     """
 
     def __init__(self) -> None:
-        self.start_us: i64 = truncated(time() * 1000000.0)
-        self.start_s: float = monotonic_s()
-        self.last_us: i64 = self.start_us  # wall clock at the last wake_us()
+        self.start_offset_us: i64 = wall_offset_us()
+        self.last_us: i64 = self.now_us()  # the result of the last wake_us()
 
     def now_us(self) -> i64:
         return truncated(time() * 1000000.0) - self.steps_us
 
     def wake_us(self) -> i64:
-        unix_us: i64 = truncated(time() * 1000000.0)
-        elapsed_us: i64 = unix_us - self.last_us
-        self.last_us = unix_us
-        if elapsed_us < 0 or elapsed_us > SUSPECT_US:
-            self.compare(unix_us)
-        return unix_us - self.steps_us
+        now_us: i64 = self.now_us()
+        if now_us < self.last_us or now_us > self.last_us + SUSPECT_US:
+            now_us = self.corrected_us()
+        self.last_us = now_us
+        return now_us
 
     def monotonic_us(self) -> i64:
         if BOOT_CLOCK >= 0:
             return truncated(clock.clock_gettime(BOOT_CLOCK) * 1000000.0)  # type: ignore[attr-defined,unused-ignore]
         return truncated(monotonic_s() * 1000000.0)
 
-    def compare(self, unix_us: i64) -> None:
-        """Measure how far the wall clock has been adjusted since startup."""
-        steps_us: i64 = unix_us - self.start_us - i64((monotonic_s() - self.start_s) * 1000000.0)
+    def corrected_us(self) -> i64:
+        """now_us(), after measuring how far the wall clock has been adjusted since startup."""
+        steps_us: i64 = wall_offset_us() - self.start_offset_us
         if not -TOLERATED_US <= steps_us - self.steps_us <= TOLERATED_US:
             self.steps_us = steps_us
+        now_us: i64 = self.now_us()
+        if now_us < self.last_us:
+            self.steps_us -= self.last_us - now_us
+            return self.last_us
+        return now_us
 
 
 @final
