@@ -25,7 +25,7 @@ from gossamer.server.log import LINE_MAX_BYTES
 from gossamer.server.main import run
 from gossamer.server.process.file_lock import FileLock
 from gossamer.system.files import open_file
-from gossamer.system.kind import IS_WINDOWS
+from gossamer.system.kind import CAN_FORK, CAN_REMOVE_OPEN_FILES
 from gossamer.system.processes import detach, fork
 from gossamer.system.signals import reset_inherited
 
@@ -56,7 +56,7 @@ class EmbeddedHost(Host):
         self.space = DiskSpace(persistence, Path(HERE.path_of("reserve")))
 
     def ready(self, add_timer: AddTimer, stop: Callable[[], None]) -> None:
-        if self.alive.acquire(ENDS_WITHIN_S) and IS_WINDOWS:
+        if self.alive.acquire(ENDS_WITHIN_S) and not CAN_REMOVE_OPEN_FILES:  # see wait_for_end()
             with suppress(OSError):  # the disk is full
                 os.write(self.alive.descriptor, b"%10d" % os.getpid())
         self.space.measure()
@@ -144,8 +144,8 @@ def serve(path: str, listening_mark: bytes = b"") -> None:
 
 
 if __name__ == "__main__":
-    mark = b"\0" if IS_WINDOWS else b""
-    if IS_WINDOWS:
+    mark = b"" if CAN_FORK else b"\0"
+    if not CAN_FORK:
         detach(1, mark)
     elif fork():  # so that no opener has a child to wait for
         os._exit(0)

@@ -35,7 +35,7 @@ from gossamer.system.files import (
     sync_data,
     sync_directory,
 )
-from gossamer.system.kind import IS_WINDOWS
+from gossamer.system.kind import CAN_REMOVE_OPEN_FILES
 from gossamer.system.local_sockets import PATH_MAX_BYTES, connect_local
 from gossamer.system.processes import is_running
 
@@ -152,7 +152,7 @@ class EmbeddedDirectory:
     def wait_for_end(self, timeout_s: float = LOADS_WITHIN_S) -> None:
         """If an embedded server has lost its last client process, wait until it has exited."""
         poll(lambda: self.sees_client() or is_free(self.path_of("server.lock"), shared=True), timeout_s)
-        if IS_WINDOWS and not self.sees_client():  # it may release the lock before its other files
+        if not CAN_REMOVE_OPEN_FILES and not self.sees_client():  # it may close the lock file first
             with suppress(FileNotFoundError), open(self.path_of("server.lock"), "rb") as file:
                 text = file.read().strip()
                 poll(lambda: not (text.isdigit() and is_running(int(text))), min(timeout_s, EXITS_WITHIN_S))

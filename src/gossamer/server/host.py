@@ -26,7 +26,7 @@ from gossamer.server.process.pipe import SystemPipe
 from gossamer.server.storage import SystemBackground, SystemDisk
 from gossamer.system.files import sync_directory, sync_file
 from gossamer.system.inline import InlineProcesses, MemoryPipe
-from gossamer.system.kind import IS_WINDOWS
+from gossamer.system.kind import CAN_FORK
 from gossamer.system.resources import grant_descriptors
 from gossamer.system.sockets import CONNECTING, error_text
 
@@ -99,11 +99,8 @@ class Host:
 
     def new_processes(self) -> Processes | None:
         """The implementation of child processes for snapshots; None selects real fork()."""
-        if (
-            IS_WINDOWS
-        ):  # the job ids are random, because they name files in a directory that servers may share
-            return InlineProcesses(first_job=int.from_bytes(os.urandom(3), "little"))
-        return None
+        # The job ids are random, because they name files in a directory that servers may share.
+        return None if CAN_FORK else InlineProcesses(first_job=int.from_bytes(os.urandom(3), "little"))
 
     def new_background(self) -> Background:
         """The background thread that syncs files."""
@@ -116,7 +113,7 @@ class Host:
     def new_pipe(self, add: Callable[[int, Endpoint], None], remove: Callable[[int], None]) -> ChildPipe:
         """A pipe from the next child. `add` and `remove` register and unregister the server's end with its event
         loop."""
-        return MemoryPipe() if IS_WINDOWS else SystemPipe(add, remove)
+        return SystemPipe(add, remove) if CAN_FORK else MemoryPipe()
 
     # -- the network --------------------------------------------------------------------------------------
 

@@ -37,7 +37,7 @@ from gossamer.server.process.start_code import release_start_code
 from gossamer.server.process.title import ProcessTitle
 from gossamer.server.server import Server
 from gossamer.server.takeover import take_over
-from gossamer.system.kind import IS_WINDOWS, refusal
+from gossamer.system.kind import CAN_FORK, HAS_UNIX_SOCKETS, IS_WINDOWS, refusal
 from gossamer.system.resources import resident_bytes
 
 HELP: Final = """Usage: gossamer serve [file.conf] [--directive value ...] [-]
@@ -238,10 +238,10 @@ def announce(config: Config, log: Log) -> None:
             "use gossamer serve /path/to/redis.conf"
         )
     warn_of_ignored(config, log)
-    if IS_WINDOWS:
+    if not CAN_FORK:
         log.notice("Windows cannot fork: clients wait during background saves, AOF rewrites and full syncs.")
-        if config.settings.unixsocket:
-            log.notice("On Windows, only Gossamer's tools can connect to the unixsocket.")
+    if config.settings.unixsocket and not HAS_UNIX_SOCKETS:
+        log.notice("On Windows, only Gossamer's tools can connect to the unixsocket.")
     for line in config.overridden:
         log.warning(f"'{line.decode()}' has no effect, because group-members is set")
 

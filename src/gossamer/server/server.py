@@ -47,7 +47,7 @@ from gossamer.server.process.process import Launch
 from gossamer.server.process.timed_processes import TimedProcesses
 from gossamer.server.replication import ServerEnvironment
 from gossamer.server.script_debugging import SocketDebuggerBackend
-from gossamer.system.kind import IS_WINDOWS
+from gossamer.system.kind import CAN_FORK
 
 if TYPE_CHECKING:
     from gossamer.server.cluster.node import ClusterNode
@@ -215,7 +215,7 @@ class Server:
         self.cron.tasks.append(self.shutdown.on_cron)
         self.debugger: SocketDebuggerBackend = SocketDebuggerBackend(self.engine, log)
         self.engine.backends.debugger = self.debugger
-        self.engine.backends.can_fork = not IS_WINDOWS
+        self.engine.backends.can_fork = CAN_FORK
         self.cron.tasks.append(self.debugger.on_cron)
         self.migration_targets: SocketTargets = SocketTargets(
             config, self.engine.state.rng, self.loop.resolver

@@ -10,6 +10,12 @@ from typing import Final
 
 IS_WINDOWS: Final[bool] = sys.platform == "win32"
 
+# Other packages ask for the property that they depend on.
+CAN_FORK: Final[bool] = not IS_WINDOWS  # and exec
+CAN_REMOVE_OPEN_FILES: Final[bool] = not IS_WINDOWS  # and replace them, on every file system
+HAS_UNIX_SOCKETS: Final[bool] = not IS_WINDOWS
+HAS_SIGNALS: Final[bool] = not IS_WINDOWS  # one process can send them to another, and they interrupt calls
+
 
 def system_name() -> str:
     """Name, release and machine, for INFO's `os` field."""

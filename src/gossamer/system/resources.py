@@ -62,6 +62,13 @@ def processor_times() -> tuple[float, float, float, float]:
     return own.ru_stime, own.ru_utime, children.ru_stime, children.ru_utime
 
 
+def usable_cores() -> int:
+    """The cores that this process may run on; all of them on systems without CPU affinity."""
+    if sys.platform == "win32":
+        return min(os.cpu_count() or 1, 61)  # the most that a process pool can wait for
+    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+
+
 def open_files_max() -> int:
     """How many descriptors this process may have; -1 if there is no limit."""
     if sys.platform == "win32":

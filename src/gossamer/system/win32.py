@@ -36,6 +36,7 @@ CreateFile = declare(KERNEL, "CreateFileW", HANDLE, LPCWSTR, DWORD, DWORD, LPVOI
 CreateDirectory = declare(KERNEL, "CreateDirectoryW", BOOL, LPCWSTR, LPVOID)
 MoveFileEx = declare(KERNEL, "MoveFileExW", BOOL, LPCWSTR, LPCWSTR, DWORD)
 SetFileInformation = declare(KERNEL, "SetFileInformationByHandle", BOOL, HANDLE, DWORD, LPVOID, DWORD)
+FlushFileBuffers = declare(KERNEL, "FlushFileBuffers", BOOL, HANDLE)
 LockFileEx = declare(KERNEL, "LockFileEx", BOOL, HANDLE, DWORD, DWORD, DWORD, DWORD, LPVOID)
 UnlockFileEx = declare(KERNEL, "UnlockFileEx", BOOL, HANDLE, DWORD, DWORD, DWORD, LPVOID)
 OpenProcess = declare(KERNEL, "OpenProcess", HANDLE, DWORD, BOOL, DWORD)
@@ -220,9 +221,12 @@ def replace_open_file(source: str, target: str, request: int = FILE_RENAME_INFO_
         )
 
     details = RenameInfo(REPLACE_EXISTING | POSIX_SEMANTICS, None, size, name)
-    handle = open_handle(source, DELETE, OPEN_EXISTING)
+    handle = open_handle(source, DELETE | GENERIC_WRITE, OPEN_EXISTING)
     try:
-        return bool(SetFileInformation(handle, request, byref(details), ctypes.sizeof(details)))
+        if not SetFileInformation(handle, request, byref(details), ctypes.sizeof(details)):
+            return False
+        check(FlushFileBuffers(handle), target)  # this request has no write-through flag
+        return True
     finally:
         CloseHandle(handle)
 

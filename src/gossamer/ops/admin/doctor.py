@@ -348,7 +348,7 @@ def room_to_fork(nodes: Sequence[NodeSample]) -> Iterator[Finding]:
             yield Finding(
                 WARNING, "slow-fork", node.address, "The server stalls whenever it saves",
                 f"The last fork took {node.number('latest_fork_usec') / 1000:.0f} ms.",
-                "Use more, smaller servers, and turn huge pages off (transparent_hugepage=madvise).",
+                "Use more, smaller servers. On Linux, turn huge pages off (transparent_hugepage=madvise).",
             )  # fmt: skip
     for host, members in hosts.items():
         whole = max(node.number("total_system_memory") for node in members)

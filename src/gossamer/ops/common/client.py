@@ -28,7 +28,7 @@ from gossamer.ops.common.targets import EMBEDDED_FOLDER, PORT_MAX, Access, Addre
 from gossamer.resp.errors import without_quoted_arguments
 from gossamer.resp.pipelines import read_replies, requests_bytes
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, PushReply, ReplyReader
-from gossamer.system.kind import IS_WINDOWS
+from gossamer.system.kind import HAS_SIGNALS
 from gossamer.system.local_sockets import connect_local
 from gossamer.system.signals import INTERRUPT_CHECK_S
 from gossamer.system.sockets import is_ready
@@ -408,8 +408,8 @@ class Connection(AbstractContextManager["Connection"]):
 
     def receive_bytes(self, limit: int = READ_BYTES) -> bytes:
         """The next raw bytes, for data that is not a reply (a snapshot, the replication stream)."""
-        while IS_WINDOWS and self.socket.gettimeout() is None and not self.has_bytes(INTERRUPT_CHECK_S):
-            pass  # there, Ctrl-C does not interrupt recv()
+        while not HAS_SIGNALS and self.socket.gettimeout() is None and not self.has_bytes(INTERRUPT_CHECK_S):
+            pass  # Ctrl-C does not interrupt recv()
         try:
             data = self.socket.recv(limit)
         except OSError as error:

@@ -12,7 +12,7 @@ import subprocess
 from typing import Final
 
 from gossamer.ops.common.targets import Address
-from gossamer.system.kind import IS_WINDOWS
+from gossamer.system.kind import HAS_UNIX_SOCKETS
 from gossamer.system.programs import split_command, start_connected
 
 CONNECT_TIMEOUT_S: Final = 15
@@ -24,7 +24,7 @@ DIRECTORY_MAX: Final = 40  # characters: the system limits the path of a socket
 def sharing() -> list[str]:
     """The ssh options by which all connections to a machine share one login; none if its socket cannot be stored."""
     directory = os.environ.get("XDG_RUNTIME_DIR") or os.path.expanduser("~/.ssh")
-    if IS_WINDOWS or not os.access(directory, os.W_OK) or len(directory) > DIRECTORY_MAX:
+    if not HAS_UNIX_SOCKETS or not os.access(directory, os.W_OK) or len(directory) > DIRECTORY_MAX:
         return []
     return ["ControlMaster=auto", f"ControlPath={directory}/gossamer-%C", f"ControlPersist={PERSIST_S}"]
 

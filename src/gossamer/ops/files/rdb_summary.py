@@ -19,7 +19,8 @@ from gossamer.ops.data.sources import Source, file_source
 from gossamer.ops.files.rdb_reading import Selection, measure_source
 from gossamer.ops.files.rdb_report import Report
 from gossamer.rdb.summary import Summary
-from gossamer.system.kind import IS_WINDOWS
+from gossamer.system.kind import CAN_FORK
+from gossamer.system.resources import usable_cores
 
 WORTH_SHARING_BYTES: Final = 16 << 20
 POLL_S: Final = 0.1
@@ -105,7 +106,7 @@ def summarize(sources: Sequence[Source], request: ReportRequest, progress: Progr
 def add_in_parallel(
     report: Report, units: list[Unit], total_bytes: int, request: ReportRequest, progress: Progress, jobs: int
 ) -> None:
-    context = multiprocessing.get_context("spawn" if IS_WINDOWS else "fork")
+    context = multiprocessing.get_context("fork" if CAN_FORK else "spawn")
     done = context.Value("d", 0)
     title = os.path.basename(units[0].path) if len({unit.path for unit in units}) == 1 else "snapshots"
     workers = min(jobs or usable_cores(), len(units))
@@ -123,10 +124,3 @@ def add_in_parallel(
                     report.add(names[future], future.result())
         finally:
             pool.shutdown(cancel_futures=True)
-
-
-def usable_cores() -> int:
-    """The cores that this process may run on; all of them on systems without CPU affinity."""
-    if IS_WINDOWS:
-        return min(os.cpu_count() or 1, 61)  # the most that a process pool can wait for
-    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1

@@ -16,7 +16,7 @@ from gossamer.cluster.nodes import State
 from gossamer.cluster.nodes_file import read_file
 from gossamer.server.host import Host
 from gossamer.system.files import lock_file, open_file, replace
-from gossamer.system.kind import IS_WINDOWS
+from gossamer.system.kind import CAN_REMOVE_OPEN_FILES
 
 
 @final
@@ -57,7 +57,7 @@ class NodesFile:
                 rest = rest[taken:]
             if durable:
                 self.host.sync(descriptor)
-            if IS_WINDOWS:  # only some of its file systems can replace an open file
+            if not CAN_REMOVE_OPEN_FILES:
                 self.is_behind = False
                 self.unlock()
             replace(temporary, self.name)

@@ -19,7 +19,7 @@ from gossamer.engine.engine import Engine
 from gossamer.server.log import Log
 from gossamer.system.fatal_signals import FatalSignals, write_native_stack
 from gossamer.system.files import open_file
-from gossamer.system.kind import IS_WINDOWS, system_name
+from gossamer.system.kind import CAN_REMOVE_OPEN_FILES, system_name
 
 REOPEN_MS: Final = 1000  # a log may be rotated
 
@@ -62,7 +62,7 @@ class CrashReport:
 
     def release_log(self) -> None:
         """The server has stopped. On Windows, an open log file can keep its directory from being removed."""
-        if IS_WINDOWS and self.descriptor >= 0:
+        if not CAN_REMOVE_OPEN_FILES and self.descriptor >= 0:
             faulthandler.cancel_dump_traceback_later()
             os.close(self.descriptor)
             self.descriptor = -1

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable
 
 from gossamer.server.network.endpoint import Endpoint
-from gossamer.system.kind import IS_WINDOWS, refusal
+from gossamer.system.kind import CAN_FORK, refusal
 from gossamer.system.local_sockets import UNIX_FAMILY
 from gossamer.system.processes import detach, set_suspended
 from gossamer.system.signals import STOP_SIGNALS, WakeupPipe, signals_named
@@ -29,7 +29,7 @@ class Launch:
 
     def problem(self) -> str:
         """Why the process cannot be restarted, or empty."""
-        if IS_WINDOWS:
+        if not CAN_FORK:
             return refusal("replacing a running process")
         if os.access(self.executable, os.X_OK) and os.path.isdir(self.directory):
             return ""

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from gossamer.base.errors import CommandError
-from gossamer.system.kind import IS_WINDOWS
+from gossamer.system.kind import HAS_SIGNALS
 from gossamer.system.processes import python_launch, set_suspended
 from gossamer.testing.directives import Options, Value
 from gossamer.testing.runtime.host import Directory
@@ -64,7 +64,7 @@ class InChildProcess(Startable):
         words += ["--compat", options.compat.name, "--tls-port" if self.has_only_tls() else "--port"]
         seed = "" if options.seed is None else f"{options.seed} {self.runtime.random.random()}"
         variables = {"PYTHONPATH": os.pathsep.join(sys.path), SEED_VARIABLE: seed}
-        if IS_WINDOWS:
+        if not HAS_SIGNALS:
             variables[STOP_VARIABLE] = self.scratch.path_of(STOP_REQUEST)
         python, environment = python_launch({**os.environ, **variables})
         process = subprocess.Popen(
@@ -102,7 +102,7 @@ class InChildProcess(Startable):
         process = self.child()
         known = len(self.log) if process.poll() is None else 0
         self.resume()
-        if not IS_WINDOWS:
+        if HAS_SIGNALS:
             process.terminate()
         elif process.poll() is None:
             Path(self.scratch.path_of(STOP_REQUEST)).mkdir(exist_ok=True)
