@@ -1,8 +1,6 @@
 """The API of `gossamer browse` on single servers: large values, exact data, changes, the console and access."""
 
-import http.client
 import json
-from contextlib import ExitStack
 from urllib.parse import urlencode
 
 import pytest
@@ -508,35 +506,26 @@ def test_bad_parameters_get_a_clear_error(read_only):
 
 def test_subscribers_and_their_messages_are_limited(read_only):
     server, api = read_only
+    first, *others = [api("channels", pattern="n*")["id"] for _ in range(32)]
+    refused("close one of them", api, "channels", pattern="n*")
+    for each in others:
+        api("channels/stop", id=each)
 
-    def subscribe(stack):
-        connection = http.client.HTTPConnection("127.0.0.1", api.port, timeout=WAIT_S)
-        connection.request("POST", "/api/channels", '{"pattern": "n*"}', HEADERS)
-        return stack.enter_context(connection.getresponse())
+    def update():
+        return api("channels", pattern="n*", id=first)
 
-    with ExitStack() as stack:
-        streams = [subscribe(stack) for _ in range(9)]
-        assert [stream.status for stream in streams] == [200] * 8 + [409]
-        for stream in streams[1:]:
-            stream.close()
-        wait_until(
-            lambda: (
-                server.value("PUBLISH", "other", "") == 0 and server.info("clients")["pubsub_clients"] == "1"
-            ),
-            WAIT_S,
-            "one",
-        )
-        server.value(
-            "EVAL",
-            "redis.call('PUBLISH', 'n', string.rep('x', 3e6)) for i = 1, 2000 do redis.call('PUBLISH', 'n', i) end",
-            0,
-        )
-        messages, dropped = [], 0
-        while len(messages) + dropped < 2001:
-            update = json.loads(streams[0].readline())
-            assert len(update["messages"]) <= 50
-            messages, dropped = messages + update["messages"], dropped + update["dropped"]
-        assert messages[0]["cell"]["size"] == 3_000_000 and len(messages[0]["cell"]["text"]) == 2048
+    wait_until(
+        lambda: update()["link"] == "subscribed" and server.info("clients")["pubsub_clients"] == "1",
+        WAIT_S,
+        "one",
+    )
+    script = "for i = 1, 2000 do redis.call('PUBLISH', 'n', i) end redis.call('PUBLISH', 'n', string.rep('x', 3e6))"
+    server.value("EVAL", script, 0)
+    wait_until(lambda: update()["received"] == 2001, WAIT_S, "the messages")
+    messages = update()["messages"]
+    assert [each["number"] for each in messages] == list(range(1502, 2002))
+    assert messages[-1]["cell"]["size"] == 3_000_000 and len(messages[-1]["cell"]["text"]) == 2048
+    api("channels/stop", id=first)
 
 
 def test_module_types_arrays_and_search(read_only):

@@ -61,7 +61,7 @@ def test_axe_finds_no_fault(browser: Browser, scheme: str, width: int) -> None:
         open_page(browser, page)
         browser.wait_for("document.querySelector('#keys td')")
         browser.click("document.querySelector('#examine')")
-        browser.wait_for("document.querySelector('#doctor td')")
+        browser.wait_for("document.querySelector('#doctor li')")
         cluster.nodes[2].crash()  # alerts, and a row that is down
         browser.wait_for("document.querySelector('#alerts .critical')")
         assert accessibility_faults(browser) == []
@@ -110,7 +110,7 @@ def test_the_page_has_command_costs_findings_backups_and_slow_log_times(browser,
         browser.wait_for(shows("#commands td", "info"))
         browser.wait_for(shows("#backups td", "complete"))
         browser.click("document.querySelector('#examine')")
-        browser.wait_for(shows("#doctor td", "Memory has no limit"))
+        browser.wait_for(shows("#doctor li", "Memory has no limit"))
         browser.click("document.querySelector('#rows button')")
         browser.click("document.querySelector('[data-route=slowlog]')")
         browser.wait_for("Date.parse(document.querySelector('#answer td')?.textContent) > 0")

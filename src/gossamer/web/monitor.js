@@ -1,5 +1,5 @@
 "use strict";
-// Renders the readings from /events. Everything that comes from a server is inserted as text, never as markup.
+// Renders the readings from /readings. Everything that comes from a server is inserted as text, never as markup.
 
 const by = (id) => document.getElementById(id);
 
@@ -61,7 +61,14 @@ const charts = CHARTS.map(([title, of, form]) => {
   const from = make("span"),
     top = make("span");
   by("charts").append(
-    make("figure", {}, make("figcaption", {}, title), value, picture, make("div", { class: "ends" }, from, top)),
+    make(
+      "figure",
+      { class: "card" },
+      make("figcaption", {}, title),
+      value,
+      picture,
+      make("div", { class: "ends" }, from, top),
+    ),
   );
   return { title, of, form, value, picture, paths, from, top };
 });
@@ -95,6 +102,21 @@ function drawCharts() {
 
 // -- alerts, slots, keys ------------------------------------------------------------------------------------
 
+// The tools write commands between backticks.
+const prose = (text) => text.split(/`([^`]+)`/).map((part, i) => (i % 2 ? make("code", {}, part) : part));
+
+function findingItem(severity, title, where, ...paragraphs) {
+  const head = make(
+    "div",
+    { class: "bar" },
+    make("span", { class: "badge" }, severity),
+    make("strong", {}, ...prose(title)),
+    make("span", { class: "quiet" }, where),
+  );
+  const body = paragraphs.filter(Boolean).map((text) => make("p", {}, ...prose(text)));
+  return make("li", { class: `card ${severity === "notice" ? "is-notice" : severity}` }, head, ...body);
+}
+
 let known = null;
 
 function drawAlerts(alerts) {
@@ -105,21 +127,14 @@ function drawAlerts(alerts) {
   by("alerts").replaceChildren(
     ...(alerts.length
       ? alerts.map((alert) =>
-          make(
-            "li",
-            { class: alert.severity },
-            make("strong", {}, `${alert.severity}: ${alert.text}`),
-            " ",
-            make("span", { class: "where" }, `${alert.where}, since ${clock(alert.since)}`),
-            make("p", {}, alert.why),
-          ),
+          findingItem(alert.severity, alert.text, `${alert.where}, since ${clock(alert.since)}`, alert.why),
         )
-      : [make("li", { class: "ok" }, "Nothing is wrong.")]),
+      : [findingItem("ok", "Nothing is wrong.", "")]),
   );
   setText(by("announcer"), fresh.map((alert) => `${alert.severity}: ${alert.where}: ${alert.text}`).join(". "));
 }
 
-const TINTS = ["#a3cdfc", "#ffd596", "#b7e4b7", "#e4bff3", "#ffbdb5", "#a9e4dd", "#ddd684", "#cdd1d9"];
+const HUES = [215, 35, 145, 275, 335, 188, 60, 245];
 const SLOTS = 16384;
 
 function drawSlots(reading) {
@@ -145,7 +160,7 @@ function drawSlots(reading) {
         const part = make("span", row ? { title: `${first} to ${last}: ${row.address}` } : { class: "nobody" });
         part.style.flex = `${last - first + 1} 0 0`;
         if (row) {
-          part.style.background = TINTS[(row.shard - 1) % TINTS.length];
+          part.style.setProperty("--hue", HUES[(row.shard - 1) % HUES.length]);
           part.textContent = row.shard;
         }
         parts.push(part);
@@ -164,7 +179,7 @@ function drawSlots(reading) {
         .join(", ");
       const missing = system.uncovered_slots ? `; not covered: ${system.uncovered_slots}` : "; all are served";
       const map = make("div", { class: "slot-map", "aria-hidden": "true" }, ...parts);
-      return [map, make("p", {}, `${words}${missing}`)];
+      return [map, make("p", { class: "quiet" }, `${words}${missing}`)];
     }),
   );
 }
@@ -270,7 +285,7 @@ function lineOf(row) {
         }),
       ),
     );
-    const button = make("button", { type: "button" }, row.address);
+    const button = make("button", { type: "button", class: "link" }, row.address);
     button.addEventListener("click", () => openDetails(row.address));
     line.firstChild.append(button);
     lines.set(row.address, line);
@@ -308,6 +323,78 @@ function drawRows() {
 }
 by("filter").addEventListener("input", drawRows);
 
+// -- requests -----------------------------------------------------------------------------------------------
+
+// A proxy may serve the page under a sub-path, even without its final slash. `gossamer browse` has it at ./servers.
+const BASE = location.origin + (by("views") ? location.pathname : location.pathname.replace(/\/?$/, "/"));
+const PROXY_ERRORS = {
+  502: "The proxy cannot reach the monitor. Is it still running?",
+  504: "The proxy stopped waiting for the monitor.",
+};
+
+// Our own errors are JSON or plain text. Anything else is the error page of a proxy.
+async function request(path, options) {
+  const reply = await fetch(new URL(path, BASE), options).catch(() => {
+    throw new Error("The monitor does not answer.");
+  });
+  if (reply.ok) return reply.json();
+  const type = reply.headers.get("Content-Type") ?? "";
+  const own = type.includes("json")
+    ? (await reply.json()).error
+    : type.startsWith("text/plain") && (await reply.text());
+  const text = own || PROXY_ERRORS[reply.status] || `The proxy answered with status ${reply.status}.`;
+  throw Object.assign(new Error(text), { status: reply.status });
+}
+
+function since(at) {
+  const seconds = Math.floor((Date.now() - at) / 1000);
+  return seconds < 120
+    ? `${seconds}s`
+    : seconds < 7200
+      ? `${Math.floor(seconds / 60)}m`
+      : `${Math.floor(seconds / 3600)}h`;
+}
+
+// The answer, or null after an error or a later request for the same `note`, which shows the wait and the error.
+async function fetchJson(path, options, note = by("answer-note")) {
+  const own = (note.request = { sentAt: Date.now() });
+  const show = (text) => note.request === own && setText(note, text);
+  const timer = setInterval(() => show(`Waiting for the server: ${since(own.sentAt)}`), 2000);
+  show("Loading");
+  try {
+    const answer = await request(path, options);
+    return note.request === own ? answer : null;
+  } catch (error) {
+    show(error.message);
+    return null;
+  } finally {
+    clearInterval(timer);
+  }
+}
+
+// Fills the element `id` with what `view` makes of the entries at `path`, and `id`-note with its state.
+async function load(id, path, view) {
+  const entries = await fetchJson(path, {}, by(`${id}-note`));
+  if (!entries) return;
+  const number = `${entries.length} ${entries.length === 1 ? "entry" : "entries"}`;
+  setText(by(`${id}-note`), `${entries.length ? number : "There are none"}, as of ${clock(Date.now() / 1000)}.`);
+  by(id).replaceChildren(...(entries.length ? view(entries) : []));
+  by(id).hidden = !entries.length;
+}
+const asTable = (title) => (entries) => [table(title, Object.keys(entries[0]), entries.map(Object.values))];
+
+by("examine").addEventListener("click", () =>
+  load("doctor", "doctor", (findings) =>
+    findings.map(({ severity, finding, where, fix }) => {
+      const [title, ...why] = finding.split(". ");
+      return findingItem(severity, title, where, why.join(". "), fix && `Fix: ${fix}`);
+    }),
+  ),
+);
+const loadBackups = () =>
+  by("backups-section").hidden || load("backups", "backups", asTable("Newest backup of each system"));
+setInterval(loadBackups, 60000);
+
 // -- one server ---------------------------------------------------------------------------------------------
 
 let opened = null;
@@ -322,52 +409,29 @@ function openDetails(address) {
   by("promote").hidden = !(canAct && row.role === "replica");
   by("answer").replaceChildren();
   setText(by("answer-note"), "");
+  by("answer-note").request = null; // its answer would be that of another server
   by("details").showModal();
 }
 by("close").addEventListener("click", () => by("details").close());
 
-async function fetchJson(path, options, note = by("answer-note")) {
-  setText(note, "Loading");
-  try {
-    const reply = await fetch(new URL(path, location.origin), options);
-    if (!reply.ok) {
-      setText(note, await reply.text());
-      return null;
-    }
-    return await reply.json();
-  } catch (error) {
-    setText(note, `The monitor does not answer: ${error.message}`);
-    return null;
-  }
-}
-
-// Fills the element `id` with the table at `path`, and `id`-note with its state.
-async function load(id, path, title) {
-  const answer = await fetchJson(path, {}, by(`${id}-note`));
-  by(id).hidden = !answer?.length;
-  if (!answer) return;
-  setText(
-    by(`${id}-note`),
-    answer.length ? `${answer.length} ${answer.length === 1 ? "entry" : "entries"}` : "There are none.",
-  );
-  by(id).replaceChildren(...(answer.length ? [table(title, Object.keys(answer[0]), answer.map(Object.values))] : []));
-}
 for (const button of document.querySelectorAll("[data-route]")) {
-  button.addEventListener("click", () =>
-    load("answer", `/${button.dataset.route}?node=${encodeURIComponent(opened)}`, button.textContent),
-  );
+  button.addEventListener("click", () => {
+    by("answer").replaceChildren();
+    load("answer", `${button.dataset.route}?node=${encodeURIComponent(opened)}`, asTable(button.textContent));
+  });
 }
-by("examine").addEventListener("click", () => load("doctor", "/doctor", "Findings"));
-const loadBackups = () => by("backups-section").hidden || load("backups", "/backups", "Newest backup of each system");
-setInterval(loadBackups, 60000);
 by("promote").addEventListener("click", async () => {
   if (!confirm(`Make ${opened} the primary of its shard?`)) return;
-  const headers = { "X-Gossamer-Action": "yes", "Content-Type": "application/json" };
-  const answer = await fetchJson("/failover", { method: "POST", headers, body: JSON.stringify({ node: opened }) });
+  const headers = {
+    "X-Gossamer-Action": "yes",
+    "X-Gossamer-Origin": location.origin,
+    "Content-Type": "application/json",
+  };
+  const answer = await fetchJson("failover", { method: "POST", headers, body: JSON.stringify({ node: opened }) });
   if (answer) setText(by("answer-note"), answer);
 });
 
-// -- the stream ---------------------------------------------------------------------------------------------
+// -- the readings -------------------------------------------------------------------------------------------
 
 function draw(reading) {
   latest = reading;
@@ -390,25 +454,53 @@ function draw(reading) {
   drawCommands(reading.commands);
 }
 
-const stream = new EventSource(new URL("/events", location.origin));
-stream.addEventListener("history", (event) => {
-  const first = JSON.parse(event.data);
-  points = first.points;
-  canAct = first.actions && first.live;
-  by("details-choices").hidden = by("doctor-section").hidden = !first.live;
-  by("backups-section").hidden = !first.backups;
-  loadBackups();
-  setText(by("connection"), first.live ? "live" : "a recording");
-  by("connection").className = "live";
-});
-stream.addEventListener("reading", (event) => {
-  const reading = JSON.parse(event.data);
-  if (!points.length || reading.at > points[points.length - 1].at)
-    points.push({ at: reading.at, columns: reading.columns });
-  if (points.length > 900) points.shift();
-  draw(reading);
-});
-stream.addEventListener("error", () => {
-  setText(by("connection"), "no connection to the monitor, trying again");
-  by("connection").className = "";
-});
+const POLL_MS = 500,
+  SILENCE_MS = 15000,
+  LATE_MS = 5000,
+  POINTS_MAX = 900;
+// `readAt` is when the latest reading was made. A reading is stale once the next one is LATE_MS overdue.
+const feed = { kind: "connecting", readAt: Date.now(), intervalMs: 0, problem: "" };
+
+function drawFreshness() {
+  const isLate = Date.now() - feed.readAt > feed.intervalMs + LATE_MS,
+    isStale = isLate || feed.problem !== "";
+  const age = latest
+    ? `These numbers are ${since(feed.readAt)} old.`
+    : `Waiting for the first numbers: ${since(feed.readAt)}.`;
+  document.body.classList.toggle("stale", isStale);
+  by("problem").hidden = !isStale;
+  setText(by("problem"), `${age} ${feed.problem}`);
+  setText(by("connection"), isStale && latest ? "not current" : feed.kind);
+  by("connection").className = `badge ${isStale ? "warning" : feed.kind === "live" ? "live" : "plain"}`;
+}
+
+function receive(answer, askedAt) {
+  canAct = answer.actions && answer.live;
+  by("details-choices").hidden = by("doctor-section").hidden = !answer.live;
+  if (by("backups-section").hidden === answer.backups) {
+    by("backups-section").hidden = !answer.backups;
+    loadBackups();
+  }
+  if (answer.age_s === undefined) return;
+  feed.kind = answer.live ? "live" : "a recording";
+  feed.readAt = askedAt - answer.age_s * 1000;
+  feed.intervalMs = answer.interval_s * 1000;
+  const lastAt = points.at(-1)?.at ?? 0;
+  points = [...points, ...answer.points.filter((point) => point.at > lastAt)].slice(-POINTS_MAX);
+  if (answer.reading) draw(answer.reading);
+}
+
+async function poll() {
+  const askedAt = Date.now();
+  try {
+    receive(await request(`readings?after=${latest?.at ?? 0}`, { signal: AbortSignal.timeout(SILENCE_MS) }), askedAt);
+    feed.problem = "";
+  } catch (error) {
+    feed.problem = error.message;
+    if (error.status === 401) return; // each attempt would ask for the password again
+  }
+  drawFreshness();
+  setTimeout(poll, feed.problem ? 4 * POLL_MS : POLL_MS);
+}
+setInterval(drawFreshness, 1000);
+poll();

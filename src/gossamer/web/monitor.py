@@ -1,10 +1,12 @@
 """`gossamer stat --server`: the monitor's page for browsers, and /metrics for Prometheus.
 
 Owns which requests exist, and the stream of readings; `serving.py` decides who has access. Must not know how the
-numbers are measured. The page is one document without outside resources, assembled from monitor.html, .css and
-.js beside this file. A "reading" is everything that the page shows about one moment (ops/monitor/readings.py).
+numbers are measured. The page is one document without outside resources, assembled from theme.css and
+monitor.html, .css and .js beside this file. A "reading" is everything that the page shows about one moment
+(ops/monitor/readings.py). The page polls, because a browser has only six connections for all its tabs.
 
     GET /                 the page
+    GET /readings?after=TIME    the history since that time, the latest reading if it is another, and its age
     GET /events           server-sent events: `history` once, then a `reading` for each sample
     GET /metrics          for Prometheus
     GET /slowlog?node=... GET /clients?node=...   what one server answers
@@ -17,13 +19,12 @@ security policy forbids all scripts and resources except its own.
 
 from __future__ import annotations
 
-import base64
-import hashlib
 import json
 import os
 import signal
 import sys
 import threading
+import time
 from contextlib import closing
 from dataclasses import asdict
 from http import HTTPStatus
@@ -41,16 +42,21 @@ from gossamer.ops.monitor.readings import Reading
 from gossamer.ops.monitor.stat import print_readings
 from gossamer.system.kind import IS_WINDOWS, refusal
 from gossamer.system.processes import fork, new_session
-from gossamer.web.serving import REQUEST_TIMEOUT_S, PageOptions, PageRequest, PageServer, Site
+from gossamer.web.serving import REQUEST_TIMEOUT_S, PageOptions, PageRequest, PageServer, Site, hash_source
 
 WATCHERS_MAX: Final = 64
 BODY_MAX_BYTES: Final = 4096
+FIRST_READING_WAIT_S: Final = 0.5
 HERE: Final = Path(__file__).parent
+THEME: Final = HERE / "theme.css"
+PRODUCT_NAME: Final = '<b class="product">gossamer stat</b>'
 
 
-def page_document(navigation: str = "", more_style: str = "") -> tuple[bytes, str]:
+def page_document(navigation: str = PRODUCT_NAME, more_style: str = "") -> tuple[bytes, str]:
     """The page, and the security policy that lets a browser run only the page's own script."""
-    style = (HERE / "monitor.css").read_text(encoding="utf-8") + more_style
+    style = (
+        THEME.read_text(encoding="utf-8") + (HERE / "monitor.css").read_text(encoding="utf-8") + more_style
+    )
     script = (HERE / "monitor.js").read_text(encoding="utf-8")
     page = (HERE / "monitor.html").read_text(encoding="utf-8")
     page = (
@@ -58,11 +64,8 @@ def page_document(navigation: str = "", more_style: str = "") -> tuple[bytes, st
         .replace("/*SCRIPT*/", script)
         .replace("<!--NAVIGATION-->", navigation)
     )
-    style_hash, script_hash = (
-        base64.b64encode(hashlib.sha256(text.encode()).digest()).decode() for text in (style, script)
-    )
     policy = (
-        f"default-src 'none'; style-src 'sha256-{style_hash}'; script-src 'sha256-{script_hash}'; connect-src 'self'; "
+        f"default-src 'none'; style-src {hash_source(style)}; script-src {hash_source(script)}; connect-src 'self'; "
         "img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
     )
     return page.encode(), policy
@@ -162,6 +165,8 @@ class MonitorRequest(PageRequest):
         if url.path == "/":
             policy = {"Content-Security-Policy": page.policy}
             self.answer(HTTPStatus.OK, page.document, policy, "text/html")
+        elif url.path == "/readings":
+            self.send_readings(parse_qs(url.query).get("after", ["0"])[0])
         elif url.path == "/events":
             self.stream()
         elif url.path == "/metrics":
@@ -221,6 +226,34 @@ class MonitorRequest(PageRequest):
         assert feed is not None
         return feed
 
+    def history(self, after: float = 0.0) -> dict[str, Any]:
+        """The points of the charts after a time, and what the page may offer."""
+        feed, options = self.feed(), self.page.options
+        with feed.news:
+            points = [vars(point) for point in feed.history if point.at > after]
+        return {
+            "points": points,
+            "actions": options.allows_actions,
+            "backups": bool(options.backups),
+            "live": feed.monitor is not None,
+        }
+
+    def send_readings(self, after_text: str) -> None:
+        try:
+            after = float(after_text)
+        except ValueError:
+            self.answer(HTTPStatus.BAD_REQUEST, b"The parameter after must be a time in seconds.\n")
+            return
+        feed = self.feed()
+        with feed.news:
+            _, reading = feed.after(0, FIRST_READING_WAIT_S)
+            answer = {**self.history(after), "interval_s": feed.options.interval_s}
+        if reading is not None:
+            answer["age_s"] = 0 if feed.monitor is None else max(time.time() - reading.sample.at, 0)
+            if reading.sample.at != after:
+                answer["reading"] = reading_document(reading)
+        self.answer_json(answer)
+
     def stream(self) -> None:
         """Send each reading when it is made, until the browser disconnects."""
         page, feed = self.page, self.feed()
@@ -229,15 +262,7 @@ class MonitorRequest(PageRequest):
             return
         try:
             self.begin_stream("text/event-stream")
-            with feed.news:
-                points = [vars(point) for point in feed.history]
-            first = {
-                "points": points,
-                "actions": page.options.allows_actions,
-                "backups": bool(page.options.backups),
-                "live": feed.monitor is not None,
-            }
-            self.send_event("history", json.dumps(first, separators=(",", ":")).encode())
+            self.send_event("history", json.dumps(self.history(), separators=(",", ":")).encode())
             number = 0
             while not feed.stopped.is_set():
                 latest, reading = feed.after(number, REQUEST_TIMEOUT_S / 2)

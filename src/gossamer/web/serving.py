@@ -1,12 +1,15 @@
 """The HTTP server of the monitor and of the data browser: who has access, and the headers of every response.
 
 A password protects everything (any user name; HTTP Basic, which browsers, curl and Prometheus support). A change
-must also come from the same Origin and carry a custom header, which another site cannot send (CSRF).
+must also carry a custom header, which another site cannot send (CSRF), and come from the page's own origin.
+
+A proxy may stand in front, with its default settings: nothing here relies on the public host, port, scheme or path.
 """
 
 from __future__ import annotations
 
 import base64
+import hashlib
 import hmac
 import json
 import os
@@ -28,6 +31,7 @@ PASSWORD_VARIABLE: Final = "GOSSAMER_STAT_PASSWORD"
 REQUEST_TIMEOUT_S: Final = 20.0
 WRONG_PASSWORD_PAUSE_S: Final = 0.5
 ACTION_HEADER: Final = "X-Gossamer-Action"
+ORIGIN_HEADER: Final = "X-Gossamer-Origin"
 
 
 @dataclass(frozen=True)
@@ -83,6 +87,18 @@ def is_local(host: str) -> bool:
         return False
 
 
+def host_of(url: str) -> str:
+    try:
+        return urlsplit(url).hostname or ""
+    except ValueError:
+        return ""
+
+
+def hash_source(text: str) -> str:
+    """How a security policy names an inline script or style."""
+    return f"'sha256-{base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()}'"
+
+
 class PageServer(ThreadingHTTPServer):
     """The HTTP server; each request has its own thread."""
 
@@ -120,10 +136,11 @@ class PageRequest(BaseHTTPRequestHandler):
         """Whether the request may be answered. If not, the refusal is sent here."""
         page = self.server.page
         if not page.password:
-            host = urlsplit(f"//{self.headers.get('Host', '')}").hostname or ""
-            if is_local(host):  # any other host name could be a DNS rebinding attack
+            # Any other name could be a DNS rebinding attack. A proxy may replace Host, but keeps Origin.
+            urls = [f"//{self.headers.get('Host', '')}", *self.headers.get_all("Origin", [])]
+            if all(is_local(host_of(url)) for url in urls):
                 return True
-            self.answer(HTTPStatus.FORBIDDEN, b"Use the loopback address.\n")
+            self.answer(HTTPStatus.FORBIDDEN, b"Use the loopback address, or start without --no-password.\n")
             return False
         kind, _, given = self.headers.get("Authorization", "").partition(" ")
         if kind.lower() == "basic":
@@ -141,12 +158,16 @@ class PageRequest(BaseHTTPRequestHandler):
         return False
 
     def is_own_page(self) -> bool:
-        """Whether the request comes from our own page, and not from another site (CSRF)."""
-        origin = self.headers.get("Origin")
+        """Whether the request comes from our own page, and not from another site (CSRF).
+
+        Another site can add a header only after a CORS preflight, which is never granted. Behind a proxy, Host need
+        not be the page's, and plain HTTP has no Sec-Fetch-Site, so the page also states its origin in a header.
+        """
+        origin, host = self.headers.get("Origin"), self.headers.get("Host")
         return (
             self.headers.get(ACTION_HEADER) == "yes"
             and self.headers.get("Sec-Fetch-Site", "same-origin") == "same-origin"
-            and (origin is None or urlsplit(origin).netloc == self.headers.get("Host"))
+            and origin in (None, f"http://{host}", f"https://{host}", self.headers.get(ORIGIN_HEADER))
         )
 
     # -- answers ------------------------------------------------------------------------------------------
@@ -184,10 +205,10 @@ class PageRequest(BaseHTTPRequestHandler):
         return False
 
     def begin_stream(self, kind: str, headers: dict[str, str] | None = None) -> None:
-        """Begin a response that ends with the connection."""
+        """Begin a response that ends with the connection, and that nginx passes on without buffering."""
         self.close_connection = True
         self.send_response(HTTPStatus.OK)
         self.send_common_headers(kind)
-        for name, value in {"Connection": "close", **(headers or {})}.items():
+        for name, value in {"Connection": "close", "X-Accel-Buffering": "no", **(headers or {})}.items():
             self.send_header(name, value)
         self.end_headers()

@@ -1,27 +1,31 @@
 """Subscribes to Pub/Sub channels for one page of `gossamer browse`.
 
-It reconnects after failovers, and forwards a bounded number of messages, each as a `cell` (clipped text; see text.py).
+A subscription is a job: it reconnects after failovers, and keeps the newest messages for the page, which polls. So no
+tab holds one of the few connections that a browser opens to a site.
 """
 
 from __future__ import annotations
 
+import threading
 import time
-from collections.abc import Generator
+from collections import deque
 from contextlib import ExitStack, nullcontext
-from typing import Final
+from typing import Final, NamedTuple
 
 from gossamer.ops.browse.connections import ClippingConnection
+from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.source import DataSource, SourceRouter
-from gossamer.ops.browse.text import Document, cell, escape, literal_of
+from gossamer.ops.browse.text import BrowseError, Document, cell, clipped, escape, literal_of, size_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, unless_denied
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import DataError, now_ms
 from gossamer.ops.data.router import is_transient
 from gossamer.resp.reply_reader import ErrorReply
 
-INTERVAL_S: Final = 0.2
-MESSAGES_MAX: Final = 50  # in each interval; the others are only counted
+MESSAGES_MAX: Final = 500  # as many as the page shows; older ones are only counted
 MESSAGE_BYTES: Final = 2048
+LARGE_MESSAGES_BYTES: Final = 4 << 20  # for the newest messages that are longer than MESSAGE_BYTES
+ABANDONED_S: Final = 30.0  # a subscription ends if no page has polled it for this long
 PING_S: Final = 2.0
 SILENCE_S: Final = 10.0
 RETRY_S: Final = 0.5
@@ -42,40 +46,63 @@ def subscriptions(router: SourceRouter, pattern: bytes) -> list[tuple[Address, l
     return found
 
 
-def watch(source: DataSource, pattern: bytes) -> Generator[Document]:
-    """Yield the state, the new messages and the number of dropped ones, several times a second. Raises Refused."""
-    router = SourceRouter(source)
-    while True:
-        try:
-            with ExitStack() as stack:
-                connections = []
-                for address, request in subscriptions(router, pattern):
-                    connection = stack.enter_context(ClippingConnection(address, source.target.access))
-                    # Redis has no SSUBSCRIBE before version 7.
-                    with unless_denied() if request[0] == "SSUBSCRIBE" else nullcontext():
-                        connection.call(*request)
-                        connections.append(connection)
-                yield from receive(connections)
-        except (Unreachable, DataError, Refused) as error:
-            if isinstance(error, Refused) and not (is_transient(error.error) or error.code() == "MOVED"):
-                raise
-            yield {"state": "reconnecting", "reason": str(error), "messages": [], "dropped": 0}
-        time.sleep(RETRY_S)
-        router.refresh()
+class Message(NamedTuple):
+    number: int  # from 1
+    at_ms: int
+    channel: bytes
+    head: bytes
 
 
-def receive(connections: list[Connection]) -> Generator[Document]:
-    received_s = dict.fromkeys(connections, pinged_s := time.monotonic())
-    messages: list[Document] = []
-    dropped = 0
-    while True:
-        yield {"state": "subscribed", "messages": messages, "dropped": dropped}
-        messages, dropped = [], 0
-        end_s = time.monotonic() + INTERVAL_S
-        while (now_s := time.monotonic()) < end_s:
+class Subscription(Job):
+    pauses_unwatched = False  # the server would buffer the messages, and then close the connection
+
+    def __init__(self, source: DataSource, pattern: bytes) -> None:
+        super().__init__()
+        self.source = source
+        self.pattern = pattern
+        self.link_state = "connecting"  # or "subscribed" or "reconnecting"
+        self.interruption: Document | None = None  # the latest
+        self.lock = threading.Lock()
+        self.received = 0
+        self.messages: deque[Message] = deque(maxlen=MESSAGES_MAX)
+        self.large: dict[int, bytes] = {}  # by number
+        self.large_bytes = 0
+
+    def work(self) -> None:
+        router = SourceRouter(self.source)
+        while True:
+            try:
+                with ExitStack() as stack:
+                    self.receive(self.subscribe(router, stack))
+            except (Unreachable, DataError, Refused) as error:
+                if isinstance(error, Refused) and not (is_transient(error.error) or error.code() == "MOVED"):
+                    raise
+                self.link_state, self.interruption = "reconnecting", {"at_ms": now_ms(), "reason": str(error)}
+            self.pause(RETRY_S)
+            router.refresh()
+
+    def pause(self, seconds: float = 0.0) -> None:
+        if time.monotonic() - self.polled_s > ABANDONED_S:
+            self.stopped.set()
+        super().pause(seconds)
+
+    def subscribe(self, router: SourceRouter, stack: ExitStack) -> list[Connection]:
+        connections: list[Connection] = []
+        for address, request in subscriptions(router, self.pattern):
+            connection = stack.enter_context(ClippingConnection(address, self.source.target.access))
+            # Redis has no SSUBSCRIBE before version 7.
+            with unless_denied() if request[0] == "SSUBSCRIBE" else nullcontext():
+                connection.call(*request)
+                connections.append(connection)
+        self.link_state = "subscribed"
+        return connections
+
+    def receive(self, connections: list[Connection]) -> None:
+        received_s = dict.fromkeys(connections, pinged_s := time.monotonic())
+        while True:
             ready = [connection for connection in connections if connection.has_bytes(0)]
-            if not ready:
-                time.sleep(POLL_S)
+            self.pause(0 if ready else POLL_S)
+            now_s = time.monotonic()
             for connection in ready:
                 reply = connection.receive()
                 received_s[connection] = now_s
@@ -85,16 +112,48 @@ def receive(connections: list[Connection]) -> Generator[Document]:
                     continue
                 if reply[0] == b"sunsubscribe":
                     raise connection.lost("the channel's slot has moved")
-                if reply[0].endswith(b"message") and len(messages) >= MESSAGES_MAX:
-                    dropped += 1
-                elif reply[0].endswith(b"message"):
-                    channel = escape(reply[-2][:MESSAGE_BYTES])
-                    messages.append(
-                        {"at_ms": now_ms(), "channel": channel, "cell": cell(reply[-1], MESSAGE_BYTES)}
-                    )
-        if now_s - pinged_s > PING_S:
-            for connection in connections:
-                if pinged_s - received_s[connection] > SILENCE_S:
-                    raise connection.lost("no answer in time")
-                connection.send(["PING"])
-            pinged_s = now_s
+                if reply[0].endswith(b"message"):
+                    self.add(reply[-2], reply[-1])
+            if now_s - pinged_s > PING_S:
+                for connection in connections:
+                    if pinged_s - received_s[connection] > SILENCE_S:
+                        raise connection.lost("no answer in time")
+                    connection.send(["PING"])
+                pinged_s = now_s
+
+    def add(self, channel: bytes, data: bytes) -> None:
+        with self.lock:
+            self.received += 1
+            if len(data) > MESSAGE_BYTES:
+                self.large[self.received] = data
+                self.large_bytes += len(data)
+                while self.large_bytes > LARGE_MESSAGES_BYTES:
+                    self.large_bytes -= len(self.large.pop(next(iter(self.large))))
+                data = clipped(data[:MESSAGE_BYTES], size_of(data))
+            self.messages.append(Message(self.received, now_ms(), channel[:MESSAGE_BYTES], data))
+
+    def update(self, after: int) -> Document:
+        """The state, and the kept messages whose number is above `after`."""
+        with self.lock:
+            received, messages = self.received, [each for each in self.messages if each.number > after]
+        return {
+            **self.status(),
+            "link": self.link_state,
+            "interruption": self.interruption,
+            "received": received,
+            "messages": [
+                {
+                    "number": number,
+                    "at_ms": at_ms,
+                    "channel": escape(channel),
+                    "cell": cell(head, MESSAGE_BYTES),
+                }
+                for number, at_ms, channel, head in messages
+            ],
+        }
+
+    def large_message(self, number: int) -> bytes:
+        """A message that `update` has truncated, up to the limit of `ClippingConnection`."""
+        if (data := self.large.get(number)) is None:
+            raise BrowseError("The rest of this message is no longer kept.")
+        return data

@@ -12,8 +12,9 @@ from contextlib import nullcontext, suppress
 from functools import cache
 from typing import Any, Final
 
+from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.quoting import split_arguments
-from gossamer.ops.browse.connections import ClippedList, Status
+from gossamer.ops.browse.connections import ClippedList, ClippingConnection, Status
 from gossamer.ops.browse.elements import BLOCKING_BYTES, EXACT_MAX_ELEMENTS, as_bytes, size_of_key
 from gossamer.ops.browse.source import DataSource, Key, SourceRouter
 from gossamer.ops.browse.text import BrowseError, Document, NeedsConfirmation, encoded, escape, size_of
@@ -54,8 +55,13 @@ SCRIPTS: Final = names("eval evalsha fcall eval_ro evalsha_ro fcall_ro")
 DESTRUCTIVE: Final = names("flushall flushdb sflush swapdb trimslots ft.dropindex ft.drop")
 DESTRUCTIVE_SUBCOMMANDS: Final = ((b"function", b"flush"), (b"function", b"restore"), (b"script", b"flush"))
 ON_ALL_PRIMARIES: Final = names(
-    "client commandlog config dbsize flushall flushdb function info latency memory ping pubsub role script slowlog time"
+    "client commandlog config dbsize flushall flushdb function info lastsave latency memory module ping pubsub role "
+    "script slowlog time"
 )
+CLUSTER_OF_ONE_NODE: Final = names("getslotmigrations links migration myid myshardid slot-stats")
+CLUSTER_OF_ONE_SLOT: Final = names("countkeysinslot getkeysinslot")
+# A server that runs a script answers only these. They take no key.
+WHILE_BUSY: Final = ((b"script", b"kill"), (b"function", b"kill"), (b"function", b"stats"))
 # Commands whose cost does not grow with the size of the key.
 CHEAP: Final = names(
     "exists expire expireat expiretime persist pexpire pexpireat pexpiretime pttl ttl type object unlink renamenx "
@@ -194,6 +200,8 @@ def requested_elements(words: Sequence[bytes]) -> int | None:
         if option in lowered[2:-distance] and command not in (b"sort", b"sort_ro", b"lpos"):
             count = integer(words[lowered.index(option, 2) + distance])
             return count if count is not None and count >= 0 else None
+    if lowered[:2] == [b"cluster", b"getkeysinslot"]:
+        return integer(words[-1]) if len(words) == 4 else None
     if command in BY_RANK and len(words) > 3 and not {b"byscore", b"bylex"} & set(lowered):
         first, last = integer(words[2]), integer(words[3])
         return (
@@ -250,21 +258,18 @@ def run_command(
     check_allowed(words, source.is_writable())
     if words[0].lower() == b"pfcount" and len(words) == 2:
         words.append(words[1])  # name the key twice: with one key, PFCOUNT writes its result into the value
+    if tuple(word.lower() for word in words[:2]) in WHILE_BUSY:
+        with SourceRouter(source, ClippingConnection) as router:  # those of the pool may all be waiting
+            started_s = time.monotonic()
+            replies = ask_each(router, router.addresses, 0, words)
+            return replies_document(router, db_index, words, replies, started_s), []
     with nullcontext() if is_read(words) else source.changing(), source.router() as router:
         keys = keys_of(router, words)
         if not confirmed:
             check_harmless(router, db_index, words, keys)
         started_s = time.monotonic()
         replies = send(router, db_index, words, keys, confirmed)
-        elapsed_ms = (time.monotonic() - started_s) * 1000
-        document = {
-            "replies": [
-                {"node": str(address) if router.is_cluster() else "", **reply_document(words, reply)}
-                for address, reply in replies.items()
-            ],
-            "elapsed_ms": elapsed_ms,
-            "index_db": source.database_of_indexes(db_index),
-        }
+        document = replies_document(router, db_index, words, replies, started_s)
     command = words[0].lower()
     if command in DESTRUCTIVE or command in (b"move", b"copy") or len(keys) > KEYS_CHECKED:
         return document, [] if is_read(words) else None
@@ -277,29 +282,61 @@ def reconnect_if_closed(router: SourceRouter, address: Address) -> None:
         link.close()
 
 
+def ask_each(
+    router: SourceRouter, addresses: list[Address], db_index: int, words: list[bytes]
+) -> dict[Address, Reply]:
+    """Send a command once to each node. The failure of a node becomes its reply."""
+    replies: dict[Address, Reply] = {}
+    for address in addresses:
+        try:
+            reconnect_if_closed(router, address)
+            replies[address] = router.link(address).select(db_index).call_each([words])[0]
+        except (Unreachable, Refused) as error:
+            router.link(address).close()
+            replies[address] = ErrorReply(str(error).encode("utf-8", "replace"))
+    return replies
+
+
+def nodes_for(router: SourceRouter, words: list[bytes]) -> list[Address]:
+    """The nodes of a cluster for a command without keys. Empty if any node gives the whole answer."""
+    command, subcommand = words[0].lower(), b"".join(words[1:2]).lower()
+    if command in (b"scan", b"randomkey"):
+        raise BrowseError(f"{command_name(words)} would see only one shard; the Keys view scans all.")
+    if command in ON_ALL_PRIMARIES or (command == b"cluster" and subcommand in CLUSTER_OF_ONE_NODE):
+        router.refresh()
+        return router.addresses
+    if command == b"cluster" and subcommand in CLUSTER_OF_ONE_SLOT:
+        slot = integer(b"".join(words[2:3]))
+        if slot is not None and 0 <= slot < SLOT_COUNT:
+            router.refresh()  # a node that has lost the slot does not redirect these
+            return [router.owners[slot]]
+    return []
+
+
 def send(
     router: SourceRouter, db_index: int, words: list[bytes], keys: list[bytes], confirmed: bool
 ) -> dict[Address, Reply]:
-    command = words[0].lower()
-    if router.is_cluster() and not keys and command in (b"scan", b"randomkey"):
-        raise BrowseError(f"{command_name(words)} would see only one shard; the Keys view scans all.")
-    if router.is_cluster() and not keys and command in ON_ALL_PRIMARIES:
-        router.refresh()
-        replies: dict[Address, Reply] = {}
-        for address in router.addresses:
-            try:
-                reconnect_if_closed(router, address)
-                replies[address] = router.link(address).select(db_index).call_each([words])[0]
-            except (Unreachable, Refused) as error:
-                router.link(address).close()
-                replies[address] = ErrorReply(str(error).encode("utf-8", "replace"))
-        return replies
+    if router.is_cluster() and not keys and (addresses := nodes_for(router, words)):
+        return ask_each(router, addresses, db_index, words)
     request = Request(db_index, keys[0] if keys else b"", [words])
     is_repeatable = is_read(words) and not confirmed  # a slow command must not be sent again after a timeout
     if not is_repeatable:
         reconnect_if_closed(router, router.owner_of(request.key))
     router.run([request], is_repeatable)
     return {router.owner_of(request.key): request.replies[0]}
+
+
+def replies_document(
+    router: SourceRouter, db_index: int, words: list[bytes], replies: dict[Address, Reply], started_s: float
+) -> Document:
+    return {
+        "elapsed_ms": (time.monotonic() - started_s) * 1000,
+        "replies": [
+            {"node": str(address) if router.is_cluster() else "", **reply_document(words, reply)}
+            for address, reply in replies.items()
+        ],
+        "index_db": router.source.database_of_indexes(db_index),
+    }
 
 
 def reply_document(words: Sequence[bytes], reply: Any) -> Document:

@@ -1,7 +1,8 @@
 """Work that outlasts a request: scans, comparisons and bulk changes. The web page polls for the job's state.
 
-Memory is bounded because only the newest few jobs of each kind are kept. A job that only reads pauses while no page
-polls it, so a closed tab puts no load on the server.
+A job is never dropped while a page waits for it. Memory is bounded because only a few jobs of each kind run at once,
+and only the newest few others are kept. A job that only reads pauses while no page polls it, so a closed tab puts no
+load on the server.
 """
 
 from __future__ import annotations
@@ -18,6 +19,8 @@ from gossamer.ops.browse.text import BrowseError, Document
 from gossamer.ops.common.guard import Blocked
 
 UNWATCHED_S: Final = 4.0
+RUNNING_MAX: Final = 8  # of each kind of job that only reads; further ones are queued
+QUEUE_POLL_S: Final = 0.1
 
 
 class Cancelled(Exception):
@@ -34,6 +37,7 @@ class Job:
         self.id = secrets.token_hex(8)
         self.state = "running"
         self.error = ""
+        self.is_queued = False
         self.stopped = threading.Event()
         self.ended = threading.Event()
         self.started_s = self.polled_s = self.ended_s = time.monotonic()
@@ -41,8 +45,10 @@ class Job:
     def work(self) -> None:
         raise NotImplementedError
 
-    def run(self) -> None:
+    def run(self, may_begin: Callable[[Job], bool] = lambda _: True) -> None:
         try:
+            while not may_begin(self):
+                self.pause(QUEUE_POLL_S)
             self.work()
             self.state = "complete"
         except Cancelled:
@@ -59,21 +65,30 @@ class Job:
     def pause(self, seconds: float = 0.0) -> None:
         """Wait between two steps. Raises Cancelled."""
         is_stopped = self.stopped.wait(seconds)
-        while not is_stopped and self.pauses_unwatched and time.monotonic() - self.polled_s > UNWATCHED_S:
+        while not is_stopped and self.pauses_unwatched and not self.is_watched():
             is_stopped = self.stopped.wait(0.2)
         if is_stopped:
             raise Cancelled
 
+    def is_watched(self) -> bool:
+        return time.monotonic() - self.polled_s <= UNWATCHED_S
+
+    def is_idle(self) -> bool:
+        """Whether the job does no work, and no page waits for its result."""
+        if self.ended.is_set():
+            return self.polled_s >= self.ended_s or not self.is_watched()
+        return self.pauses_unwatched and not self.is_watched()
+
     def status(self) -> Document:
         self.polled_s = time.monotonic()
-        return {"id": self.id, "state": self.state, "error": self.error}
+        return {"id": self.id, "state": self.state, "error": self.error, "queued": self.is_queued}
 
 
 J = TypeVar("J", bound=Job)
 
 
 class Jobs(Generic[J]):
-    """The most recently used jobs of one kind. An older one is stopped and dropped."""
+    """The jobs of one kind. Of the idle ones, the `limit` most recently used are kept; older ones are dropped."""
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
@@ -86,20 +101,38 @@ class Jobs(Generic[J]):
 
     def start(self, job: J) -> J:
         with self.lock:
-            while len(self.by_id) >= self.limit:
-                droppable = [job for job in self.all() if job.pauses_unwatched or job.ended.is_set()]
-                if (oldest := min(droppable, key=lambda job: job.is_costly, default=None)) is None:
-                    raise BrowseError("Other changes are still running; wait for them.")
-                self.drop(oldest)
+            if sum(not (each.pauses_unwatched or each.ended.is_set()) for each in self.all()) >= self.limit:
+                raise BrowseError("Other changes are still running; wait for them.")
+            self.drop_idle(self.limit - 1)
+            job.is_queued = job.pauses_unwatched
             self.by_id[job.id] = job
-        threading.Thread(target=job.run, name=type(job).__name__, daemon=True).start()
+            self.may_begin(job)
+        threading.Thread(target=job.run, args=(self.may_begin,), name=type(job).__name__, daemon=True).start()
         return job
+
+    def may_begin(self, job: Job) -> bool:
+        """Take a job out of the queue, if there is room for it and for those that have waited longer."""
+        with self.lock:
+            ahead = sum(
+                not each.is_queued or each.started_s < job.started_s
+                for each in self.all()
+                if not (each.ended.is_set() or each.is_idle())
+            )
+            job.is_queued = job.is_queued and ahead >= RUNNING_MAX
+            return not job.is_queued
+
+    def drop_idle(self, kept: int) -> None:
+        idle = sorted(filter(Job.is_idle, self.all()), key=lambda job: job.is_costly)
+        for job in idle[: max(len(idle) - kept, 0)]:
+            self.drop(job)
 
     def find(self, is_wanted: Callable[[J], bool]) -> J | None:
         with self.lock:
             job = next(filter(is_wanted, reversed(self.all())), None)
             if job is not None:
-                self.by_id[job.id] = self.by_id.pop(job.id)
+                del self.by_id[job.id]
+                self.drop_idle(self.limit - job.is_idle())
+                self.by_id[job.id] = job
             return job
 
     def get(self, job_id: str) -> J:

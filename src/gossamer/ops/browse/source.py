@@ -185,6 +185,7 @@ class DataSource:
             database = self.target.database if self.target.names_database else None
             shards = sum(bool(shard.primary.slots) for shard in self.system.shards)
             found.update(topology=self.system.kind, shards=shards, server=self.server, database=database)
+            found["group"] = self.system.sentinel_name
         return found
 
     def close(self) -> None:

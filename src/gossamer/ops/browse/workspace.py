@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 from typing import Final
 
+from gossamer.ops.browse.channels import Subscription
 from gossamer.ops.browse.jobs import Job, Jobs
 from gossamer.ops.browse.key_scan import KeyScan, ScanFilter
 from gossamer.ops.browse.recovery import Comparison
@@ -12,6 +13,7 @@ from gossamer.ops.browse.source import DataSource
 from gossamer.ops.browse.text import BrowseError
 
 SCANS_MAX: Final = 4
+SUBSCRIPTIONS_MAX: Final = 32
 
 
 class Workspace:
@@ -25,6 +27,7 @@ class Workspace:
         self.previews = Jobs[KeyScan](2)
         self.comparisons = Jobs[Comparison](2)
         self.changes = Jobs[Job](4)
+        self.subscriptions = Jobs[Subscription](SUBSCRIPTIONS_MAX)
 
     def source(self, name: str) -> DataSource:
         """The source that the page calls `backup`, or else the main one."""
@@ -46,6 +49,18 @@ class Workspace:
         scan.wait_for_rows()
         return scan
 
+    def subscription(self, source: DataSource, pattern: bytes, known_id: str) -> Subscription:
+        """The subscription that a page knows, or a new one if that was abandoned."""
+        with self.subscriptions.lock:
+            for each in self.subscriptions.all():
+                if each.state == "stopped":
+                    self.subscriptions.drop(each)
+            if known := self.subscriptions.find(lambda each: each.id == known_id):
+                return known
+            if sum(not each.ended.is_set() for each in self.subscriptions.all()) >= SUBSCRIPTIONS_MAX:
+                raise BrowseError(f"{SUBSCRIPTIONS_MAX} pages are subscribed already; close one of them.")
+            return self.subscriptions.start(Subscription(source, pattern))
+
     def key_changed(self, db_index: int, key: bytes) -> None:
         for scan in self.scans.all():
             if scan.source is self.main:
@@ -57,7 +72,7 @@ class Workspace:
                 self.scans.drop(scan)
 
     def close(self) -> None:
-        for jobs in (self.scans, self.previews, self.comparisons, self.changes):
+        for jobs in (self.scans, self.previews, self.comparisons, self.changes, self.subscriptions):
             jobs.close()
         for source in filter(None, (self.main, self.backup)):
             source.close()

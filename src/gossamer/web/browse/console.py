@@ -1,13 +1,11 @@
-"""The routes of the data browser's Console view, and publishing for its Channels view."""
+"""The routes of the data browser's Console view."""
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Final
 
-from gossamer.ops.browse.console import command_help, reconnect_if_closed, run_command
+from gossamer.ops.browse.console import ask_each, command_help, run_command
 from gossamer.ops.browse.text import Document, escape
-from gossamer.ops.common.client import Refused
 from gossamer.web.browse.parameters import Parameters, Route
 
 
@@ -24,21 +22,19 @@ def run(given: Parameters) -> Document:
 
 def commands(given: Parameters) -> Document:
     """The help on all commands, and the names of the search indexes."""
-    indexes: object = []
-    with suppress(Refused), given.source().router() as router:
-        indexes = router.call(0, b"", "FT._LIST")
+    with given.source().router() as router:  # one attempt, so that the help does not wait for a busy server
+        (indexes,) = ask_each(router, router.addresses[:1], 0, [b"FT._LIST"]).values()
     return {
         "commands": command_help(),
         "indexes": list(map(escape, indexes)) if isinstance(indexes, list) else [],
     }
 
 
-def publish(given: Parameters) -> Document:
-    given.source().check_writable()
+def select(given: Parameters) -> Document:
+    """Check that the servers accept a database. The page names it in each later request."""
     with given.source().router() as router:
-        link = router.link(router.addresses[0])
-        reconnect_if_closed(router, link.address)
-        return {"receivers": link.open().call_integer("PUBLISH", given.name("channel"), given.cell("value"))}
+        router.on_primaries(lambda link: link.select(given.database()))
+    return {}
 
 
-ROUTES: Final[dict[str, Route]] = {"console": run, "console/commands": commands, "change/publish": publish}
+ROUTES: Final[dict[str, Route]] = {"console": run, "console/commands": commands, "console/select": select}

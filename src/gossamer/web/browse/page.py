@@ -5,7 +5,6 @@
     GET /static/NAME                                  scripts and styles
     GET /download?db=...&key=...                      the bytes of a string
     POST /api/ROUTE                                   JSON in and out; the modules beside this one list the routes
-    POST /api/channels                                a stream of JSON lines
 
 Every API request, even one that only reads, must come from our own page. An error is `{"error": text}` with status
 409, or 428 if the request may be repeated with `confirmed`. The security policy allows only our own files, and no
@@ -23,27 +22,27 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import parse_qsl, urlsplit
 
-from gossamer.ops.browse.channels import watch
 from gossamer.ops.browse.source import FAILURES
 from gossamer.ops.browse.text import BrowseError, Document, NeedsConfirmation
 from gossamer.ops.browse.values import string_chunks
 from gossamer.ops.browse.workspace import Workspace
 from gossamer.ops.common.guard import Blocked
 from gossamer.ops.monitor.feed import Feed, StatOptions
-from gossamer.web.browse import changes, console, keys, recovery, values
+from gossamer.web.browse import changes, channels, console, keys, recovery, values
 from gossamer.web.browse.parameters import Parameters, Route
-from gossamer.web.monitor import MonitorRequest, Page, page_document
-from gossamer.web.serving import PageOptions, PageServer
+from gossamer.web.monitor import THEME, MonitorRequest, Page, page_document
+from gossamer.web.serving import PageOptions, PageServer, hash_source
 
 STATIC: Final = Path(__file__).parent / "static"
 CONTENT_TYPES: Final = {".js": "text/javascript", ".css": "text/css"}
 VIEWS: Final = ("keys", "memory", "console", "channels", "recovery", "servers")
-MONITOR_PATHS: Final = ("/events", "/metrics", "/slowlog", "/clients", "/doctor", "/failover")
+MONITOR_PATHS: Final = ("/readings", "/events", "/metrics", "/slowlog", "/clients", "/doctor", "/failover")
 BODY_MAX_BYTES: Final = 6 << 20  # the largest editable value, escaped
-SUBSCRIBERS_MAX: Final = 8
+# A proxy may serve "/" as "/redis", where relative addresses would leave the sub-path.
+FINAL_SLASH: Final = 'if (!location.pathname.endsWith("/")) location.pathname += "/";'
 POLICY: Final = (
-    "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; "
-    "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
+    f"default-src 'none'; style-src 'self'; script-src 'self' {hash_source(FINAL_SLASH)}; connect-src 'self'; "
+    "img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 )
 
 
@@ -62,6 +61,7 @@ ROUTES: Final[dict[str, Route]] = {
     **keys.ROUTES,
     **values.ROUTES,
     **changes.ROUTES,
+    **channels.ROUTES,
     **console.ROUTES,
     **recovery.ROUTES,
 }
@@ -73,14 +73,15 @@ class BrowsePage(Page):
         self.workspace = workspace
         self.is_live = workspace.main.kind == "live"
         self.files = {
-            f"/static/{path.name}": path for path in STATIC.iterdir() if path.suffix in CONTENT_TYPES
+            f"/static/{path.name}": path
+            for path in (THEME, *STATIC.iterdir())
+            if path.suffix in CONTENT_TYPES
         }
         self.shell = (
             (STATIC / "page.html").read_text("utf-8").replace("<!--NAVIGATION-->", self.navigation(""))
         )
         style = (STATIC / "navigation.css").read_text("utf-8")
         self.document, self.policy = page_document(self.navigation("servers"), style)
-        self.subscribers = threading.BoundedSemaphore(SUBSCRIBERS_MAX)
         self.resources = ExitStack()
         self.feed_lock = threading.Lock()
 
@@ -133,7 +134,10 @@ class BrowseRequest(MonitorRequest):
         elif path == "/servers" and page.is_live:
             self.answer(HTTPStatus.OK, page.document, {"Content-Security-Policy": page.policy}, "text/html")
         elif path == "/" or path[1:] in VIEWS:
-            self.answer(HTTPStatus.OK, page.shell.encode(), {"Content-Security-Policy": POLICY}, "text/html")
+            shell = page.shell.replace(
+                "<!--FINAL SLASH-->", f"<script>{FINAL_SLASH}</script>" * (path == "/")
+            )
+            self.answer(HTTPStatus.OK, shell.encode(), {"Content-Security-Policy": POLICY}, "text/html")
         elif path == "/download":
             with self.reporting_errors():
                 self.download()
@@ -156,7 +160,7 @@ class BrowseRequest(MonitorRequest):
         name = self.path.removeprefix("/api/")
         if not self.is_own_page():
             self.answer(HTTPStatus.FORBIDDEN, b"Cross-origin requests are refused.\n")
-        elif name not in ROUTES and name != "channels":
+        elif name not in ROUTES:
             self.answer(HTTPStatus.NOT_FOUND, b"Not found.\n")
         else:
             with self.reporting_errors():
@@ -164,10 +168,7 @@ class BrowseRequest(MonitorRequest):
                     given = Parameters(self.page.workspace, json.loads(body))
                 except (ValueError, RecursionError):
                     raise BrowseError("The request is not valid JSON.") from None
-                if name == "channels":
-                    self.stream_channels(given)
-                else:
-                    self.answer_json(ROUTES[name](given))
+                self.answer_json(ROUTES[name](given))
 
     @contextmanager
     def reporting_errors(self) -> Iterator[None]:
@@ -206,20 +207,3 @@ class BrowseRequest(MonitorRequest):
                     self.wfile.write(chunk)
             except FAILURES:
                 key.router.close()  # the browser reports the short response as a failed download
-
-    def stream_channels(self, given: Parameters) -> None:
-        if not self.page.subscribers.acquire(blocking=False):
-            raise BrowseError(f"{SUBSCRIBERS_MAX} pages are subscribed already; close one of them.")
-        try:
-            with closing(watch(given.source(), given.pattern())) as updates:
-                update = next(updates)
-                self.begin_stream("application/x-ndjson")
-                while "error" not in update:
-                    self.wfile.write(json.dumps(update).encode() + b"\n")
-                    try:
-                        update = next(updates)
-                    except FAILURES as error:
-                        update = {"error": str(error)}
-                self.wfile.write(json.dumps(update).encode() + b"\n")
-        finally:
-            self.page.subscribers.release()

@@ -36,25 +36,58 @@ export const amended = (values) =>
 
 export const go = (address) => state.navigate(address);
 
-export async function post(route, values, signal) {
+const requests = new Set();
+
+// When the oldest unanswered request was sent, as a result of performance.now(); undefined if there is none.
+export const waitingSince = () => requests.values().next().value?.sentAt;
+
+async function tracked(promise) {
+  const request = { sentAt: performance.now() };
+  requests.add(request);
+  try {
+    return await promise;
+  } finally {
+    requests.delete(request);
+  }
+}
+
+const UNCERTAIN = "If this was a change, check whether it was made.";
+const PROXY_ERRORS = {
+  413: "The proxy refuses a request of this size. In nginx, raise client_max_body_size.",
+  502: "The proxy cannot reach gossamer browse. Is it still running?",
+  504: `The proxy stopped waiting for gossamer browse. ${UNCERTAIN}`,
+};
+
+// Our own errors are JSON or plain text. Anything else is the error page of a proxy.
+async function errorText(response) {
+  const type = response.headers.get("Content-Type") ?? "";
+  const own = type.includes("json")
+    ? (await response.json()).error
+    : type.startsWith("text/plain") && (await response.text());
+  return own || PROXY_ERRORS[response.status] || `The proxy answered with status ${response.status}.`;
+}
+
+async function send(route, values, signal) {
   let response;
   try {
     response = await fetch(new URL(`api/${route}`, location.origin + location.pathname), {
       method: "POST",
       signal,
       body: JSON.stringify({ workspace: state.overview?.workspace, source: parameter("source"), ...values }),
-      headers: { "X-Gossamer-Action": "yes", "Content-Type": "application/json" },
+      headers: { "X-Gossamer-Action": "yes", "X-Gossamer-Origin": location.origin, "Content-Type": "application/json" },
+      keepalive: route === "channels/stop", // it is sent while the tab closes
     });
   } catch (error) {
     throw signal?.aborted ? error : new Error("gossamer browse does not answer. Is it still running?");
   }
   if (response.ok) return response;
-  const isJson = response.headers.get("Content-Type").includes("json");
-  const error = new Error(isJson ? (await response.json()).error : await response.text());
-  throw Object.assign(error, { needsConfirmation: response.status === 428 });
+  throw Object.assign(new Error(await errorText(response)), { needsConfirmation: response.status === 428 });
 }
 
-export const api = async (route, values = {}, signal = undefined) => (await post(route, values, signal)).json();
+export const post = (route, values, signal) => tracked(send(route, values, signal));
+
+export const api = (route, values = {}, signal = undefined) =>
+  tracked(send(route, values, signal).then((response) => response.json()));
 
 export const sleep = (ms) =>
   new Promise((resolve) => {

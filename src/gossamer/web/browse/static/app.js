@@ -5,6 +5,7 @@ import { channelsView } from "./channels.js";
 import { consoleView } from "./console.js";
 import { empty, fill, h, notice, refill, segments } from "./dom.js";
 import { badge, plural, time } from "./format.js";
+import { showWaits } from "./freshness.js";
 import { keysView } from "./keys.js";
 import { memoryView } from "./memory.js";
 import { recoveryView } from "./recovery.js";
@@ -43,7 +44,9 @@ function drawHeader(name) {
   const topology = current.shards ? `cluster of ${plural(current.shards, "shard")}` : TOPOLOGIES[current.topology];
   const details =
     current.kind === "live"
-      ? [current.server, topology].filter(Boolean).join(", ")
+      ? [current.server, current.group ? `${TOPOLOGIES.sentinel} ${current.group}` : topology]
+          .filter(Boolean)
+          .join(", ")
       : current.frozen_ms > 0 && `as of ${time(current.frozen_ms)}`;
   refill(
     document.getElementById("source"),
@@ -111,7 +114,7 @@ async function show() {
     fill(main, h("h1.visually-hidden", {}, title));
     own.update = VIEWS[name](main, own.controller.signal);
   } catch (error) {
-    fill(main, notice(error.message, "error"));
+    if (!own.controller.signal.aborted) fill(main, notice(error.message, "error"));
   }
 }
 
@@ -136,4 +139,5 @@ addEventListener("keydown", (event) => {
   event.preventDefault();
   main.querySelector(".search")?.focus();
 });
+showWaits(document.getElementById("waiting"));
 show();

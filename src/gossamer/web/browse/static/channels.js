@@ -1,19 +1,12 @@
 // The Channels view: the newest messages of a channel or a pattern.
-import { api, go, link, parameter, post, source } from "./api.js";
+import { api, go, link, parameter, poller, source } from "./api.js";
 import { button, dialog, empty, fill, h, notice, table, toast } from "./dom.js";
 import { plural, time } from "./format.js";
 import { cellView } from "./viewer.js";
 
-const MESSAGES_MAX = 500;
-
-async function* updates(response) {
-  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-  for (let rest = "", part; !(part = await reader.read()).done; ) {
-    const lines = (rest + part.value).split("\n");
-    rest = lines.pop();
-    yield* lines.map((line) => JSON.parse(line));
-  }
-}
+const MESSAGES_MAX = 500,
+  POLL_MS = 250;
+const LINK_STATES = { connecting: "Connecting", subscribed: "Subscribed", reconnecting: "Reconnecting" };
 
 function publish(pattern) {
   const channel = h("input.mono", { required: true, value: /[*?[]/.test(pattern) ? "" : pattern }),
@@ -51,6 +44,8 @@ export function channelsView(main, signal) {
   );
   const rows = messages.querySelector("tbody");
   let isPaused = false,
+    id = null, // of the subscription
+    after = 0, // the number of its last message
     received = 0,
     skipped = 0;
   const pause = button("Pause", () => {
@@ -90,41 +85,54 @@ export function channelsView(main, signal) {
   messages.classList.add("card", "log");
   main.append(status, problems, messages);
 
-  function show(update) {
-    if (update.error) throw new Error(update.error);
-    received += update.messages.length + update.dropped;
-    skipped += update.dropped + (isPaused ? update.messages.length : 0);
-    status.dataset.state = update.state;
-    status.textContent =
-      `${update.state === "subscribed" ? "Subscribed" : "Reconnecting"}. ${plural(received, "message")} received` +
-      `${skipped ? `, ${skipped.toLocaleString("en")} of them not shown` : ""}.`;
-    if (update.reason)
-      fill(
-        problems,
-        notice(
-          `The subscription was interrupted at ${time(Date.now()).slice(11)}, so messages may be missing. ${update.reason}`,
-          "warning",
-        ),
-      );
-    for (const { at_ms: at, channel, cell } of isPaused ? [] : update.messages) {
-      rows.prepend(
-        h(
-          "tr",
-          {},
-          h("td.narrow.quiet", {}, `${time(at).slice(11)}.${String(at % 1000).padStart(3, "0")}`),
-          h("td.data", {}, channel),
-          h("td.data", {}, cellView(cell, channel)),
-        ),
-      );
-    }
-    while (rows.children.length > MESSAGES_MAX) rows.lastChild.remove();
+  function showInterruption({ at_ms: at, reason }) {
+    const text = `The subscription was interrupted at ${time(at).slice(11)}, so messages may be missing. ${reason}`;
+    fill(problems, notice(text, "warning"));
   }
 
-  (async () => {
-    for await (const update of updates(await post("channels", { pattern }, signal))) show(update);
-    throw new Error("gossamer browse has closed the connection.");
-  })().catch((error) => {
+  function messageRow({ number, at_ms: at, channel, cell }) {
+    const request = { id, number };
+    const load = cell.partial ? () => api("channels/message", request) : undefined;
+    return h(
+      "tr",
+      {},
+      h("td.narrow.quiet", {}, `${time(at).slice(11)}.${String(at % 1000).padStart(3, "0")}`),
+      h("td.data", {}, channel),
+      h("td.data", {}, cellView(cell, channel, load)),
+    );
+  }
+
+  let answeredAt;
+  async function poll(own) {
+    const update = await api("channels", { pattern, id, after }, own);
+    if (update.id !== id) {
+      if (id) showInterruption({ at_ms: answeredAt, reason: "This page did not ask for messages for a while." });
+      [id, after] = [update.id, 0];
+    }
+    answeredAt = Date.now();
+    const shown = isPaused ? [] : update.messages;
+    received += update.received - after;
+    skipped += update.received - after - shown.length;
+    after = update.received;
+    rows.prepend(...shown.map(messageRow).reverse());
+    while (rows.children.length > MESSAGES_MAX) rows.lastChild.remove();
+    if (update.error) throw new Error(update.error);
+    status.dataset.state = update.link;
+    status.textContent =
+      `${LINK_STATES[update.link]}. ${plural(received, "message")} received` +
+      `${skipped ? `, ${skipped.toLocaleString("en")} of them not shown` : ""}.`;
+    if (update.interruption) showInterruption(update.interruption);
+    return true;
+  }
+
+  function fail(error) {
     Object.assign(status, { textContent: "Not subscribed." }).dataset.state = "failed";
     fill(problems, notice(error.message, "error"));
-  });
+  }
+
+  // If this request is lost, the subscription ends once it is no longer polled.
+  const stop = () => id && api("channels/stop", { id }).catch(fail);
+  addEventListener("pagehide", stop, { signal });
+  signal.addEventListener("abort", stop);
+  poller(signal, poll, fail, POLL_MS)();
 }

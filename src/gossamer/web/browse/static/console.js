@@ -6,11 +6,19 @@ import { count } from "./format.js";
 const EXCHANGES_MAX = 100,
   SUGGESTIONS_MAX = 8,
   NOT_RUN = " It was not run.";
+// A server that runs a script answers these, so they do not wait for earlier commands.
+const WHILE_BUSY = /^(script\s+kill|function\s+(kill|stats))$/i;
 // These last as long as the page, so they survive a visit to another view. They are not stored: commands may hold secrets.
 const lines = [],
   logs = new Map(),
   selected = new Set(); // the sources whose log has a SELECT
 let previous = Promise.resolve(); // commands reach the server in the order in which they were typed
+
+function inTurn(route, request) {
+  const answered = previous.then(() => api(route, request));
+  previous = answered.catch(() => {}); // the caller shows the error
+  return answered;
+}
 
 function replyView([kind, content]) {
   if (kind !== "array")
@@ -57,6 +65,8 @@ export function consoleView(main, signal) {
   const earlier = JSON.parse(sessionStorage.getItem(storageKey));
   const named = selected.has(source()) || parameter("db") === null ? null : database();
   let db = named ?? earlier ?? database() ?? 0;
+  let accepted = db, // the database to return to if the server refuses a SELECT
+    lastSelect = null;
   if (!logs.has(source()))
     logs.set(source(), h("div.card.log.scroll", { role: "log", "aria-label": "Replies", tabindex: 0 }));
   const log = logs.get(source());
@@ -208,14 +218,36 @@ export function consoleView(main, signal) {
     history.replaceState(null, "", amended({ db }));
   }
 
+  // The number holds at once, so that a command typed before a refusal fails too, instead of using another database.
+  function selectDatabase(number) {
+    const reply = (lastSelect = h("div", {}, h("p.quiet", {}, "Running…")));
+    useDatabase(number);
+    selected.add(source());
+    inTurn("console/select", { db, source: parameter("source") }).then(
+      () => {
+        accepted = number;
+        fill(reply, h("pre.is-status", {}, `Commands now go to database ${number}.`));
+      },
+      (error) => {
+        const isCurrent = !signal.aborted && reply === lastSelect;
+        if (isCurrent) useDatabase(accepted);
+        fill(
+          reply,
+          h("pre.is-error", {}, error.message),
+          isCurrent && h("p.quiet", {}, `Commands still go to database ${db}.`),
+        );
+      },
+    );
+    return reply;
+  }
+
   function localReply(line) {
     const [first, ...rest] = line.toUpperCase().split(/\s+/),
       topic = rest.join(" ");
-    if (first === "SELECT" && /^\d{1,9}$/.test(topic)) {
-      useDatabase(Number(topic));
-      selected.add(source());
-      return h("pre.is-status", {}, `Commands now go to database ${db}.`);
-    }
+    if (first === "SELECT")
+      return /^\d{1,9}$/.test(topic)
+        ? selectDatabase(Number(topic))
+        : h("pre.is-error", {}, "SELECT takes the number of a database.");
     if (first !== "HELP") return null;
     const found = commands.filter(
       (each) => `${each.name} `.startsWith(`${topic} `) || `@${each.group}`.toUpperCase() === topic,
@@ -229,9 +261,7 @@ export function consoleView(main, signal) {
   async function run(request, result, elapsed) {
     fill(result, h("p.quiet", {}, "Running…"));
     try {
-      const answered = previous.then(() => api("console", request));
-      previous = answered.catch(() => {});
-      const answer = await answered;
+      const answer = await (WHILE_BUSY.test(request.line) ? api : inTurn)("console", request);
       elapsed.textContent = `${answer.elapsed_ms.toFixed(1)} ms`;
       fill(
         result,

@@ -1,8 +1,10 @@
-// Shows how old a reading is: ages, TTL countdowns and optional auto-refresh.
+// Shows how old a reading is: ages, TTL countdowns, the wait for an answer, and optional auto-refresh.
+import { waitingSince } from "./api.js";
 import { h, select } from "./dom.js";
 import { duration } from "./format.js";
 
 const TICK_MS = 1000;
+const LONG_WAIT_MS = 2000;
 const INTERVALS = [
   ["0", "No auto-refresh"],
   ["2", "Refresh every 2s"],
@@ -32,6 +34,16 @@ export const countdown = (ttlMs, readAt, parts = 2) =>
     const left = ttlMs - (Date.now() - readAt);
     return left > 0 ? duration(Math.max(left, 1000), parts) : "expired";
   });
+
+// Shows in a popover, which also covers dialogs, for how long the oldest request has been unanswered.
+export function showWaits(popover) {
+  setInterval(() => {
+    const waitedMs = performance.now() - (waitingSince() ?? Infinity);
+    const isLong = waitedMs >= LONG_WAIT_MS;
+    if (isLong) popover.querySelector("time").textContent = duration(waitedMs);
+    popover.togglePopover(isLong);
+  }, TICK_MS / 4);
+}
 
 // A control that awaits `refresh` at the chosen interval, until `signal` aborts; `refresh` shows its own errors.
 // It pauses while the tab is hidden or a dialog is open. The tab remembers the choice under `label`.

@@ -21,6 +21,7 @@ export function progressLine() {
       if (actions.textContent !== buttons.map((each) => each.textContent).join("")) refill(actions, buttons);
       const lines = [
         job.error && notice(job.error, "error"),
+        job.state === "running" && job.queued && notice("Queued: this begins when another tab's search has ended."),
         (job.waiting ?? []).map((reason) =>
           notice(`Waiting for a server, whose keys are still missing. ${reason}`, "warning"),
         ),
