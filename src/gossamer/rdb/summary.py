@@ -5,6 +5,10 @@ Owns the sums, in memory that does not grow with the file. Must not know how the
 A prefix is what comes before the last separator of a key, with `*` for each part that looks like a number or
 an identifier: `user:*:` for `user:1042:name`. Where a file has more prefixes than `PREFIXES_MAX`, those with the least
 memory are merged into their parents (`user:*:` into `user:`).
+
+If an identifier follows punctuation in the rest of the key, the prefix also has the stem before it, and then ends with
+`*`: `session_*` for `session_12345`, `app:user.*` for `app:user.42.cart`. A key without separators that begins with an
+identifier has the prefix `*`. Only the first `STEMS_MAX` stems are counted separately.
 """
 
 import heapq
@@ -18,15 +22,19 @@ from gossamer.rdb.measure import ENCODINGS, KINDS, KeyStats, KeyStatsVisitor
 from gossamer.rdb.reader import KeyAttributes
 
 PREFIXES_MAX: Final = 20000
+STEMS_MAX: Final = 5000
 PREFIX_MAX_BYTES: Final = 200
 KEY_MAX_BYTES: Final = 1000  # the names of the largest keys are truncated to this
 IDENTIFIER_BYTES: Final = 8  # a hexadecimal part of this length counts as an identifier
+TOKEN_BYTES: Final = 12  # so does a word of this length with digits in two places, such as a ULID
 SIZES: Final = 48  # powers of two
 
 OTHER: Final = 0
 DIGIT: Final = 1
-HEXADECIMAL: Final = 2  # a letter of a hexadecimal number, or the hyphen of a UUID
+HEXADECIMAL: Final = 2  # a letter of a hexadecimal number
 SEPARATOR: Final = 3
+HYPHEN: Final = 4  # punctuation that is also a part of a UUID
+PUNCTUATION: Final = 5
 
 # The number of TTL ranges.
 TTL_GROUPS: Final = 8
@@ -65,15 +73,52 @@ class Tally:
 
 
 def character_classes(separators: bytes) -> bytes:
-    """A table from each byte to its class in a key name: OTHER, DIGIT, HEXADECIMAL or SEPARATOR."""
+    """A table from each byte to its class in a key name: OTHER, DIGIT and so on."""
     classes = bytearray(256)
     for code in b"0123456789":
         classes[code] = DIGIT
-    for code in b"abcdefABCDEF-":
+    for code in b"abcdefABCDEF":
         classes[code] = HEXADECIMAL
+    for code in b" #$&(),./:;=?@[\\]_{|}~":
+        classes[code] = PUNCTUATION
+    classes[ord("-")] = HYPHEN
     for code in separators:
         classes[code] = SEPARATOR
     return bytes(classes)
+
+
+def _identifier_start(key: bytes, start: i64, classes: bytes) -> i64:
+    """Where the first word from `start` on begins that is a number or an identifier; -1 if there is none."""
+    size: i64 = len(key)
+    position: i64 = start
+    digit_runs: i64 = 0
+    letters: i64 = 0
+    others: i64 = 0
+    previous: i64 = PUNCTUATION
+    while position <= size:
+        meaning: i64 = PUNCTUATION
+        if position < size:
+            meaning = classes[key[position]]
+        if meaning == OTHER:
+            others += 1
+        elif meaning == HEXADECIMAL:
+            letters += 1
+        elif meaning == DIGIT:
+            if previous != DIGIT:
+                digit_runs += 1
+        else:
+            length = position - start
+            if others == 0 and length > 0 and (letters == 0 or length >= IDENTIFIER_BYTES):
+                return start
+            if digit_runs > 1 and length >= TOKEN_BYTES:
+                return start
+            start = position + 1
+            digit_runs = 0
+            letters = 0
+            others = 0
+        previous = meaning
+        position += 1
+    return -1
 
 
 def prefix_of(key: bytes, classes: bytes) -> bytes:
@@ -99,15 +144,25 @@ def prefix_of(key: bytes, classes: bytes) -> bytes:
             others = 0
         elif meaning == DIGIT:
             digits += 1
-        elif meaning == HEXADECIMAL:
+        elif meaning == HEXADECIMAL or meaning == HYPHEN:
             letters += 1
         else:
             others += 1
         position += 1
+    if digits > 0 and (start == 0 or digits < size - start):
+        stem_end = _identifier_start(key, start, classes)
+        if stem_end > start or stem_end == 0:
+            pieces.append(key[kept:stem_end])
+            kept = start
     if not pieces:
         return key[:start]
     pieces.append(key[kept:start])
     return b"*".join(pieces)
+
+
+def has_stem(prefix: bytes, classes: bytes) -> bool:
+    """Whether a prefix ends with a stem and `*`, and not with a separator."""
+    return len(prefix) > 0 and classes[prefix[len(prefix) - 1]] != SEPARATOR
 
 
 def prefix_above(prefix: bytes, classes: bytes) -> bytes:
@@ -135,6 +190,7 @@ class Summary(KeyStatsVisitor):
         self.database: Tally = Tally()
         self.database_index: i64 = -1
         self.prefixes: dict[bytes, Tally] = {}
+        self.stems: i64 = 0
         self.slot_keys: vec[i64] = vec[i64]([0] * SLOT_COUNT)
         self.slot_bytes: vec[i64] = vec[i64]([0] * SLOT_COUNT)
         self.heaps: list[list[tuple[int, bytes, list[int]]]] = [[] for _ in KINDS]
@@ -192,6 +248,10 @@ class Summary(KeyStatsVisitor):
     def _new_prefix(self, prefix: bytes) -> Tally:
         while len(prefix) > PREFIX_MAX_BYTES:
             prefix = prefix_above(prefix, self.classes)
+        if has_stem(prefix, self.classes):
+            self.stems += 1
+            if self.stems > STEMS_MAX:
+                prefix = prefix_above(prefix, self.classes)
         if len(self.prefixes) >= PREFIXES_MAX:
             self._fold()
         tally = self.prefixes.get(prefix)

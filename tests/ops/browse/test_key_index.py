@@ -38,3 +38,18 @@ def test_the_tree_has_every_key_once_while_keys_come_and_go(monkeypatch):
             del model[key, each]
         assert sorted(below(b"")) == [row[:2] for rows in index.batches(7) for row in rows] == sorted(model)
     assert len(index.totals) == 6
+
+
+def test_an_order_covers_all_keys_of_a_prefix_and_follows_changes():
+    index = KeyIndex(b":")
+    sizes = {b"a:1": (30, -1), b"a:b:2": (0, 9), b"a:3": (70, 5), b"b": (99, 1)}
+    index.add([KeyRow(key, 0, "string", at_ms, size) for key, (size, at_ms) in sizes.items()])
+
+    def names(order, skipped=0):
+        return b" ".join(row.key for row in index.sorted_rows(b"a:", order, skipped, 9))
+
+    assert names("largest") == b"a:3 a:1 a:b:2" and names("smallest") == b"a:1 a:3 a:b:2"
+    assert names("soonest") == b"a:3 a:b:2 a:1" and names("latest") == b"a:b:2 a:3 a:1"
+    index.remove(0, b"a:3")
+    index.add([KeyRow(b"a:0", 0, "string", -1, 30)])
+    assert names("largest", 1) == b"a:1 a:b:2"

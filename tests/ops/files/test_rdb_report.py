@@ -33,6 +33,17 @@ def report(capfd, *words: object) -> Any:
         (b"123e4567-e89b-12d3-a456-426614174000:x", b"*:"),
         (b"cafe:1:2:", b"cafe:*:*:"),
         (b"::", b"::"),
+        (b"celery-task-meta-123e4567-e89b-12d3-a456-426614174000", b"celery-task-meta-*"),
+        (b"celery-task-meta-abcdefab-e89b-42d3-a456-426614174000", b"celery-task-meta-*"),
+        (b"session_1", b"session_*"),
+        (b"user.42.cart", b"user.*"),
+        (b"order_01ARZ3NDEKTSV4RRFFQ69G5FAV", b"order_*"),
+        (b"9f86d081884c7d659a2feaa0c55ad015", b"*"),
+        (b"app:7:v2/page/9f86d081", b"app:*:v2/page/*"),
+        (b"user:17-old", b"user:"),
+        (b"oauth2_client_settings", b""),
+        (b"sha256-cafe.v2", b""),
+        (b"us-east-1:config", b"us-east-1:"),
     ],
 )
 def test_a_prefix_has_a_star_for_each_number_and_identifier(key, prefix):
@@ -83,6 +94,26 @@ def test_excess_prefixes_are_counted_under_their_parents(monkeypatch):
     assert isinstance(prefixes, dict)
     assert len(prefixes) <= summary.PREFIXES_MAX
     assert sum(row[0] for row in prefixes.values()) == summary.PREFIXES_MAX + 5000
+
+
+def test_a_stem_is_a_group_only_with_several_keys_and_its_count_is_exact():
+    from gossamer.ops.files.rdb_report import Report, report_lines, report_object
+    from gossamer.rdb import summary
+    from gossamer.rdb.measure import KeyStats
+    from gossamer.rdb.reader import KeyAttributes
+
+    sums, stats = summary.Summary(0, b":", 3), KeyStats()
+    stats.memory_bytes = 50
+    for number in range(summary.STEMS_MAX + 100):
+        for key in (b"job-%d" % number, b"page:n%dx/1" % number):
+            sums.on_key_stats(key, stats, KeyAttributes())
+    sums.on_key_stats(b"top-10", stats, KeyAttributes())
+    found = Report()
+    found.add("file", sums.export())
+    keys = summary.STEMS_MAX + 100
+    counts = {row["prefix"]: row["keys"] for row in report_object(found)["prefixes"]}
+    assert counts == {"job-*": keys, "page:": keys, "": 1}
+    assert any(line.split()[:2] == ["job-*", f"{keys:,}"] for line in report_lines(found, ["prefixes"], 9))
 
 
 def test_the_page_is_one_file_whose_data_cannot_escape_its_element(hostile, tmp_path, capfd):  # noqa: F811

@@ -24,6 +24,13 @@ LARGE_FOLDERS_MAX: Final = 20_000
 DATABASES_MAX: Final = 1 << 16
 QUERY_KEYS: Final = 500
 COLUMNS: Final = "key, db, type, expire_at_ms, memory_bytes"
+# The orders other than by name. Keys without a size or a TTL come last.
+ORDERS: Final = {
+    "largest": "-memory_bytes",
+    "smallest": "memory_bytes = 0, memory_bytes",
+    "soonest": "expire_at_ms < 0, expire_at_ms",
+    "latest": "-expire_at_ms",
+}
 
 
 class KeyRow(NamedTuple):
@@ -152,6 +159,17 @@ class KeyIndex:
         depths = self.depths_from(depth) if recursive else [depth]
         merged = heapq.merge(*(self.select(COLUMNS, each, prefix, start[0], rest) for each in depths))
         return list(islice((KeyRow(*row) for row in merged if row[:2] >= start), limit))
+
+    def sorted_rows(self, prefix: bytes, order: str, skipped: int, limit: int) -> list[KeyRow]:
+        """Up to `limit` keys with a prefix, in one of `ORDERS`. The first use of an order builds its index on disk."""
+        terms, end = f"{ORDERS[order]}, key, db", end_of(prefix)
+        query = (
+            f"SELECT {COLUMNS} FROM keys INDEXED BY {order} WHERE key >= ? {'AND key < ?' if end else ''} "
+            f"ORDER BY {terms} LIMIT {limit} OFFSET {skipped}"
+        )
+        with self.lock:
+            self.database.execute(f"CREATE INDEX IF NOT EXISTS {order} ON keys ({terms})")
+            return [KeyRow(*row) for row in self.database.execute(query, (prefix, *([end] if end else [])))]
 
     def batches(self, size: int) -> Iterator[list[KeyRow]]:
         start = (b"", 0)

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
+from itertools import groupby
 from typing import Any, Final
 
-from gossamer.base.glob import match
 from gossamer.ops.browse.jobs import Job
+from gossamer.ops.browse.key_filter import TTL_FILTERS, NameFilter, ScanFilter
 from gossamer.ops.browse.key_index import KeyIndex, KeyRow
-from gossamer.ops.browse.memory import MemoryReport, PrefixGroup, ttl_group
+from gossamer.ops.browse.memory import MemoryReport, ttl_group
 from gossamer.ops.browse.source import DataSource, SourceRouter
-from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
+from gossamer.ops.browse.text import Document, escape
 from gossamer.ops.browse.walk import KeyWalk
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.targets import Address
@@ -23,6 +23,7 @@ from gossamer.resp.pipelines import key_requests
 from gossamer.resp.reply_reader import ErrorReply
 
 PAGE_ROWS: Final = 100
+REBUILD_BATCH: Final = 5000
 NAME_MAX_BYTES: Final = 16 << 10  # a longer key does not fit into a URL
 RENEWAL_FACTOR: Final = 10
 FIRST_ROWS_WAIT_S: Final = 0.25
@@ -31,26 +32,6 @@ SAMPLED_TYPES: Final = frozenset(
     "string list set zset hash stream array vectorset "
     "TSDB-TYPE MBbloom-- MBbloomCF CMSk-TYPE TopK-TYPE TDIS-TYPE".split()
 )
-TTL_FILTERS: Final = {
-    "": range(8),
-    "expiring": range(1, 8),
-    **{name: [group] for group, name in enumerate("never expired hour day week month year later".split())},
-}
-
-
-@dataclass(frozen=True)
-class ScanFilter:
-    pattern: bytes = b"*"
-    db: int = -1  # -1: all
-    type: str = ""
-    ttl: str = ""  # a key of TTL_FILTERS
-    measures_all: bool = False  # also the types that are not in SAMPLED_TYPES
-    group: bytes = b""  # with `without`: a `PrefixGroup` of the memory report
-    without: bytes = b""
-
-    def __post_init__(self) -> None:
-        if self.ttl not in TTL_FILTERS:
-            raise BrowseError(f"The TTL filter must be one of {', '.join(filter(None, TTL_FILTERS))}.")
 
 
 def key_document(key: bytes, db_index: int, kind: str) -> Document:
@@ -72,22 +53,25 @@ class KeyScan(Job):
         self.index = KeyIndex(separator)
         self.report = MemoryReport(source.now_ms(), separator)
         self.router = SourceRouter(source, trusted=True)
-        self.group = PrefixGroup(wanted.group, wanted.without, separator)
-        pattern = self.group.pattern if wanted.pattern == b"*" else wanted.pattern
-        self.walk = KeyWalk(self.router, self, pattern, wanted.db)
+        self.names = NameFilter(wanted, separator)
+        self.walk = KeyWalk(self.router, self, self.names.pattern, wanted.db)
         self.begun_ms = now_ms()
         self.denied = self.unmeasured = 0
         self.may_measure = True
+        self.is_report_outdated = False
         self.updated: set[tuple[int, bytes]] = set()
 
     def work(self) -> None:
         with self.router:
-            # Look up a literal key name first, so that the user need not wait until the scan reaches it.
-            name = literal_of(self.filter.pattern.removeprefix(b"*").removesuffix(b"*"))
-            if name and match(self.filter.pattern, name, False):
-                self.add(self.measure(self.router, None, max(self.filter.db, 0), [name]))
-                self.denied = 0
+            known = [name for name in self.names.known_names() if self.names.accepts(*name)]
+            for db_index, names in groupby(known, lambda name: name[0]):
+                self.add(self.measure(self.router, None, db_index, [key for _, key in names]))
+            if not self.names.needs_walk():
+                return
+            self.denied = 0  # the walk counts those that exist
             for address, db_index, keys in self.walk.batches():
+                if not self.names.is_pattern_exact:
+                    keys = [key for key in keys if self.names.accepts(db_index, key)]
                 if unseen := self.index.unseen(db_index, keys):
                     self.add(self.measure(self.router, address, db_index, unseen))
 
@@ -101,21 +85,19 @@ class KeyScan(Job):
 
     def update(self, db_index: int, key: bytes) -> None:
         """Read a key again after the user has changed it in the browser."""
-        pattern = self.filter.pattern  # as in SCAN, only a single * matches the empty name
-        if self.filter.db in (-1, db_index) and (pattern == b"*" or match(pattern, key, False)):
+        if self.names.accepts(db_index, key):
             with self.source.router() as router:
                 rows = self.measure(router, None, db_index, [key])
             with self.index.lock:
                 self.updated.add((db_index, key))
                 self.index.remove(db_index, key)
                 self.index.add(rows)
+                self.is_report_outdated = True
 
     def passing(
         self, router: SourceRouter, address: Address | None, db_index: int, keys: list[bytes]
     ) -> list[tuple[bytes, str, int]]:
-        """The name, type and expiry time of the keys that exist, may be read and pass the filter."""
-        if self.filter.group or self.filter.without:
-            keys = [key for key in keys if key in self.group]
+        """The name, type and expiry time of the keys that exist, may be read and have the wanted type and TTL."""
         replies = self.query(router, address, db_index, [b"TYPE", b"PTTL"], keys)
         at_ms, groups = self.source.now_ms(), TTL_FILTERS[self.filter.ttl]
         found = []
@@ -193,6 +175,7 @@ class KeyScan(Job):
             "denied": self.denied,
             "unmeasured": self.unmeasured if self.may_measure else 0,
             "begun_ms": self.begun_ms,
+            "age_ms": max(now_ms() - self.begun_ms, 0),
         }
 
     def listing(self, prefix: bytes, start: Sequence[Any], limit: int, is_flat: bool) -> Document:
@@ -206,7 +189,11 @@ class KeyScan(Job):
         if not (in_keys or is_flat):
             for folder in self.index.subfolders(prefix, name, limit + 1):
                 only = self.index.rows(folder.prefix, (b"", 0), 1, True) if folder.keys == 1 else []
-                document = {**folder._asdict(), "prefix": escape(folder.prefix[:NAME_MAX_BYTES])}
+                document = {
+                    **folder._asdict(),
+                    "prefix": escape(folder.prefix[:NAME_MAX_BYTES]),
+                    "too_long": len(folder.prefix) > NAME_MAX_BYTES,
+                }
                 entries.append(([False, folder.prefix, 0], self.row_document(only[0]) if only else document))
         first = (name, db_index) if in_keys else (b"", 0)
         for row in self.index.rows(prefix, first, limit + 1 - len(entries), is_flat):
@@ -215,6 +202,14 @@ class KeyScan(Job):
         return {
             "rows": [document for _, document in entries[:limit]],
             "next": following and [following[0], escape(following[1]), following[2]],
+        }
+
+    def sorted_listing(self, prefix: bytes, order: str, skipped: int, limit: int) -> Document:
+        """A page of all keys with a prefix, in one of `ORDERS`. Its position ends with the number of keys before it."""
+        rows = self.index.sorted_rows(prefix, order, skipped, limit + 1)
+        return {
+            "rows": list(map(self.row_document, rows[:limit])),
+            "next": [True, "", skipped + limit] if len(rows) > limit else None,
         }
 
     def row_document(self, row: KeyRow) -> Document:
@@ -226,5 +221,10 @@ class KeyScan(Job):
 
     def memory(self) -> Document:
         with self.index.lock:
+            if self.is_report_outdated:  # a report cannot subtract a key
+                self.report = MemoryReport(self.source.now_ms(), self.index.separator)
+                for rows in self.index.batches(REBUILD_BATCH):
+                    self.report.add(rows)
+                self.is_report_outdated = False
             export = self.report.export()
         return {**self.report.document(export), "largest": list(map(self.row_document, export.largest))}

@@ -19,6 +19,7 @@ from gossamer.rdb.summary import (
     YEAR_MS,
     Summary,
     character_classes,
+    has_stem,
     prefix_of,
 )
 
@@ -39,18 +40,26 @@ class PrefixGroup:
     """The keys that the report counts under a prefix, in which * stands for a number or an id.
 
     `without` has the next parts that are left out, one after the other: `a:b:` for `PREFIXa:` and `PREFIXb:`.
+    `without_stems` has the stems that are left out, each followed by the separator: `a-*:` for `PREFIXa-*`.
     """
 
-    def __init__(self, prefix: bytes, without: bytes, separator: bytes) -> None:
+    def __init__(self, prefix: bytes, without: bytes, without_stems: bytes, separator: bytes) -> None:
         self.prefix = prefix
         self.excluded = tuple(prefix + part + separator for part in without.split(separator)[:-1])
+        self.excluded_stems = {prefix + stem for stem in without_stems.split(separator)[:-1]}
         self.classes = character_classes(separator)
-        parts = [part if part == b"*" else glob_literal(part) for part in prefix.split(separator)]
-        self.pattern = glob_literal(separator).join(parts) + b"*"  # matches these keys, and others
+        self.has_stem = has_stem(prefix, self.classes)
+        *parts, stem = prefix.split(separator)
+        globs = [part if part == b"*" else glob_literal(part) for part in parts]
+        # This matches the keys of the group, and others.
+        self.pattern = glob_literal(separator).join([*globs, glob_literal(stem.removesuffix(b"*"))]) + b"*"
 
     def __contains__(self, key: bytes) -> bool:
         prefix = prefix_of(key, self.classes)
-        return prefix.startswith(self.prefix) and not prefix.startswith(self.excluded)
+        if self.has_stem:
+            return prefix == self.prefix
+        is_excluded = prefix.startswith(self.excluded) or prefix in self.excluded_stems
+        return prefix.startswith(self.prefix) and not is_excluded
 
 
 class Export(NamedTuple):

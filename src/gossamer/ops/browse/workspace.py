@@ -7,7 +7,8 @@ from typing import Final
 
 from gossamer.ops.browse.channels import Subscription
 from gossamer.ops.browse.jobs import Job, Jobs
-from gossamer.ops.browse.key_scan import KeyScan, ScanFilter
+from gossamer.ops.browse.key_filter import ScanFilter
+from gossamer.ops.browse.key_scan import KeyScan
 from gossamer.ops.browse.recovery import Comparison
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.browse.text import BrowseError
@@ -27,6 +28,7 @@ class Workspace:
         self.previews = Jobs[KeyScan](2)
         self.comparisons = Jobs[Comparison](2)
         self.changes = Jobs[Job](4)
+        self.transfers = Jobs[Job](8)  # exports, uploads and the previews of imports
         self.subscriptions = Jobs[Subscription](SUBSCRIPTIONS_MAX)
 
     def source(self, name: str) -> DataSource:
@@ -72,7 +74,14 @@ class Workspace:
                 self.scans.drop(scan)
 
     def close(self) -> None:
-        for jobs in (self.scans, self.previews, self.comparisons, self.changes, self.subscriptions):
+        for jobs in (
+            self.scans,
+            self.previews,
+            self.comparisons,
+            self.changes,
+            self.transfers,
+            self.subscriptions,
+        ):
             jobs.close()
         for source in filter(None, (self.main, self.backup)):
             source.close()

@@ -17,7 +17,7 @@ from gossamer.ops.common.progress import size_text
 from gossamer.rdb.escapes import spelled_key, utf8_of
 from gossamer.rdb.measure import ENCODINGS
 from gossamer.rdb.memory import table_slots
-from gossamer.rdb.summary import SEPARATOR, character_classes
+from gossamer.rdb.summary import SEPARATOR, character_classes, has_stem, prefix_above
 
 SECTIONS: Final = ("types", "databases", "prefixes", "expiry", "sizes", "slots", "largest")
 SHOWN_BY_DEFAULT: Final = ("types", "databases", "prefixes", "expiry", "largest")
@@ -116,10 +116,18 @@ class Report:
         slots += sum(table_slots(row[EXPIRING]) for row in self.tables.values() if row[EXPIRING])
         return self.total[MEMORY] + self.unseen_bytes + slots * POINTER_BYTES
 
+    def prefixes(self) -> dict[bytes, Row]:
+        """The totals by prefix. A stem with only one key is an ordinary name, such as `top-10`, and no group."""
+        found: dict[bytes, Row] = {}
+        for prefix, row in self.rows["prefixes"].items():
+            is_single = row[KEYS] == 1 and has_stem(prefix, self.classes)
+            add_row(found, prefix_above(prefix, self.classes) if is_single else prefix, row)
+        return found
+
     def tree(self) -> PrefixNode:
         """The prefixes as a tree: each one is below the prefix that it extends."""
         root = PrefixNode("")
-        for prefix, row in self.rows["prefixes"].items():
+        for prefix, row in self.prefixes().items():
             node = root
             node.row = [a + b for a, b in zip(node.row, row, strict=True)]
             for part in parts_of(prefix, self.classes):
@@ -130,12 +138,14 @@ class Report:
 
 
 def parts_of(prefix: bytes, classes: bytes) -> Iterator[bytes]:
-    """Split a prefix: `user:*:` gives `user:` and `*:`."""
+    """Split a prefix: `user:*:` gives `user:` and `*:`, and `app:job-*` gives `app:` and `job-*`."""
     start = 0
     for position, code in enumerate(prefix):
         if classes[code] == SEPARATOR:
             yield prefix[start : position + 1]
             start = position + 1
+    if start < len(prefix):
+        yield prefix[start:]
 
 
 def time_text(unix_ms: int) -> str:
@@ -266,7 +276,7 @@ def report_object(report: Report) -> dict[str, object]:
         "databases": [{"database": n, **row_object(r)} for n, r in sorted(rows["databases"].items())],
         "prefixes": [
             {"prefix": utf8_of(n), **row_object(r)}
-            for n, r in sorted(rows["prefixes"].items(), key=lambda item: (-item[1][MEMORY], item[0]))
+            for n, r in sorted(report.prefixes().items(), key=lambda item: (-item[1][MEMORY], item[0]))
         ],
         "expiry": [{"expires": TTL_GROUPS[n], **row_object(r)} for n, r in sorted(rows["expiry"].items())],
         "sizes": [{"below_bytes": 1 << (n + 1), **row_object(r)} for n, r in sorted(rows["sizes"].items())],

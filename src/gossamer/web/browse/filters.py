@@ -2,9 +2,26 @@
 
 from __future__ import annotations
 
-from gossamer.ops.browse.key_scan import ScanFilter
-from gossamer.ops.browse.text import unescape
+from typing import Final
+
+from gossamer.ops.browse.key_filter import ScanFilter, Selection
+from gossamer.ops.browse.text import BrowseError, unescape
 from gossamer.web.browse.parameters import Parameters
+
+SELECTED_MAX: Final = 2000
+
+
+def selection_of(given: Parameters) -> Selection | None:
+    """The parameter `selected`: a list of objects, each with a `key` and its `db`, or with a folder's `prefix`."""
+    if given.values.get("selected") is None:
+        return None
+    items = [Parameters(given.workspace, each) for each in given.typed("selected", [])]
+    if len(items) > SELECTED_MAX:
+        raise BrowseError(f"Select at most {SELECTED_MAX:,} keys and folders, or use a filter.")
+    return Selection(
+        frozenset((each.database(), each.name("key")) for each in items if "key" in each.values),
+        tuple(each.name("prefix") for each in items if "key" not in each.values),
+    )
 
 
 def filter_of(given: Parameters) -> ScanFilter:
@@ -16,4 +33,7 @@ def filter_of(given: Parameters) -> ScanFilter:
         given.flag("measure_all"),
         unescape(given.text("group")),
         unescape(given.text("without")),
+        unescape(given.text("without_stems")),
+        given.text("search"),
+        selection_of(given),
     )

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from gossamer.ops.browse.key_index import ORDERS
 from gossamer.ops.browse.key_scan import PAGE_ROWS, KeyScan
-from gossamer.ops.browse.text import Document, unescape
-from gossamer.web.browse import bulk
+from gossamer.ops.browse.text import BrowseError, Document, unescape
+from gossamer.web.browse import bulk, transfer
 from gossamer.web.browse.filters import filter_of
 from gossamer.web.browse.parameters import Parameters, Route
 
@@ -18,6 +19,16 @@ def scan_of(given: Parameters) -> KeyScan:
     return given.workspace.scan(given.source(), filter_of(given), given.flag("fresh"), given.flag("renew"))
 
 
+def page_of(scan: KeyScan, folder: Parameters, given: Parameters) -> Document:
+    prefix, start = folder.name("prefix"), folder.position(False, "", 0)
+    limit = folder.integer("limit", PAGE_ROWS, ROWS_MAX)
+    if not (order := given.text("sort")):
+        return scan.listing(prefix, start, limit, given.flag("flat"))
+    if order not in ORDERS:
+        raise BrowseError(f"The order must be one of {', '.join(ORDERS)}.")
+    return scan.sorted_listing(prefix, order, start[-1], limit)
+
+
 def list_keys(given: Parameters) -> Document:
     """The state of the scan, and a page of each open folder (a key prefix, such as `user:`)."""
     scan = scan_of(given)
@@ -25,16 +36,7 @@ def list_keys(given: Parameters) -> Document:
     folders = [
         Parameters(given.workspace, each) for each in given.typed("folders", [{"prefix": ""}])[:FOLDERS_MAX]
     ]
-    listings = [
-        scan.listing(
-            each.name("prefix"),
-            each.position(False, "", 0),
-            each.integer("limit", PAGE_ROWS, ROWS_MAX),
-            given.flag("flat"),
-        )
-        for each in folders
-    ]
-    return {"scan": status, "folders": listings}
+    return {"scan": status, "folders": [page_of(scan, each, given) for each in folders]}
 
 
 def stop_scan(given: Parameters) -> Document:
@@ -49,4 +51,10 @@ def memory(given: Parameters) -> Document:
     return {"scan": scan.status(), **scan.memory()}
 
 
-ROUTES: Final[dict[str, Route]] = {"keys": list_keys, "keys/stop": stop_scan, "memory": memory, **bulk.ROUTES}
+ROUTES: Final[dict[str, Route]] = {
+    "keys": list_keys,
+    "keys/stop": stop_scan,
+    "memory": memory,
+    **bulk.ROUTES,
+    **transfer.ROUTES,
+}

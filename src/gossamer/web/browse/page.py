@@ -5,6 +5,7 @@
     GET /static/NAME                                  scripts and styles
     GET /download?db=...&key=...                      the bytes of a string
     POST /api/ROUTE                                   JSON in and out; the modules beside this one list the routes
+    POST /api/value/download                          the bytes of an element
 
 Every API request, even one that only reads, must come from our own page. An error is `{"error": text}` with status
 409, or 428 if the request may be repeated with `confirmed`. The security policy allows only our own files, and no
@@ -30,6 +31,7 @@ from gossamer.ops.common.guard import Blocked
 from gossamer.ops.monitor.feed import Feed, StatOptions
 from gossamer.web.browse import changes, channels, console, keys, recovery, values
 from gossamer.web.browse.parameters import Parameters, Route
+from gossamer.web.browse.transfer import send_export
 from gossamer.web.monitor import THEME, MonitorRequest, Page, page_document
 from gossamer.web.serving import PageOptions, PageServer, hash_source
 
@@ -160,7 +162,7 @@ class BrowseRequest(MonitorRequest):
         name = self.path.removeprefix("/api/")
         if not self.is_own_page():
             self.answer(HTTPStatus.FORBIDDEN, b"Cross-origin requests are refused.\n")
-        elif name not in ROUTES:
+        elif name not in ROUTES and name != "value/download":
             self.answer(HTTPStatus.NOT_FOUND, b"Not found.\n")
         else:
             with self.reporting_errors():
@@ -168,7 +170,10 @@ class BrowseRequest(MonitorRequest):
                     given = Parameters(self.page.workspace, json.loads(body))
                 except (ValueError, RecursionError):
                     raise BrowseError("The request is not valid JSON.") from None
-                self.answer_json(ROUTES[name](given))
+                if name in ROUTES:
+                    self.answer_json(ROUTES[name](given))
+                else:
+                    self.answer(HTTPStatus.OK, values.download(given), kind="application/octet-stream")
 
     @contextmanager
     def reporting_errors(self) -> Iterator[None]:
@@ -192,6 +197,9 @@ class BrowseRequest(MonitorRequest):
         if self.headers.get("Sec-Fetch-Site", "none") not in ("same-origin", "none"):
             raise BrowseError("Cross-origin requests are refused.")
         query = dict(parse_qsl(urlsplit(self.path).query, keep_blank_values=True))
+        if "export" in query:
+            send_export(self, self.page.workspace, query["export"])
+            return
         db_text = query.get("db", "0")
         is_number = db_text.isascii() and db_text.isdigit() and len(db_text) < 10
         with Parameters(

@@ -1,31 +1,55 @@
 // The tree of folders and keys. Rows are reused between updates, so the focus stays while a scan adds keys.
-import { amended, state } from "./api.js";
-import { fill, h, toast } from "./dom.js";
-import { badge, count, duration, keyText, size, typeBadge } from "./format.js";
+import { amended, go, parameter, state } from "./api.js";
+import { button, fill, h, toast } from "./dom.js";
+import { badge, count, keyText, size, typeBadge } from "./format.js";
+import { ttlText } from "./scan_age.js";
+import { idOf } from "./selection.js";
 
 const PAGE_ROWS = 100,
   ROWS_MAX = 1000,
   OPEN_MAX = 60;
+const ORDERS = {
+  soonest: ["↑", "shortest first"],
+  latest: ["↓", "longest first"],
+  largest: ["↓", "largest first"],
+  smallest: ["↑", "smallest first"],
+};
 
-export function keyTree(refresh) {
+// A column heading. Clicks go through its `orders`; without any, it returns to the order by name.
+function sortButton(classes, name, orders = []) {
+  const next = () => orders[(orders.indexOf(parameter("sort")) + 1) % orders.length];
+  const element = button("", () => go(amended({ sort: next() })), `.link${classes}`);
+  return Object.assign(element, {
+    update(text = name) {
+      const [arrow, meaning] = orders.includes(parameter("sort")) ? ORDERS[parameter("sort")] : [];
+      element.textContent = arrow ? `${text} ${arrow}` : text;
+      element.setAttribute("aria-label", arrow ? `${text}, sorted ${meaning}` : `${text}: sort by ${name}`);
+    },
+  });
+}
+
+// `selection` holds the checked rows (selection.js). `reopen` is called when the opened key is clicked again.
+export function keyTree(refresh, selection, reopen) {
   const list = h("div", { role: "tree", "aria-label": "Keys", id: "keys", hidden: true, onkeydown, onfocusin });
   const message = h("div.empty", { hidden: true });
-  const heading = h(
-    "div.row.heading",
-    { "aria-hidden": "true" },
-    h("span.name", {}, "Name"),
-    h("span.column", {}, "Keys / TTL"),
-    h("span.column", {}, "Memory"),
-  );
-  const element = h("section.card", { "aria-label": "Key list" }, heading, list, message);
+  const checkAll = h("input", {
+    type: "checkbox",
+    "aria-label": "Select the rows shown",
+    onchange: () => (checkAll.checked ? selection.set(selectable([...list.children]), true) : selection.clear()),
+  });
+  const byName = sortButton(".name", "Name"),
+    byTtl = sortButton(".column", "TTL", ["soonest", "latest"]),
+    byMemory = sortButton(".column", "Memory", ["largest", "smallest"]);
+  const heading = h("div.row.heading", {}, h("label.check", {}, checkAll), byName, byTtl, byMemory);
+  const element = h("section.card", { "aria-label": "Key list" }, heading, list, message, selection.element);
   let root = "",
     open = new Map(),
     closed = new Set(),
     rows = new Map(),
     selectedId = null,
+    anchor = null,
     revealsSelected = false;
 
-  const idOf = (row) => ("key" in row ? `key ${row.db} ${row.key}` : `folder ${row.prefix}`);
   const firstPage = (prefix) => ({ prefix, limit: PAGE_ROWS });
 
   function toggle(prefix) {
@@ -39,11 +63,30 @@ export function keyTree(refresh) {
     refresh();
   }
 
+  // An open folder is left out of a range, because it may also have keys outside the range.
+  const selectable = (elements) =>
+    elements.filter((each) => each.item && each.getAttribute("aria-expanded") !== "true").map((each) => each.item);
+
+  // Checks or unchecks a row. With `extend`, the rows from the previous one on get the state of that one.
+  function check(row, extend) {
+    const all = [...list.children];
+    if (extend && all.includes(anchor)) {
+      const [first, last] = [all.indexOf(anchor), all.indexOf(row)].sort((a, b) => a - b);
+      selection.set(selectable(all.slice(first, last + 1)), selection.has(anchor.item));
+    } else if (row.item) selection.set([row.item], !selection.has(row.item));
+    if (row.item) anchor = row;
+  }
+
   function rowElement(id, depth, isKey, activate) {
     const row = rows.get(id) ?? h(isKey ? "a.row" : "div.row", { role: "treeitem", tabindex: -1 });
     row.setAttribute("aria-level", depth + 1);
     row.style.setProperty("--depth", depth);
-    return Object.assign(row, { rowId: id, onclick: activate });
+    const onclick = (event) => {
+      if (!row.item || !(event.shiftKey || event.target.matches(".check"))) return activate(event);
+      event.preventDefault();
+      check(row, event.shiftKey);
+    };
+    return Object.assign(row, { rowId: id, onclick });
   }
 
   function setContent(element, row, ...content) {
@@ -53,28 +96,35 @@ export function keyTree(refresh) {
   }
 
   function keyRow(row, name, depth, showsDb) {
-    const tooLong = () => toast("The name of this key is too long to open it here.");
-    const element = rowElement(idOf(row), depth, true, row.too_long ? tooLong : null);
+    const element = rowElement(idOf(row), depth, true, (event) => {
+      if (row.too_long) toast("The name of this key is too long to open it here.");
+      else if (idOf(row) === selectedId && !event.ctrlKey && !event.metaKey) reopen();
+    });
+    element.item = row;
     element.address = row.too_long ? null : { key: row.key, keydb: row.db };
-    const ttl = row.ttl_ms === null ? "" : duration(row.ttl_ms);
     setContent(
       element,
-      [name, row.type, row.memory_bytes, ttl, showsDb],
+      [name, row.type, row.memory_bytes, showsDb],
+      h("span.check"),
       typeBadge(row.type),
       h("span.name.mono", { title: row.key.slice(0, 1000) }, name.slice(0, 300) || keyText(row.key)),
       showsDb && badge(`db ${row.db}`),
-      h("span.column", {}, ttl),
+      h("span.column.ttl"),
       h("span.column", {}, size(row.memory_bytes)),
     );
+    fill(element.querySelector(".ttl"), ttlText(row.ttl_ms, Date.now()));
     return element;
   }
 
   function folderRow(row, name, depth) {
     const element = rowElement(idOf(row), depth, false, () => toggle(row.prefix));
+    element.item = row;
     element.setAttribute("aria-expanded", open.has(row.prefix));
     setContent(
       element,
       row,
+      h("span.check"),
+      h("span.arrow"),
       h("span.name.mono", {}, name.slice(0, 300)),
       h("span.column", {}, count(row.keys)),
       h("span.column", {}, size(row.memory_bytes || null)),
@@ -116,8 +166,11 @@ export function keyTree(refresh) {
   function markSelected() {
     for (const row of list.children) {
       row.setAttribute("aria-selected", row.rowId === selectedId);
+      if (row.item) row.setAttribute("aria-checked", selection.has(row.item));
       if (row.address) row.href = amended(row.address);
     }
+    checkAll.checked = selection.size() > 0;
+    checkAll.indeterminate = checkAll.checked && !selectable([...list.children]).every(selection.has);
     const selected = rows.get(selectedId);
     if (!list.contains(document.activeElement)) makeTabStop(selected ?? list.firstChild);
     if (selected && revealsSelected) {
@@ -141,7 +194,15 @@ export function keyTree(refresh) {
     const all = [...list.children],
       index = all.indexOf(row),
       level = (each) => Number(each.getAttribute("aria-level"));
-    const move = (to) => () => all[Math.max(0, Math.min(to, all.length - 1))].focus();
+    const move = (to) => () => {
+      const next = all[Math.max(0, Math.min(to, all.length - 1))];
+      next.focus();
+      if (!event.shiftKey) return;
+      selection.set(
+        selectable(all.slice(Math.min(index, all.indexOf(next)), Math.max(index, all.indexOf(next)) + 1)),
+        true,
+      );
+    };
     const click = () => row.click();
     const action = {
       ArrowDown: move(index + 1),
@@ -151,7 +212,9 @@ export function keyTree(refresh) {
       Home: move(0),
       End: move(all.length),
       Enter: click,
-      " ": click,
+      " ": row.item ? () => check(row, event.shiftKey) : click,
+      Escape: selection.clear,
+      Delete: selection.remove,
       ArrowRight: expanded === "true" ? move(index + 1) : click,
       ArrowLeft:
         expanded === "true"
@@ -162,13 +225,16 @@ export function keyTree(refresh) {
                 .findLast((each) => level(each) < level(row))
                 ?.focus(),
     }[event.key];
-    if (!action || event.altKey || event.ctrlKey || event.metaKey) return;
+    const selectAll = event.key === "a" && (() => selection.set(selectable(all), true));
+    const chosen = event.ctrlKey || event.metaKey ? selectAll : action;
+    if (!chosen || event.altKey) return;
     event.preventDefault();
-    action();
+    chosen();
   }
 
   return {
     element,
+    mark: markSelected,
     openFolders: () => [...open.values()],
     focus: () => list.querySelector("[tabindex='0']")?.focus(),
 
@@ -183,6 +249,10 @@ export function keyTree(refresh) {
         open.set(prefix, firstPage(prefix));
       }
       revealsSelected = true;
+      element.scrollTop = 0;
+      byName.update();
+      byTtl.update(parameter("sort") || parameter("layout") === "list" ? "TTL" : "Keys / TTL");
+      byMemory.update();
     },
 
     select(key) {
@@ -196,13 +266,17 @@ export function keyTree(refresh) {
       const built = build(root, 0, pages, scan.databases.length > 1);
       // New keys must not move a row away from under the pointer.
       if (!reorders && scan.state === "running" && list.matches(":hover") && list.children.length > 1) return false;
-      const focused = [...list.children].indexOf(document.activeElement),
+      const { activeElement } = document,
+        focused = [...list.children].indexOf(activeElement),
         kept = new Set(built);
       for (const row of [...list.children]) if (!kept.has(row)) row.remove();
       built.forEach((row, index) => {
         if (list.children[index] !== row) list.insertBefore(row, list.children[index]);
       });
-      if (focused >= 0 && !list.contains(document.activeElement)) built[Math.min(focused, built.length - 1)]?.focus();
+      if (focused >= 0)
+        (kept.has(activeElement) ? activeElement : built[Math.min(focused, built.length - 1)])?.focus({
+          preventScroll: true,
+        });
       rows = new Map(built.map((row) => [row.rowId, row]));
       list.hidden = !built.length;
       message.hidden = built.length > 0;

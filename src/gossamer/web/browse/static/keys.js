@@ -1,12 +1,15 @@
 // The Keys view: filters, the tree of one scan, and the pane of the selected key.
 import { amended, api, database, go, parameter, poller, source } from "./api.js";
-import { deleteMatching } from "./bulk.js";
+import { deleteKeys } from "./bulk.js";
 import { newKey } from "./changes.js";
-import { button, empty, fill, h, segments, select } from "./dom.js";
-import { TTLS, TYPES } from "./format.js";
+import { button, empty, fill, h, notice, segments, select } from "./dom.js";
+import { plural, TTLS, TYPES } from "./format.js";
 import { keyTree } from "./key_tree.js";
-import { globLiteral, groupText, patternOf } from "./pattern.js";
+import { escapedLines, globLiteral, groupText } from "./pattern.js";
 import { progressLine, showScan } from "./progress.js";
+import { scanAge } from "./scan_age.js";
+import { keySelection } from "./selection.js";
+import { exportKeys, importKeys } from "./transfer.js";
 import { showValue } from "./value.js";
 
 export function databaseSelect() {
@@ -36,21 +39,31 @@ function choose(element, value) {
   element.value = value;
 }
 
-const UNSCOPED = { prefix: null, group: null, without: null };
+const UNSCOPED = { prefix: null, group: null, without: null, without_stems: null };
 
 export function keysView(main, signal) {
   const filter = () => ({
-    pattern: patternOf(parameter("match") ?? ""),
+    search: parameter("match"),
     db: database(),
     type: parameter("type"),
     ttl: parameter("ttl"),
-    ...(!parameter("match") && !folder() && { group: parameter("group"), without: parameter("without") }),
+    ...(!parameter("match") &&
+      !folder() && {
+        group: parameter("group"),
+        without: parameter("without"),
+        without_stems: parameter("without_stems"),
+      }),
   });
   const folder = () => (parameter("match") ? "" : (parameter("prefix") ?? ""));
   const selected = () =>
     parameter("key") === null ? null : { key: parameter("key"), db: Number(parameter("keydb") ?? database() ?? 0) };
   const progress = progressLine();
-  const tree = keyTree(() => refresh(false, true));
+  // The filter of the keys that are listed, as one scan.
+  const listed = () => ({ ...filter(), pattern: folder() && `${globLiteral(folder())}*` });
+  const layoutOf = () => (parameter("sort") ? "list" : (parameter("layout") ?? ""));
+  const freshness = scanAge("Auto-refresh of the list", signal, () => refresh(false, false, true));
+  const selection = keySelection(listed, () => tree.mark(), changedMany);
+  const tree = keyTree(() => refresh(false, true), selection, reopen);
   const pane = h("section.card.padded", { id: "value", "aria-label": "Value", tabindex: -1 });
   const search = h("input.search.mono", {
     type: "search",
@@ -62,6 +75,13 @@ export function keysView(main, signal) {
     oninput: () => {
       clearTimeout(search.timer);
       search.timer = setTimeout(applySearch, 400);
+    },
+    onpaste: (event) => {
+      const text = escapedLines(event.clipboardData.getData("text"));
+      if (text === null) return;
+      event.preventDefault();
+      search.setRangeText(text, search.selectionStart, search.selectionEnd, "end");
+      applySearch();
     },
     onkeydown: (event) => {
       if (event.key === "ArrowDown") {
@@ -92,27 +112,50 @@ export function keysView(main, signal) {
       go(amended({ match: search.value, ...UNSCOPED }));
   }
 
+  let shownScan;
   const refresh = poller(
     signal,
     async (own, fresh = false, reorders = false, renew = false) => {
-      const folders = tree.openFolders();
+      const folders = tree.openFolders(),
+        sort = parameter("sort");
       const answer = await api(
         "keys",
-        { ...filter(), prefix: folder(), flat: parameter("layout") === "list", folders, fresh, renew },
+        { ...filter(), prefix: folder(), flat: layoutOf() === "list", sort, folders, fresh, renew },
         own,
       );
-      showScan(progress, answer.scan, refresh);
-      databases.update(answer.scan.databases);
-      if (tree.show(folders, answer, reorders || fresh)) refresh(false, true);
-      return answer.scan.state === "running";
+      const { scan } = answer;
+      const unmeasured =
+        ["largest", "smallest"].includes(sort) &&
+        scan.unmeasured > 0 &&
+        notice(`${plural(scan.unmeasured, "key is", "keys are")} listed last, because their types are not measured.`);
+      showScan(progress, scan, scanAgain, [unmeasured]);
+      databases.update(scan.databases);
+      // A complete list stays until the next one is complete, so that its rows keep their places.
+      if (scan.state === "running" && shownScan?.state === "complete" && !reorders) return true;
+      shownScan = scan;
+      freshness.show(scan);
+      if (tree.show(folders, answer, reorders)) refresh(false, true);
+      return scan.state === "running";
     },
     (error) => progress.fail(error),
   );
 
   const changed = () => refresh(false, true);
-  function deletion() {
+  function reopen() {
+    shownKey = undefined;
+    update();
+  }
+  function scanAgain(fresh) {
+    refresh(fresh, !fresh);
+    if (fresh) reopen();
+  }
+  function changedMany() {
+    changed();
+    reopen();
+  }
+  function matching() {
     applySearch(); // text that was just typed is not in the URL yet
-    return { ...filter(), pattern: folder() ? `${globLiteral(folder())}*` : filter().pattern };
+    return listed();
   }
   main.append(
     h(
@@ -130,35 +173,31 @@ export function keysView(main, signal) {
       ttls,
       databases,
       layout,
+      button("Export…", () => exportKeys(matching())),
       source().writable && [
+        button("Import…", () => importKeys(changedMany)),
         button("New key", () => newKey(database() ?? 0, folder(), changed)),
-        button(
-          "Delete matching…",
-          () =>
-            deleteMatching(deletion(), () => {
-              shownKey = undefined;
-              changed();
-              update();
-            }),
-          ".danger",
-        ),
+        button("Delete matching…", () => deleteKeys(matching(), changedMany), ".danger"),
       ],
     ),
-    progress.element,
+    h("div.scan-status", {}, progress.element, freshness.element),
     h("div.panes", {}, tree.element, pane),
   );
 
-  let shownFilter, shownKey, shownLayout, paneController;
+  let shownFilter, shownOrder, shownKey, shownLayout, paneController;
   signal.addEventListener("abort", () => paneController?.abort());
 
   function update() {
     if (signal.aborted) return;
     const prefix = folder(),
       key = selected(),
-      chosenLayout = parameter("layout") ?? "";
-    const identity = JSON.stringify([filter(), prefix, chosenLayout]);
-    if (identity !== shownFilter) {
-      shownFilter = identity;
+      chosenLayout = layoutOf();
+    const identity = JSON.stringify(listed()),
+      order = `${chosenLayout} ${parameter("sort")}`;
+    if (identity !== shownFilter || order !== shownOrder) {
+      const isNewFilter = identity !== shownFilter;
+      if (isNewFilter) selection.clear();
+      [shownFilter, shownOrder, shownScan] = [identity, order, undefined];
       search.value = parameter("match") ?? "";
       choose(types, parameter("type") ?? "");
       choose(ttls, parameter("ttl") ?? "");
@@ -166,7 +205,7 @@ export function keysView(main, signal) {
       fill(scope, part && button(`In ${part} ✕`, () => go(amended(UNSCOPED)), "", { title: "Show all keys" }));
       scope.hidden = !part;
       tree.reset(prefix, chosenLayout === "list" ? null : key?.key);
-      refresh(false, true, true);
+      refresh(false, true, isNewFilter);
     }
     if (chosenLayout !== shownLayout && !layout.contains(document.activeElement)) {
       fill(
@@ -178,7 +217,7 @@ export function keysView(main, signal) {
             ["list", "List"],
           ],
           chosenLayout,
-          (each) => go(amended({ layout: each })),
+          (each) => go(amended({ layout: each, sort: null })),
         ),
       );
     }

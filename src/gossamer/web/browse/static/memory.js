@@ -1,9 +1,10 @@
 // The Memory view: a treemap by prefix, the biggest keys, and memory by TTL and by type.
-import { amended, api, database, link, parameter, poller } from "./api.js";
+import { amended, api, database, link, parameter, poller, state } from "./api.js";
 import { button, h, notice, refill, table } from "./dom.js";
-import { count, duration, keyText, percent, plural, size, TTLS, typeBadge, typeName } from "./format.js";
+import { count, keyText, percent, plural, size, TTLS, typeBadge, typeName } from "./format.js";
 import { databaseSelect } from "./keys.js";
 import { progressLine, showScan } from "./progress.js";
+import { scanAge, ttlText } from "./scan_age.js";
 
 const HUES = [215, 160, 35, 280, 350, 190, 95, 15, 245, 320, 55];
 
@@ -54,10 +55,21 @@ const keysLink = (values) => link("keys", { db: parameter("db"), ...values });
 // In a prefix, * stands for a number or an id, which no glob pattern can express.
 const prefixLink = (prefix) => keysLink(prefix.includes("*") ? { group: prefix } : { prefix });
 
+// Any other prefix ends with a stem, as `session_*` does.
+const isFolder = (node) => node.prefix.endsWith(state.overview.separator);
+
 // The keys of a prefix that are in none of the longer prefixes shown.
 function restLink({ prefix, below }) {
-  const without = below.map((each) => each.prefix.slice(prefix.length)).join("");
-  return without ? keysLink({ group: prefix, without }) : prefixLink(prefix);
+  if (!below.length) return prefixLink(prefix);
+  const parts = (nodes, end) => nodes.map((each) => each.prefix.slice(prefix.length) + end).join("");
+  return keysLink({
+    group: prefix,
+    without: parts(below.filter(isFolder), ""),
+    without_stems: parts(
+      below.filter((each) => !isFolder(each)),
+      state.overview.separator,
+    ),
+  });
 }
 
 // A prefix whose keys all share a longer one is shown as that one.
@@ -133,8 +145,9 @@ export function memoryView(main, signal) {
   const progress = progressLine(),
     databases = databaseSelect(),
     content = h("div.stack", { tabindex: -1 });
-  main.append(h("div.bar", {}, h("div.grow", {}, progress.element), databases), content);
-  let report;
+  const freshness = scanAge("Auto-refresh of the report", signal, () => refresh(false, true));
+  main.append(h("div.scan-status", {}, progress.element, h("div.bar", {}, freshness.element, databases)), content);
+  let report, readAt;
 
   function draw() {
     const wanted = parameter("prefix") ?? "",
@@ -144,7 +157,7 @@ export function memoryView(main, signal) {
       (next = path
         .at(-1)
         .below.map(longest)
-        .find((each) => wanted.startsWith(each.prefix)));
+        .find((each) => isFolder(each) && wanted.startsWith(each.prefix)));
     )
       path.push(next);
     const node = path.at(-1),
@@ -187,7 +200,7 @@ export function memoryView(main, signal) {
             report.largest.map((row) => [
               typeBadge(row.type),
               h("a", { href: keysLink({ key: row.key, keydb: row.db }) }, keyText(row.key).slice(0, 200)),
-              row.ttl_ms === null ? "" : duration(row.ttl_ms),
+              ttlText(row.ttl_ms, readAt),
               size(row.memory_bytes),
             ]),
           ),
@@ -216,8 +229,8 @@ export function memoryView(main, signal) {
   const refresh = poller(
     signal,
     async (own, fresh = false, renew = false) => {
-      report = await api("memory", { db: database(), fresh, renew, measure_all: measuresAll }, own);
-      const { scan } = report;
+      const answer = await api("memory", { db: database(), fresh, renew, measure_all: measuresAll }, own);
+      const { scan } = answer;
       const unmeasured =
         scan.unmeasured > 0 &&
         !measuresAll &&
@@ -235,6 +248,10 @@ export function memoryView(main, signal) {
         );
       showScan(progress, scan, refresh, [unmeasured]);
       databases.update(scan.databases);
+      // A complete report stays until the next one is complete.
+      if (scan.state === "running" && report?.scan.state === "complete") return true;
+      [report, readAt] = [answer, Date.now()];
+      freshness.show(scan);
       draw();
       return scan.state === "running";
     },
@@ -243,5 +260,11 @@ export function memoryView(main, signal) {
   );
   addEventListener("resize", () => report && draw(), { signal });
   refresh(false, true);
-  return refresh;
+  let shownDatabase = database();
+  return () => {
+    if (shownDatabase !== database()) report = undefined;
+    else if (report) draw();
+    shownDatabase = database();
+    refresh();
+  };
 }
