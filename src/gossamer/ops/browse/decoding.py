@@ -1,7 +1,8 @@
 """Recognizes the format of a value and describes it as a tree, with bounded output and without executing any code.
 
 A node is `[kind, content]`. The content of an "object" is a list of [name, node], that of an "array" a list of
-nodes; both may have a label as a third item. All other content is text, so numbers keep every digit.
+nodes; both may have a label as a third item. All other content is text, so numbers keep every digit; there the third
+item is another reading of the value.
 
 A value that is not shown as a tree is returned as a `cell`: its beginning as text, with its full size (see text.py).
 """
@@ -13,59 +14,117 @@ import re
 from contextlib import suppress
 from typing import Any, Final
 
-from gossamer.ops.browse.pickles import Call, Pairs, Sequenced, Symbol, pickle_structure
+from gossamer.ops.browse import java, php
+from gossamer.ops.browse.pickles import Call, pickle_structure
+from gossamer.ops.browse.protobuf import protobuf_structure
+from gossamer.ops.browse.structures import (
+    DEPTH_MAX,
+    NODES_MAX,
+    Annotated,
+    Number,
+    Pairs,
+    Sequenced,
+    Symbol,
+    TooLarge,
+)
 from gossamer.ops.browse.text import Document, cell, escape, plain_text
-from gossamer.ops.common.compression import NEEDS_EXTRA, decompress
+from gossamer.ops.browse.wrappers import COMPRESSED, decompressed, from_base64
+from gossamer.ops.common.compression import NEEDS_EXTRA
 
 TEXT_MAX_BYTES: Final = 64 << 10
 TREE_MAX_CHARACTERS: Final = 4 << 20
-NODES_MAX: Final = 200_000
-DEPTH_MAX: Final = 100
 LAYERS_MAX: Final = 3
 UNDECODED: Final = re.compile("[\udc80-\udcff]")  # bytes that were not UTF-8
 MSGPACK_CONTAINERS: Final = frozenset((*range(0x80, 0xA0), *range(0xDC, 0xE0)))
+SENTENCE: Final = re.compile(
+    rb"[\t\r\n -~]{12,}"
+)  # too long to be the chance result of decoding a word as base64
+TOO_LARGE: Final = "It is too large or too deeply nested for a tree."
+# The formats that their first bytes identify.
+READERS: Final = (
+    ("Java", java.JAVA, java.java_structure),
+    ("PHP", php.SERIALIZED, php.php_structure),
+    ("PHP session", php.SESSION, php.session_structure),
+    ("igbinary", php.IGBINARY, php.igbinary_structure),
+)
 
 Node = list[Any]
 
 
-class Number(str):
-    """A number as it is written in JSON."""
-
-
-class TooLarge(Exception):
-    """The tree exceeds a limit."""
-
-
-def decode(data: bytes, is_whole: bool) -> Document | None:
+def decode(data: bytes, is_whole: bool, layers: int = LAYERS_MAX) -> Document | None:
     """The formats of a value, outermost first, and its content as a tree or as text. None if it has no format."""
-    formats: list[str] = []
     notes: list[str] = []
-    while len(formats) < LAYERS_MAX and (layer := decompress(data, notes)) is not None:
-        name, data, has_ended = layer
-        is_whole &= has_ended
-        formats.append(name)
-    if is_whole and (parsed := parse(data, notes)) is not None:
-        formats.append(parsed[0])
-        try:
-            return {"formats": formats, "notes": notes, "tree": TreeBuilder().node(parsed[1], 0)}
-        except TooLarge:
-            notes.append("It is too large or too deeply nested for a tree.")
-    if not formats and not notes:
-        return None
-    if not is_whole and formats:
-        notes.append("Only the beginning was decompressed.")
-    return {"formats": formats, "notes": notes, "cell": cell(data, TEXT_MAX_BYTES)}
+    if layers and (layer := decompressed(data, notes)) is not None:
+        name, content, has_ended = layer
+        found = decode(content, is_whole and has_ended, layers - 1) or undecoded(content, [])
+        if not (is_whole and has_ended):
+            notes.append("Only the beginning was decompressed.")
+        return wrapped(name, found, notes)
+    if layers and is_whole and (unwrapped := from_base64(data)) is not None:
+        if (inner := decode(unwrapped, True, layers - 1)) and inner["formats"]:
+            return wrapped("base64", inner, notes)
+        if SENTENCE.fullmatch(unwrapped):
+            return wrapped("base64", undecoded(unwrapped, []), notes)
+    try:
+        parsed = parse(data, notes) if is_whole else None
+    except TooLarge:
+        return undecoded(data, [TOO_LARGE])
+    if parsed is None:
+        return undecoded(data, notes) if notes else None
+    name, value = parsed
+    if (
+        layers and name == "PHP" and type(value) is str
+    ):  # a cache serializes what it is given, even if serialized
+        if (inner := decode(value.encode(errors="surrogateescape"), True, layers - 1)) and "tree" in inner:
+            return wrapped(name, inner, notes)
+    try:
+        return {"formats": [name], "notes": notes, "tree": TreeBuilder().node(value, 0)}
+    except TooLarge:
+        return wrapped(name, undecoded(data, [TOO_LARGE]), notes)
+
+
+def undecoded(data: bytes, notes: list[str]) -> Document:
+    return {"formats": [], "notes": notes, "cell": cell(data, TEXT_MAX_BYTES)}
+
+
+def wrapped(name: str, inner: Document, notes: list[str]) -> Document:
+    return inner | {"formats": [name, *inner["formats"]], "notes": [*dict.fromkeys(notes + inner["notes"])]}
+
+
+def has_format(data: bytes) -> bool:
+    """Whether `decode` is likely to recognize a short value. Nothing is decompressed, so a page can ask for each."""
+    content = from_base64(data)
+    if content is not None and SENTENCE.fullmatch(content):
+        return True
+    try:
+        return any(COMPRESSED.match(each) or parse(each, []) for each in (data, content) if each)
+    except TooLarge:
+        return True
 
 
 def parse(data: bytes, notes: list[str]) -> tuple[str, object] | None:
+    """The format and the structure of a value. Raises TooLarge."""
     if data.lstrip()[:1] in (b"{", b"["):
         with suppress(ValueError):
             return "JSON", parse_json(data)
+    for name, signature, read in READERS:
+        if signature.match(data):
+            try:
+                return name, read(data)
+            except ValueError as error:
+                notes.append(f"This looks like {name} data, but cannot be read: {error}.")
+                return None
     if (structure := pickle_structure(data.removeprefix(b"!"))) is not None:  # cachelib adds the prefix
         notes.append("The pickle was not loaded: this is what its opcodes describe.")
         return "pickle", structure[0]
     if data[:1] and data[0] in MSGPACK_CONTAINERS and plain_text(data) is None:
-        return parse_msgpack(data, notes)
+        if (unpacked := parse_msgpack(data, notes)) is not None:
+            return unpacked
+    if (fields := protobuf_structure(data)) is not None:
+        notes.append(
+            "Without its schema, the format and the types are guesses, and fields have only numbers."
+        )
+        return "protobuf", fields
     return None
 
 
@@ -109,12 +168,14 @@ def parse_msgpack(data: bytes, notes: list[str]) -> tuple[str, object] | None:
 class TreeBuilder:
     def __init__(self) -> None:
         self.nodes = self.characters = 0
-        self.open: set[int] = set()  # the containers above the current node; a pickle can have cycles
+        self.open: set[int] = set()  # the containers above the current node, which it may refer to
 
     def node(self, value: object, depth: int) -> Node:
         self.nodes += 1
         if self.nodes > NODES_MAX or self.characters > TREE_MAX_CHARACTERS or depth > DEPTH_MAX:
             raise TooLarge
+        if isinstance(value, Annotated):
+            return [*self.node(value.value, depth), value.note]
         if not isinstance(value, list | Call):
             kind, text = scalar(value)
             self.characters += len(text)
@@ -126,10 +187,11 @@ class TreeBuilder:
             if isinstance(value, Call):
                 self.characters += len(value.name)
                 return ["object", [[n, self.node(each, depth + 1)] for n, each in value.parts()], value.name]
+            label = [value.label] if isinstance(value, Pairs | Sequenced) and value.label else []
+            self.characters += sum(map(len, label))
             if isinstance(value, Pairs):
                 members = [[inline(self.node(n, depth + 1)), self.node(each, depth + 1)] for n, each in value]
-                return ["object", members]
-            label = [value.label] if isinstance(value, Sequenced) else []
+                return ["object", members, *label]
             return ["array", [self.node(each, depth + 1) for each in value], *label]
         finally:
             self.open.remove(id(value))

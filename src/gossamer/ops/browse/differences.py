@@ -8,9 +8,10 @@ from itertools import chain, zip_longest
 from typing import Final, NamedTuple
 
 from gossamer.ops.browse.connections import STRING_MAX_BYTES
-from gossamer.ops.browse.decoding import Node, TooLarge, TreeBuilder, parse_json
+from gossamer.ops.browse.decoding import Node, TreeBuilder, parse_json
 from gossamer.ops.browse.elements import Collection, Element, as_bytes, is_unread, size_of_key
 from gossamer.ops.browse.source import Key
+from gossamer.ops.browse.structures import TooLarge
 from gossamer.ops.browse.text import Clipped, Document, NeedsConfirmation, cell, size_of
 from gossamer.ops.browse.values import JSON_TYPE, flat_text, string_chunks, summary
 from gossamer.ops.browse.versions import version_of, version_to_show

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
+from gossamer.base.glob import match
 from gossamer.ops.browse.connections import STRING_MAX_BYTES, ClippedList
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.text import BrowseError, Clipped, NeedsConfirmation, clipped, size_of
@@ -117,7 +118,7 @@ class Collection:
         if self.kind == "set" or (self.kind == "zset" and self.pattern != b"*"):
             return self.scan_page(position, self.scan)
         readers = {
-            "list": self.list_page,
+            "list": self.list_page if self.pattern == b"*" else self.list_search,
             "zset": self.rank_page,
             "stream": self.stream_page,
             "array": self.array_page,
@@ -235,6 +236,18 @@ class Collection:
         items = self.key.call("LRANGE", first, last) if last >= 0 else []
         elements = [Element(b"%d" % index, (item,)) for index, item in enumerate(items, first)]
         return self.ranked(start, elements[::-1] if self.descending else elements)
+
+    def list_search(self, position: str) -> Page:
+        """The elements that match, which no server command finds. It reads pages until it has enough, or time is up."""
+        deadline_s = time.monotonic() + SEARCH_S
+        matches: list[Element] = []
+        while True:
+            elements, following = self.list_page(position)
+            matches += [each for each in elements if match(self.pattern, each.values[0], False)]
+            is_full = len(matches) >= self.count or sum(map(Element.shown_bytes, matches)) >= PAGE_BYTES
+            if following is None or is_full or time.monotonic() > deadline_s:
+                return Page(matches, following)
+            position = following
 
     def rank_page(self, position: str) -> Page:
         start = number_in(position or "0")

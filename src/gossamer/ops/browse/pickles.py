@@ -8,29 +8,14 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any, Final
 
+from gossamer.ops.browse.structures import NAME_MAX_CHARACTERS, Pairs, Sequenced, Symbol, pairs_of
+
 OPCODES_MAX: Final = 500_000
-NAME_MAX_CHARACTERS: Final = 200
 CONSTANTS: Final = {"NONE": None, "NEWTRUE": True, "NEWFALSE": False}
 TUPLE_SIZES: Final = {"EMPTY_TUPLE": 0, "TUPLE1": 1, "TUPLE2": 2, "TUPLE3": 3}
 COLLECTIONS: Final = {"LIST": "", "TUPLE": "tuple", "FROZENSET": "frozenset"}
 CALL_OPERANDS: Final = {"REDUCE": 2, "NEWOBJ": 2, "NEWOBJ_EX": 3}
 IGNORED: Final = ("PROTO", "FRAME", "READONLY_BUFFER")
-
-
-class Pairs(list[tuple[Any, Any]]):
-    """A mapping as a list of pairs, which preserves their order and duplicate keys."""
-
-
-class Sequenced(list[Any]):
-    """The items of a list, tuple or set. `label` names the type, and is empty for a list."""
-
-    def __init__(self, label: str, items: list[Any]) -> None:
-        super().__init__(items)
-        self.label = label
-
-
-class Symbol(str):
-    """A description in place of a value, such as the name of a class."""
 
 
 class Call:
@@ -43,10 +28,6 @@ class Call:
 
     def parts(self) -> Iterator[tuple[str, object]]:
         return ((name, value) for name, value in self.fields.items() if not isinstance(value, list) or value)
-
-
-def pairs_of(items: list[Any]) -> Pairs:
-    return Pairs(zip(items[::2], items[1::2], strict=True))
 
 
 def pickle_structure(data: bytes) -> tuple[object] | None:

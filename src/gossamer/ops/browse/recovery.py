@@ -22,7 +22,7 @@ from gossamer.ops.browse.key_scan import PAGE_ROWS, key_document
 from gossamer.ops.browse.source import DataSource, Key, SourceRouter, checked, info_if_allowed
 from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
 from gossamer.ops.browse.transactions import Commands, Transaction
-from gossamer.ops.browse.versions import ABSENT, key_versions, lengths_of, query, small_sizes
+from gossamer.ops.browse.versions import key_versions, lengths_of, query, small_sizes
 from gossamer.ops.browse.walk import KeyWalk
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.data.dataset import TIME_MAX_MS, KeyTally, Name, label, loss_lines
@@ -239,9 +239,9 @@ def expiry_of(key: Key, now_ms: int) -> int:
 
 
 def unchanged(live: SourceRouter, db_index: int, keys: list[bytes], versions: dict[Name, str]) -> list[bytes]:
-    """The keys that still have their version, or are gone. An empty version stands for any."""
+    """The keys that still have their version. An empty version stands for any."""
     present = key_versions(live, db_index, [key for key in keys if versions[db_index, key]])
-    return [key for key in keys if present.get(key, ABSENT) in (ABSENT, versions[db_index, key])]
+    return [key for key in keys if present.get(key, "") == versions[db_index, key]]
 
 
 class CheckingRouter(SourceRouter):

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from gossamer.ops.browse.connections import STRING_MAX_BYTES
-from gossamer.ops.browse.decoding import TooLarge, TreeBuilder, decode, parse_json
+from gossamer.ops.browse.decoding import TreeBuilder, decode, has_format, parse_json
 from gossamer.ops.browse.elements import (
     BLOCKING_BYTES,
     CELL_BYTES,
@@ -25,6 +25,7 @@ from gossamer.ops.browse.elements import (
     size_of_key,
 )
 from gossamer.ops.browse.source import Key
+from gossamer.ops.browse.structures import TooLarge
 from gossamer.ops.browse.text import (
     BrowseError,
     Clipped,
@@ -34,10 +35,11 @@ from gossamer.ops.browse.text import (
     escape,
     plain_text,
 )
-from gossamer.ops.browse.versions import element_version, version_to_show
+from gossamer.ops.browse.versions import element_version, version_of, version_to_show
 from gossamer.ops.common.progress import size_text
 
 STRING_PAGE_BYTES: Final = 32 << 10
+SHORT_BYTES: Final = 200  # the page offers to open any longer cell
 CHUNK_BYTES: Final = 256 << 10
 SAMPLES: Final = 1000
 GROUPS_MAX: Final = 200
@@ -212,13 +214,23 @@ def editable(key: Key, kind: str, name: bytes) -> Document:
 # -- collections --------------------------------------------------------------------------------------------
 
 
+def element_cell(data: bytes) -> Document:
+    """A cell that says whether it can be decoded, or if it is partial, has the checksum to ask for the whole."""
+    found = cell(data, CELL_BYTES)
+    if found["partial"]:
+        return found | {"checksum": version_of(data)}
+    if not found["escaped"] and len(data) <= SHORT_BYTES and has_format(data):
+        return found | {"decodable": True}
+    return found
+
+
 def collection_page(key: Key, kind: str, size: Size, request: PageRequest) -> Document:
     collection = Collection(key, kind, size, request.confirmed, request.pattern, request.descending)
     elements, following = collection.page(request.position)
     rows = [
         {
-            "name": cell(name, CELL_BYTES),
-            "values": [cell(each, CELL_BYTES) for each in values[: 2 * PAGE_ELEMENTS]],
+            "name": element_cell(name),
+            "values": [element_cell(each) for each in values[: 2 * PAGE_ELEMENTS]],
             "omitted": max(len(values) // 2 - PAGE_ELEMENTS, 0),
             "version": element_version(kind, *values),
         }
@@ -237,18 +249,6 @@ def collection_page(key: Key, kind: str, size: Size, request: PageRequest) -> Do
 
 def records(reply: list[Any]) -> list[dict[str, str]]:
     return [{name: value for name, value in properties(each)} for each in reply[:GROUPS_MAX]]
-
-
-def stream_group(key: Key, group: bytes, position: str) -> Document:
-    """The consumers of a group, and a page of its pending entries."""
-    pending = key.call("XPENDING", group, position or "-", "+", PAGE_ELEMENTS + 1)
-    consumers = key.call("XINFO CONSUMERS", group)
-    return {
-        "consumers": records(consumers),
-        "consumer_count": len(consumers),
-        "pending": [list(map(flat_text, entry)) for entry in pending[:PAGE_ELEMENTS]],
-        "next": flat_text(pending[-1][0]) if len(pending) > PAGE_ELEMENTS else None,
-    }
 
 
 def vector(key: Key, name: bytes) -> Document:

@@ -8,20 +8,20 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from gossamer.ops.browse import changes
+from gossamer.ops.browse import changes, pending
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.text import BrowseError, Document
 from gossamer.web.browse.parameters import Parameters, Route
 
 
-def of_key(change: Callable[[Key, Parameters], None]) -> Route:
+def of_key(change: Callable[[Key, Parameters], Document | None]) -> Route:
     def route(given: Parameters) -> Document:
         with given.source().changing(), given.key() as key:
-            change(key, given)
+            result = change(key, given)
         given.workspace.key_changed(key.db_index, key.name)
         if given.values.get("to") is not None:
             given.workspace.key_changed(key.db_index, given.name("to"))
-        return {}
+        return result or {}
 
     return route
 
@@ -47,6 +47,18 @@ def remove(key: Key, given: Parameters) -> None:
     changes.remove(key, shown(given), given.cell("name"))
 
 
+def deliveries(given: Parameters) -> list[pending.Delivery]:
+    return [pending.Delivery.of_version(each) for each in given.typed("versions", [])]
+
+
+def acknowledge(key: Key, given: Parameters) -> Document:
+    return pending.acknowledge(key, given.name("group"), deliveries(given))
+
+
+def claim(key: Key, given: Parameters) -> Document:
+    return pending.claim(key, given.name("group"), deliveries(given), given.name("consumer"))
+
+
 def job_status(given: Parameters) -> Document:
     job = given.workspace.changes.get(given.text("id"))
     if given.flag("stop"):
@@ -59,6 +71,8 @@ ROUTES: Final[dict[str, Route]] = {
     "change/edit": of_key(edit),
     "change/add": of_key(add),
     "change/remove": of_key(remove),
+    "change/acknowledge": of_key(acknowledge),
+    "change/claim": of_key(claim),
     "change/rename": of_key(lambda key, given: changes.rename(key, shown(given), given.name("to"))),
     "change/ttl": of_key(lambda key, given: changes.set_ttl(key, shown(given), given.integer("ttl_ms"))),
     "change/delete": of_key(lambda key, given: changes.delete(key, shown(given))),

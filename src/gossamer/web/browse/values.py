@@ -7,27 +7,50 @@ from __future__ import annotations
 
 from typing import Final
 
-from gossamer.ops.browse import values
-from gossamer.ops.browse.text import Document, size_of
+from gossamer.ops.browse import pending, values
+from gossamer.ops.browse.source import Key, SourceRouter
+from gossamer.ops.browse.text import Document
+from gossamer.ops.browse.whole_elements import CellAddress, cell_page, read_cell
 from gossamer.web.browse.parameters import Parameters, Route
 
 
-def describe(given: Parameters) -> Document:
-    request = values.PageRequest(
+def page_request(given: Parameters) -> values.PageRequest:
+    return values.PageRequest(
         given.text("position"),
         given.pattern(),
         given.flag("descending"),
         given.text("path", "$"),
         given.flag("confirmed"),
     )
+
+
+def describe(given: Parameters) -> Document:
     with given.key() as key:
-        return values.describe(key, request)
+        return values.describe(key, page_request(given))
+
+
+def cell_address(given: Parameters) -> CellAddress:
+    return CellAddress(
+        given.text("type"),
+        given.cell("name"),
+        given.text("name_checksum"),
+        page_request(Parameters(given.workspace, given.typed("page", {}))),
+        -1 if given.flag("is_name") else given.integer("column"),
+        given.text("checksum"),
+        given.flag("confirmed"),
+    )
 
 
 def element(given: Parameters) -> Document:
     with given.key() as key:
-        data = values.read_element(key, given.text("type"), given.cell("name"), given.flag("confirmed"))
-    return values.whole_value(data, size_of(data))
+        return cell_page(key, cell_address(given), given.integer("offset"))
+
+
+def download(given: Parameters) -> bytes:
+    """The bytes of an element, through a connection that does not clip them."""
+    given.source().check_ready()
+    with SourceRouter(given.source()) as router:
+        return read_cell(Key(router, given.database(), given.name("key")), cell_address(given))
 
 
 def decode(given: Parameters) -> Document:
@@ -43,7 +66,7 @@ def editable(given: Parameters) -> Document:
 
 def group(given: Parameters) -> Document:
     with given.key() as key:
-        return values.stream_group(key, given.name("group"), given.text("position"))
+        return pending.stream_group(key, given.name("group"), given.text("position"))
 
 
 def vector(given: Parameters) -> Document:

@@ -1,6 +1,6 @@
 // The dialogs that change data.
 import { amended, api, destination, go } from "./api.js";
-import { button, dialog, fill, h, notice, select, toast } from "./dom.js";
+import { button, dialog, fill, h, notice, select, table, toast } from "./dom.js";
 import { duration, keyText, parseDuration, plural, typeName } from "./format.js";
 import { preview } from "./viewer.js";
 
@@ -78,12 +78,12 @@ function keySummary({ type, length }) {
   return `1 key (${typeName(type)}${amount})`;
 }
 
-// `what` counts what is changed. `done` gets the request, and whether its dialog is still open.
+// `what` counts what is changed. `done` gets the request, whether its dialog is still open, and the answer.
 function change(db, what, title, content, action, route, values, done, danger = false) {
   const submit = async (confirmed) => {
     const given = values();
-    await api(`change/${route}`, { ...given, confirmed });
-    done(given, modal.element.open);
+    const answer = await api(`change/${route}`, { ...given, confirmed });
+    done(given, modal.element.open, answer);
   };
   const modal = dialog(title, [hint(`${what} in ${destination(db)}.`), content], { action, submit, danger });
 }
@@ -189,6 +189,51 @@ export const removeElement = (target, type, { name, values, version, neighbors }
     true,
   );
 
+// `entries` are pending entries as they were shown. `done` gets the text and the kind of a notice.
+function changePending(target, group, entries, { action, past, content, values }, done) {
+  const amount = (number) => plural(number, "pending entry", "pending entries");
+  const columns = [
+    ["Entry", ".data"],
+    ["Consumer", ".data"],
+  ];
+  change(
+    target.db,
+    amount(entries.length),
+    `${action} in group ${group.slice(0, 100)}?`,
+    [
+      keyLine(target),
+      table(
+        "Chosen entries",
+        columns,
+        entries.map(({ id, consumer }) => [id, consumer]),
+      ),
+      content,
+      hint("An entry that was delivered, claimed or acknowledged since it was shown is skipped."),
+    ],
+    action,
+    action.toLowerCase(),
+    () => ({ ...target, group, versions: entries.map((each) => each.version), ...values?.() }),
+    (_request, _isOpen, { changed, skipped }) => {
+      const reason = ` Skipped, because they were delivered, claimed, acknowledged or deleted: ${skipped.join(", ")}.`;
+      done(`${amount(changed)} ${past}.${skipped.length ? reason : ""}`, skipped.length ? "warning" : "");
+    },
+    true,
+  );
+}
+
+export function acknowledge(target, group, entries, done) {
+  const content = hint("They stay in the stream, but the group does not deliver them again.");
+  changePending(target, group, entries, { action: "Acknowledge", past: "acknowledged", content }, done);
+}
+
+export function claim(target, group, entries, consumers, done) {
+  const name = input("", { required: true, autofocus: true, list: "consumers" });
+  const options = consumers.map((value) => h("option", { value }));
+  const content = [field("New consumer", name), h("datalist", { id: "consumers" }, options)];
+  const values = () => ({ consumer: name.value });
+  changePending(target, group, entries, { action: "Claim", past: "claimed", content, values }, done);
+}
+
 // In these three, `value` is the key as its pane shows it.
 const asShown = (target, { type, version }) => ({ ...target, type, version });
 
@@ -211,7 +256,8 @@ export function renameKey(target, value, done) {
 }
 
 export function setTtl(target, value, done) {
-  const ttl = input(value.ttl_ms === null ? "" : duration(value.ttl_ms, 4), { placeholder: "none" });
+  const leftMs = Math.max(value.ttl_ms - (Date.now() - value.readAt), 1);
+  const ttl = input(value.ttl_ms === null ? "" : duration(leftMs, 4), { placeholder: "none" });
   change(
     target.db,
     keySummary(value),

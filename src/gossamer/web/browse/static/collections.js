@@ -1,8 +1,10 @@
-// One page of a hash, list, set, sorted set, stream, array or vector set; the groups of a stream.
+// One page of a hash, list, set, sorted set, stream, array or vector set.
 import { api, source } from "./api.js";
 import { addElement, editElement, editShown, removeElement } from "./changes.js";
-import { button, dialog, fill, h, notice, refill, segments, table } from "./dom.js";
-import { count, duration, plural, time } from "./format.js";
+import { button, h, segments, table } from "./dom.js";
+import { count, duration, plural } from "./format.js";
+import { countdown } from "./freshness.js";
+import { entryId, groupTable } from "./groups.js";
 import { patternOf } from "./pattern.js";
 import { cellView, inspect, preview } from "./viewer.js";
 
@@ -39,29 +41,33 @@ const ORDERS = {
   stream: ["Oldest first", "Newest first"],
 };
 const READ_ALONE = ["hash", "list", "array"];
+const FILTERS = { hash: "fields", set: "members", zset: "members", list: "elements" };
 
-function cells({ target }, type, { name, values, omitted }) {
+export const ttlView = (ttlMs, readAt, parts) =>
+  source().frozen_ms ? duration(ttlMs, parts) : countdown(ttlMs, readAt, parts);
+
+function cells({ target, request, positions }, type, { name, values, omitted }) {
+  const page = { ...request, position: positions.at(-1) };
+  const element = { ...target, type, ...(name.partial ? { name_checksum: name.checksum, page } : { name }) };
+  // A field has a name, so its current value is the right one. A position only has the value that was shown.
+  const valueView = (column, title) =>
+    cellView(values[column], title, { ...element, column, checksum: type === "hash" ? "" : values[column].checksum });
   if (type === "stream") {
-    const fields = values.map((cell, index) =>
-      h(index % 2 ? "span" : "span.quiet", {}, index % 2 ? cellView(cell, values[index - 1].text) : preview(cell)),
+    const fields = values.map((_, column) =>
+      h(column % 2 ? "span" : "span.quiet", {}, valueView(column, column % 2 ? values[column - 1].text : "Field")),
     );
     return [
-      [h("div.mono", {}, name.text), h("div.quiet", {}, time(name.text.split("-")[0]))],
+      entryId(name.text),
       [h("div.entry-fields", {}, fields), omitted > 0 && h("p.quiet", {}, `${plural(omitted, "more field")}`)],
     ];
   }
-  if (type === "vectorset") {
-    return [
-      button(preview(name), () => inspect(name.text, () => api("value/vector", { ...target, name })), ".link", {
-        title: "Show the vector",
-      }),
-      cellView(values[0], name.text),
-    ];
-  }
-  const load = READ_ALONE.includes(type)
-    ? (confirmed) => api("value/element", { ...target, type, name, confirmed })
-    : undefined;
-  return [cellView(name, "Element"), ...values.map((cell) => cellView(cell, name.text, load))];
+  const showVector = () => inspect(name.text, () => api("value/vector", { ...target, name }));
+  return [
+    type === "vectorset"
+      ? button(preview(name), showVector, ".link", { title: "Show the vector" })
+      : cellView(name, "Element", { ...element, is_name: true }),
+    ...values.map((_, column) => valueView(column, name.text)),
+  ];
 }
 
 // The versions beside a list's row. They tell it from an equal element that has moved to its index.
@@ -80,13 +86,13 @@ function actions(view, type, row) {
   ];
 }
 
-export function collectionView(view, { type, rows, next, length, groups }) {
+export function collectionView(view, { type, rows, next, length, groups, readAt }) {
   const hasTtls = rows.some((row) => row.ttl_ms),
     { writable } = source();
   const columns = [...COLUMNS[type], hasTtls && ["TTL", ".numeric"], writable && ["", ".narrow"]].filter(Boolean);
   const lines = rows.map((row, at) => [
     ...cells(view, type, row),
-    ...(hasTtls ? [row.ttl_ms ? duration(row.ttl_ms) : ""] : []),
+    ...(hasTtls ? [row.ttl_ms ? ttlView(row.ttl_ms, readAt) : ""] : []),
     writable && actions(view, type, type === "list" ? { ...row, neighbors: neighborsOf(rows, at) } : row),
   ]);
   const onsubmit = (event) => {
@@ -99,20 +105,20 @@ export function collectionView(view, { type, rows, next, length, groups }) {
     ? `${plural(rows.length, "match", "matches")} on this page${next ? "; the search is not finished" : ""}`
     : `${count(rows.length)} of ${count(length ?? rows.length)}`;
   return [
-    groups?.length > 0 && [h("h3", {}, "Consumer groups"), groupTable(view.target, groups), h("h3", {}, "Entries")],
+    groups?.length > 0 && [h("h3", {}, "Consumer groups"), groupTable(view, groups), h("h3", {}, "Entries")],
     h(
       "form.bar",
       { onsubmit },
-      ["hash", "set", "zset"].includes(type)
+      type in FILTERS
         ? h("input.mono.grow", {
             type: "search",
             "aria-label": "Filter elements",
-            placeholder: `Filter ${type === "hash" ? "fields" : "members"}`,
+            placeholder: `Filter ${FILTERS[type]}`,
             value: view.choice.filter ?? "",
           })
         : null,
       type in ORDERS &&
-        !isFiltered &&
+        !(isFiltered && type === "zset") &&
         segments(
           "Order",
           ORDERS[type].map((text, index) => [index > 0, text]),
@@ -126,70 +132,4 @@ export function collectionView(view, { type, rows, next, length, groups }) {
     ),
     table("Elements", columns, lines),
   ];
-}
-
-function groupTable(target, groups) {
-  const columns = [
-    ["Group", ".data"],
-    ["Consumers", ".numeric"],
-    ["Pending", ".numeric"],
-    ["Lag", ".numeric"],
-    ["Last delivered", ".numeric"],
-  ];
-  return table(
-    "Consumer groups",
-    columns,
-    groups.map((group) => [
-      button(group.name || "(empty name)", () => showGroup(target, group.name), ".link.accent", {
-        title: "Show consumers and pending entries",
-      }),
-      group.consumers,
-      group.pending,
-      group.lag || "unknown",
-      group["last-delivered-id"],
-    ]),
-  );
-}
-
-function showGroup(target, group) {
-  const body = h("div.stack");
-  const show = async (position) => {
-    try {
-      const found = await api("value/group", { ...target, group, position });
-      refill(
-        body,
-        h("h3", {}, plural(found.consumer_count, "consumer")),
-        table(
-          "Consumers",
-          [
-            ["Consumer", ".data"],
-            ["Pending", ".numeric"],
-            ["Idle", ".numeric"],
-          ],
-          found.consumers.map((each) => [each.name, each.pending, duration(Number(each.idle))]),
-        ),
-        h("h3", {}, "Pending entries"),
-        table(
-          "Pending entries",
-          [
-            ["Entry", ".data"],
-            ["Consumer", ".data"],
-            ["Idle", ".numeric"],
-            ["Deliveries", ".numeric"],
-          ],
-          found.pending.map(([id, consumer, idle, deliveries]) => [id, consumer, duration(Number(idle)), deliveries]),
-        ),
-        h(
-          "div.bar",
-          {},
-          position && button("First", () => show("")),
-          found.next && button("Next", () => show(found.next)),
-        ),
-      );
-    } catch (error) {
-      fill(body, notice(error.message, "error"));
-    }
-  };
-  dialog(`Group ${group}`, body);
-  show("");
 }

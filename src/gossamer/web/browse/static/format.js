@@ -1,4 +1,4 @@
-// Formats counts, sizes, times and types. Numbers within values are text, and never pass through here.
+// Formats counts, sizes, times and types. Numbers within values are text, and are never replaced.
 import { h } from "./dom.js";
 
 export const count = (number) => number.toLocaleString("en");
@@ -52,6 +52,22 @@ export function parseDuration(text) {
 export function time(ms) {
   const date = new Date(Number(ms));
   return Number.isNaN(date.getTime()) ? String(ms) : date.toLocaleString("sv");
+}
+
+const TIMESTAMP = /^(\d{10})(?:(\d{3})(?:\d{3}|\d{6}|-\d+)?)?(?:\.\d+)?$/;
+const FIRST_S = Date.UTC(2005, 0) / 1000,
+  LAST_S = Date.UTC(2040, 0) / 1000;
+
+// The date that a text would be as a Unix time in s, ms, µs or ns, or as a stream ID; null if that is implausible.
+function guessedTime(text) {
+  const seconds = Number(TIMESTAMP.exec(text)?.[1]);
+  return seconds >= FIRST_S && seconds < LAST_S ? time(seconds * 1000) : null;
+}
+
+// That date, to show beside the exact text.
+export function dateHint(text) {
+  const date = guessedTime(text);
+  return date && h("span.reading", { title: "If this is a Unix time, in your time zone" }, date);
 }
 
 // The reply to TYPE -> its short name, its name and its hue.

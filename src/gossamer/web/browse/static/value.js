@@ -2,34 +2,75 @@
 import { amended, api, go, link, poller, source, state } from "./api.js";
 import { deleteKey, editElement, renameKey, setTtl } from "./changes.js";
 import { chart } from "./chart.js";
-import { collectionView } from "./collections.js";
+import { collectionView, ttlView } from "./collections.js";
 import { button, empty, fill, h, notice, properties, refill, table, toast } from "./dom.js";
-import { count, duration, keyText, size, time, typeBadge } from "./format.js";
+import { count, keyText, size, time, typeBadge } from "./format.js";
+import { age, autoRefresh } from "./freshness.js";
 import { globLiteral } from "./pattern.js";
-import { bytesView, decodedView } from "./viewer.js";
+import { bytesView, decodedView, fileName } from "./viewer.js";
 
 const EDITABLE_BYTES = 1 << 20;
 
-// `target` is {key, db}. `onChange` is called after the key was changed.
+const UNKNOWN = { type: "none" };
+
+// What the body of the pane depends on.
+const contentOf = (value) =>
+  JSON.stringify({ ...value, ttl_ms: null, memory_bytes: null, version: null, readAt: null });
+
+// `target` is {key, db}. `onChange` is called after the key was changed. Returns a function that reads it again.
 export function showValue(pane, target, signal, onChange) {
+  const part = (classes) => h(`div${classes}`, { tabindex: -1 });
+  const parts = { head: part(".stack"), actions: part(".bar"), age: h("span.quiet"), body: part(".stack") };
+  const errors = h("div.problem");
+  let shownContent,
+    isTyping = false,
+    isRefresh = false;
+  function drawHead(value) {
+    refill(parts.head, head(view, value));
+    refill(parts.actions, actions(view, value));
+    fill(parts.age, value.readAt && ["Read ", age(value.readAt)]);
+  }
+  const read = poller(
+    signal,
+    async (own) => {
+      const answer = await api("value", { ...target, ...view.request, position: view.positions.at(-1) }, own);
+      const value = { ...answer, readAt: Date.now() },
+        content = contentOf(value);
+      if (isRefresh && isTyping) return;
+      drawHead(value);
+      fill(errors);
+      // An unchanged body stays, and with it the user's selection of text.
+      if (!isRefresh || content !== shownContent) refill(parts.body, body(view, value));
+      [shownContent, isTyping] = [content, false];
+      pane.dataset.key = target.key;
+    },
+    (error) => {
+      fill(errors, notice(error.message, "error"));
+      if (isRefresh) return;
+      Object.assign(view, { request: {}, positions: [""] }); // so that Reload starts from a valid page
+      shownContent = null;
+      drawHead(UNKNOWN);
+      fill(parts.body);
+    },
+  );
+  let loading;
+  // Reads the same page again. A read that needed a confirmation may block the server, so only Reload repeats it.
+  async function refresh() {
+    await loading;
+    if (view.request.confirmed || isTyping) return;
+    isRefresh = true;
+    await read();
+  }
   const view = {
     target,
     signal,
     request: {},
     positions: [""],
     choice: {},
-    load: poller(
-      signal,
-      async (own) => {
-        const value = await api("value", { ...target, ...view.request, position: view.positions.at(-1) }, own);
-        refill(pane, h("div.stack", {}, head(view, value), body(view, value)));
-        pane.dataset.key = target.key;
-      },
-      (error) => {
-        Object.assign(view, { request: {}, positions: [""] }); // so that Reload starts from a valid page
-        fill(pane, h("div.stack", {}, head(view, { type: "none" }), notice(error.message, "error")));
-      },
-    ),
+    load() {
+      isRefresh = false;
+      loading = read();
+    },
     changed() {
       onChange();
       view.load();
@@ -38,6 +79,7 @@ export function showValue(pane, target, signal, onChange) {
     restart(request) {
       Object.assign(view.request, request);
       view.positions = [""];
+      view.choice.tree = {};
       view.load();
     },
     pager(next, text, [back, forward] = ["Previous", "Next"]) {
@@ -70,14 +112,59 @@ export function showValue(pane, target, signal, onChange) {
     },
     onChange,
   };
+  parts.body.addEventListener("input", () => {
+    isTyping = true;
+  });
+  parts.body.addEventListener("focusout", () => {
+    isTyping = false;
+  });
+  const freshness = h(
+    "div.bar",
+    {},
+    button("Reload", () => view.load()),
+    !source().frozen_ms && [autoRefresh("Auto-refresh of the value", signal, refresh), parts.age],
+  );
   // The previous key's buttons must not stay usable while this one loads.
   delete pane.dataset.key;
-  fill(pane, h("div.stack", {}, head(view, { type: "none" })));
+  drawHead(UNKNOWN);
+  fill(
+    pane,
+    h("div.stack", {}, h("div.stack.value-head", {}, parts.head, parts.actions, freshness), errors, parts.body),
+  );
   pane.scrollTop = 0;
   view.load();
+  return refresh;
 }
 
-function head(view, value) {
+function head({ target }, value) {
+  const exists = value.type !== "none";
+  const length =
+    value.length === null || !exists
+      ? null
+      : value.type === "string"
+        ? ["Length", `${count(value.length)} bytes`]
+        : ["Elements", count(value.length)];
+  return [
+    h(
+      "div.bar.title",
+      {},
+      h("a.button.back", { href: amended({ key: null, keydb: null }) }, "‹ Keys"),
+      exists && typeBadge(value.type),
+      h("h2.key-name.grow", {}, keyText(target.key)),
+    ),
+    exists &&
+      properties([
+        ["TTL", value.ttl_ms === null ? "none" : ttlView(value.ttl_ms, value.readAt, 3)],
+        length,
+        ["Memory", size(value.memory_bytes)],
+        source().kind === "live" && ["Encoding", value.encoding],
+        ["Database", String(target.db)],
+        ["Node", value.node],
+      ]),
+  ];
+}
+
+function actions(view, value) {
   const { target } = view,
     exists = value.type !== "none";
   const copy = () =>
@@ -95,55 +182,22 @@ function head(view, value) {
     view.onChange();
     if (!view.signal.aborted) go(amended({ key, keydb: key === null ? null : target.db }));
   };
-  const length =
-    value.length === null || !exists
-      ? null
-      : value.type === "string"
-        ? ["Length", `${count(value.length)} bytes`]
-        : ["Elements", count(value.length)];
-  return h(
-    "div.stack.value-head",
-    {},
-    h(
-      "div.bar.title",
-      {},
-      h("a.button.back", { href: amended({ key: null, keydb: null }) }, "‹ Keys"),
-      exists && typeBadge(value.type),
-      h("h2.key-name.grow", {}, keyText(target.key)),
-    ),
+  return [
+    navigator.clipboard && button("Copy name", copy),
+    value.type === "string" &&
+      h("a.button", { href: link("download", target), download: fileName(target.key) }, "Download"),
+    state.overview.backup &&
+      h("a.button", { href: comparison, title: "Compare the backup with the live system" }, "Compare"),
     exists &&
-      properties([
-        ["TTL", value.ttl_ms === null ? "none" : duration(value.ttl_ms, 3)],
-        length,
-        ["Memory", size(value.memory_bytes)],
-        source().kind === "live" && ["Encoding", value.encoding],
-        ["Database", String(target.db)],
-        ["Node", value.node],
-      ]),
-    h(
-      "div.bar",
-      {},
-      button("Reload", () => view.load()),
-      navigator.clipboard && button("Copy name", copy),
-      value.type === "string" &&
-        h(
-          "a.button",
-          { href: link("download", target), download: target.key.replace(/[^\w.-]+/g, "_").slice(0, 100) || "value" },
-          "Download",
-        ),
-      state.overview.backup &&
-        h("a.button", { href: comparison, title: "Compare the backup with the live system" }, "Compare"),
-      exists &&
-        source().writable &&
-        h(
-          "div.bar.trailing",
-          {},
-          button("Set TTL", () => setTtl(target, value, view.changed)),
-          button("Rename", () => renameKey(target, value, leave)),
-          button("Delete", () => deleteKey(target, value, () => leave(null)), ".danger"),
-        ),
-    ),
-  );
+      source().writable &&
+      h(
+        "div.bar.trailing",
+        {},
+        button("Set TTL", () => setTtl(target, value, view.changed)),
+        button("Rename", () => renameKey(target, value, leave)),
+        button("Delete", () => deleteKey(target, value, () => leave(null)), ".danger"),
+      ),
+  ];
 }
 
 function body(view, value) {
@@ -216,6 +270,7 @@ function jsonView(view, value) {
   // A path that selects by index or by search may lead to another element by now.
   const selects = /\[\s*[^"'\s]|\*|\.\./.test(value.path);
   const shown = { name: { text: value.path }, version: selects ? value.path_version : undefined };
+  view.choice.tree ??= {};
   const open = (path) => () => view.restart({ path });
   return [
     h(
@@ -226,7 +281,7 @@ function jsonView(view, value) {
       source().writable && value.decoded && button("Edit", () => editElement(view, value.type, shown)),
     ),
     value.decoded
-      ? decodedView(value.decoded)
+      ? decodedView(value.decoded, view.choice.tree)
       : [
           table(
             "Children",
@@ -240,13 +295,16 @@ function jsonView(view, value) {
 
 function seriesView(view, value, details) {
   const rows = value.samples.map(([at, sample]) => [time(at), at, sample]).reverse();
+  const ontoggle = (event) => {
+    view.choice.showsSamples = event.target.open;
+  };
   return [
     chart(value.samples),
     view.pager(value.next, `${count(rows.length)} samples`, ["Newer", "Older"]),
     details,
     h(
       "details",
-      {},
+      { open: view.choice.showsSamples, ontoggle },
       h("summary", {}, "Samples"),
       table("Samples", [["Time"], ["Timestamp", ".data"], ["Value", ".data"]], rows),
     ),

@@ -1,25 +1,28 @@
 // Shows bytes as a decoded tree, as text or as hex.
-import { api } from "./api.js";
-import { button, dialog, fill, h, notice, properties, segments } from "./dom.js";
-import { count, plural, size } from "./format.js";
+import { api, post } from "./api.js";
+import { button, dialog, fill, h, notice, properties, refill, segments } from "./dom.js";
+import { count, dateHint, plural, size } from "./format.js";
 
 const CHILDREN = 200,
   OPEN_ROWS = 150,
   STRING_CHARACTERS = 2000,
-  PREVIEW_CHARACTERS = 200;
+  PREVIEW_CHARACTERS = 200,
+  REVOKE_MS = 60000;
 
 // A node is [kind, content, label]. Children are built when their parent opens, a few hundred at a time.
-function treeNode([kind, content, label], name, budget) {
+// `memory` has what the user has opened below this node, so that a newer tree looks the same.
+function treeNode([kind, content, label], name, budget, memory) {
   const title = name !== null && h("span", {}, `${name.slice(0, STRING_CHARACTERS)}: `);
   if (kind !== "object" && kind !== "array") {
     const text = kind === "string" ? JSON.stringify(content) : kind === "bytes" ? `b"${content}"` : content;
-    const value = h(`span.is-${kind}`, {}, text.slice(0, STRING_CHARACTERS));
-    if (text.length > STRING_CHARACTERS)
-      value.append(
-        " ",
-        button(`Show all ${count(text.length)} characters`, () => fill(value, text), ".link"),
-      );
-    return h("div", {}, title, value);
+    const value = h(`span.is-${kind}`, {}, memory.isOpen ? text : text.slice(0, STRING_CHARACTERS));
+    const showAll = () => {
+      memory.isOpen = true;
+      fill(value, text);
+    };
+    if (text.length > STRING_CHARACTERS && !memory.isOpen)
+      value.append(" ", button(`Show all ${count(text.length)} characters`, showAll, ".link"));
+    return h("div", {}, title, value, label ? h("span.reading", {}, label) : dateHint(content));
   }
   const summary = [
     title,
@@ -28,16 +31,17 @@ function treeNode([kind, content, label], name, budget) {
   ];
   if (!content.length) return h("div", {}, summary);
   const children = h("div.children");
+  memory.children ??= new Map();
+  const child = (node, key, rows) => {
+    if (!memory.children.has(key)) memory.children.set(key, {});
+    return treeNode(node, key, rows, memory.children.get(key));
+  };
   const append = (start, rows) => {
-    const end = Math.min(start + CHILDREN, content.length);
+    memory.shown = Math.max(start + CHILDREN, memory.shown ?? 0);
+    const end = Math.min(memory.shown, content.length);
     rows.left -= end - start;
-    children.append(
-      ...content
-        .slice(start, end)
-        .map((each, index) =>
-          kind === "array" ? treeNode(each, String(start + index), rows) : treeNode(each[1], each[0], rows),
-        ),
-    );
+    for (const [index, each] of content.slice(start, end).entries())
+      children.append(kind === "array" ? child(each, String(start + index), rows) : child(each[1], each[0], rows));
     if (end === content.length) return;
     children.append(
       button(
@@ -50,14 +54,13 @@ function treeNode([kind, content, label], name, budget) {
       ),
     );
   };
-  const isOpen = name === null || content.length <= budget.left;
-  if (isOpen) append(0, budget);
-  return h(
-    "details",
-    { open: isOpen, ontoggle: () => children.firstChild || append(0, { left: 0 }) },
-    h("summary", {}, summary),
-    children,
-  );
+  const open = memory.isOpen ?? (name === null || content.length <= budget.left);
+  if (open) append(0, budget);
+  const ontoggle = (event) => {
+    memory.isOpen = event.target.open;
+    if (!children.firstChild) append(0, { left: 0 });
+  };
+  return h("details", { open, ontoggle }, h("summary", {}, summary), children);
 }
 
 function hexDump(hex, offset) {
@@ -76,19 +79,22 @@ function hexDump(hex, offset) {
   return h("pre.bytes.hex", { tabindex: 0, role: "group", "aria-label": "Hex dump" }, lines.join("\n"));
 }
 
-const textBlock = (cell) => h("pre.bytes", {}, cell.text || h("span.quiet", {}, "(empty)"));
+const textBlock = (cell) => h("pre.bytes", {}, cell.text || h("span.quiet", {}, "(empty)"), dateHint(cell.text));
 
-export const decodedView = ({ notes, tree, cell }) => [
+export const decodedView = ({ notes, tree, cell }, memory = {}) => [
   notes.map((note) => h("p.quiet", {}, note)),
-  tree ? h("div.tree", {}, treeNode(tree, null, { left: OPEN_ROWS })) : textBlock(cell),
+  tree ? h("div.tree", {}, treeNode(tree, null, { left: OPEN_ROWS }, memory)) : textBlock(cell),
   cell?.partial && h("p.quiet", {}, `The first part of ${size(cell.size)}.`),
 ];
 
-// `page` has the bytes as `cell` and `hex`, and perhaps `decoded`. `choice.format` keeps the format between pages.
+// `page` has the bytes as `cell` and `hex`, and perhaps `decoded`. `choice` keeps the format and the open nodes.
 // `rawFooter` goes below the text and the hex dump.
 export function bytesView(page, choice = {}, { tools = [], rawFooter = null } = {}) {
+  choice.tree ??= {};
   const formats = {
-    ...(page.decoded && { decoded: [page.decoded.formats.join(" › ") || "Decoded", () => decodedView(page.decoded)] }),
+    ...(page.decoded && {
+      decoded: [page.decoded.formats.join(" › ") || "Decoded", () => decodedView(page.decoded, choice.tree)],
+    }),
     text: [
       "Text",
       () => [
@@ -121,34 +127,73 @@ export function bytesView(page, choice = {}, { tools = [], rawFooter = null } = 
   );
 }
 
-// Shows what `load(confirmed)` returns in a dialog.
-export function inspect(title, load) {
-  const body = h("div.stack", {}, h("p.quiet", {}, "Loading…"));
-  const show = async (confirmed) => {
+export const fileName = (name) => name.replace(/[^\w.-]+/g, "_").slice(0, 100) || "value";
+
+function save(blob, name) {
+  const href = URL.createObjectURL(blob);
+  h("a", { href, download: fileName(name) }).click();
+  setTimeout(() => URL.revokeObjectURL(href), REVOKE_MS);
+}
+
+// Shows in a dialog what `load(confirmed, {offset, checksum})` returns. `download` takes the same and returns a Blob.
+export function inspect(title, load, download = null) {
+  const body = h("div.stack", { tabindex: -1 }, h("p.quiet", {}, "Loading…")),
+    errors = h("div"),
+    choice = {};
+  let confirmed = false,
+    checksum;
+  async function attempt(action) {
+    fill(errors);
     try {
-      const page = await load(confirmed);
-      const rawFooter = page.next && h("p.quiet", {}, `The first ${size(Number(page.next))} of ${size(page.size)}.`);
-      fill(
-        body,
-        page.vector
-          ? [h("p.quiet", {}, plural(page.vector.length, "dimension")), h("pre.bytes", {}, page.vector.join(", "))]
-          : [page.properties && properties(page.properties), bytesView(page, {}, { rawFooter })],
-      );
+      await action();
     } catch (error) {
+      const anyway = () => {
+        confirmed = true;
+        attempt(action);
+      };
+      if (!checksum) fill(body);
       fill(
-        body,
+        errors,
         error.needsConfirmation
-          ? notice(
-              error.message,
-              "warning",
-              button("Load anyway", () => show(true), ".small"),
-            )
+          ? notice(error.message, "warning", button("Load anyway", anyway, ".small"))
           : notice(error.message, "error"),
       );
     }
-  };
-  dialog(title.slice(0, PREVIEW_CHARACTERS), body);
-  show(false);
+  }
+  function pageView(page, offsets) {
+    const end = page.offset + page.hex.length / 2,
+      isWhole = !page.offset && end === page.size;
+    const turn = (text, following) => button(text, () => show(following), "", { disabled: !following?.length });
+    const rawFooter =
+      !isWhole &&
+      h(
+        "div.bar",
+        {},
+        h("span.quiet.grow", {}, `Bytes ${count(page.offset)} to ${count(end)} of ${count(page.size)}`),
+        download && !page.next && end < page.size && h("span.quiet", {}, "Download it for the rest."),
+        download && [
+          turn("Previous", offsets.slice(0, -1)),
+          turn("Next", page.next && [...offsets, Number(page.next)]),
+        ],
+      );
+    const bytes = () => Uint8Array.from(page.hex.match(/../g) ?? [], (each) => parseInt(each, 16));
+    const saveAll = async () => save(isWhole ? new Blob([bytes()]) : await download(confirmed, { checksum }), title);
+    const tools = (isWhole || download) && button("Download", () => attempt(saveAll));
+    return [page.properties && properties(page.properties), bytesView(page, choice, { tools, rawFooter })];
+  }
+  const show = (offsets) =>
+    attempt(async () => {
+      const page = await load(confirmed, { offset: offsets.at(-1), ...(checksum && { checksum }) });
+      checksum = page.checksum;
+      refill(
+        body,
+        page.vector
+          ? [h("p.quiet", {}, plural(page.vector.length, "dimension")), h("pre.bytes", {}, page.vector.join(", "))]
+          : pageView(page, offsets),
+      );
+    });
+  dialog(title.slice(0, PREVIEW_CHARACTERS), [errors, body]);
+  show([0]);
 }
 
 export function preview(cell) {
@@ -157,16 +202,19 @@ export function preview(cell) {
   return [
     cell.text.slice(0, PREVIEW_CHARACTERS).replaceAll("\n", "↵"),
     isCut && h("span.quiet", {}, `… (${size(cell.size)})`),
+    dateHint(cell.text),
   ];
 }
 
 export const decodeCell = (cell) => () => api("value/decode", { value: { ...cell, partial: false }, size: cell.size });
 
 // The beginning of a cell. If there may be more to see, it is a button that opens the whole.
-export function cellView(cell, title, load = decodeCell(cell)) {
-  const hasMore =
-    cell.partial || cell.escaped || cell.text.length > PREVIEW_CHARACTERS || /^\s*[[{]|\n/.test(cell.text);
-  return hasMore
-    ? button(preview(cell), () => inspect(title, load), ".link", { title: "Show the whole value" })
-    : preview(cell);
+// `address` tells the server where to read the rest of a partial cell.
+export function cellView(cell, title, address = null) {
+  const isLong = cell.partial || cell.size > PREVIEW_CHARACTERS;
+  if (!(isLong || cell.escaped || cell.decodable || /^\s*[[{]|\n/.test(cell.text))) return preview(cell);
+  const load = (confirmed, more) => api("value/element", { ...address, ...more, confirmed });
+  const download = async (confirmed, more) => (await post("value/download", { ...address, ...more, confirmed })).blob();
+  const open = () => (cell.partial && address ? inspect(title, load, download) : inspect(title, decodeCell(cell)));
+  return button(preview(cell), open, ".link", { title: "Show the whole value" });
 }
