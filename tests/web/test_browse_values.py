@@ -122,6 +122,9 @@ def test_a_date_stands_beside_the_exact_number(tab, call):
     tab.wait("#value td.numeric", f"1700000000.25{DATE}")
     tab.click("#value button", "Edit")
     tab.until("document.querySelector('dialog input')?.value == '1700000000.25'")
+    call("HSET", "session", "creationTime", serialized.JAVA_LONG)
+    tab.show("session")
+    tab.wait(CELL, f"Java 1700000000000{DATE}")
     tab.show("string")
     tab.wait("#value pre", f"1700000000{DATE}")
 
@@ -308,6 +311,17 @@ def test_clicking_the_key_again_or_scanning_again_reads_its_value(tab, call):
     call("DEL", "k")
     tab.click("button", "Scan again")
     tab.wait("#value h2", "does not exist")
+
+
+def test_the_opened_key_can_be_duplicated(tab, call):
+    call("SET", "k", BLOB[:100])
+    tab.show("k")
+    tab.wait("#value button", "Export")
+    tab.click("#value button", "Duplicate")
+    tab.type("dialog input", "copy")
+    tab.click("dialog button.primary")
+    tab.wait("[role=treeitem]", "copy")
+    assert call("GET", "copy") == BLOB[:100]
 
 
 def test_a_shortened_ttl_differs_and_is_restored(stage, tab, call):

@@ -10,7 +10,7 @@ import uuid
 import pytest
 import xxhash
 
-from gossamer.ops.browse.decoding import decode, has_format, inline
+from gossamer.ops.browse.decoding import decode, glance, inline
 from support import serialized
 
 SAMPLES = {name: data for name, data in vars(serialized).items() if name.isupper()}
@@ -123,7 +123,7 @@ def test_wrappers_are_removed_in_layers():
     assert "Only the beginning was decompressed." in decode(serialized.LZ4[:-2], True)["notes"]
     packed = gzip.compress(serialized.JAVA_OBJECTS)
     for text in (base64.encodebytes(packed), base64.urlsafe_b64encode(packed).rstrip(b"=")):
-        assert decode(text, True)["formats"] == ["base64", "gzip", "Java"] and has_format(text)
+        assert decode(text, True)["formats"] == ["base64", "gzip", "Java"]
     assert decode(base64.b64encode(b"an ordinary text"), True)["cell"]["text"] == "an ordinary text"
 
 
@@ -179,6 +179,13 @@ def test_a_hostile_value_gets_a_note_in_bounded_memory(name, monkeypatch):
     peak = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
     assert found["notes"] and "tree" not in found and peak < 64 << 20
+
+
+def test_a_glance_names_the_outer_format_and_shows_a_scalar():
+    assert glance(serialized.JAVA_LONG) == {"format": "Java", "scalar": "1700000000000"}
+    assert glance(serialized.JAVA_OBJECTS) == {"format": "Java"}
+    assert glance(base64.b64encode(serialized.LZ4)) == {"format": "base64"}
+    assert glance(b"Administrator") == glance(b"") == {}
 
 
 def test_deep_protobuf_ends_in_bytes():

@@ -34,6 +34,7 @@ from gossamer.ops.common.compression import NEEDS_EXTRA
 TEXT_MAX_BYTES: Final = 64 << 10
 TREE_MAX_CHARACTERS: Final = 4 << 20
 LAYERS_MAX: Final = 3
+GLANCE_MAX_BYTES: Final = 200
 UNDECODED: Final = re.compile("[\udc80-\udcff]")  # bytes that were not UTF-8
 MSGPACK_CONTAINERS: Final = frozenset((*range(0x80, 0xA0), *range(0xDC, 0xE0)))
 SENTENCE: Final = re.compile(
@@ -91,15 +92,23 @@ def wrapped(name: str, inner: Document, notes: list[str]) -> Document:
     return inner | {"formats": [name, *inner["formats"]], "notes": [*dict.fromkeys(notes + inner["notes"])]}
 
 
-def has_format(data: bytes) -> bool:
-    """Whether `decode` is likely to recognize a short value. Nothing is decompressed, so a page can ask for each."""
-    content = from_base64(data)
-    if content is not None and SENTENCE.fullmatch(content):
-        return True
-    try:
-        return any(COMPRESSED.match(each) or parse(each, []) for each in (data, content) if each)
-    except TooLarge:
-        return True
+def glance(data: bytes) -> Document:
+    """The likely outer `format` of a value, and its `scalar` if it is only that. Empty if it seems to have none.
+
+    Nothing is decompressed and only short values are parsed, so a page can ask for each of its cells.
+    """
+    if len(data) > GLANCE_MAX_BYTES:
+        return next(({"format": name} for name, signature, _ in READERS if signature.match(data)), {})
+    with suppress(TooLarge):
+        if (parsed := parse(data, [])) is not None:
+            name, value = parsed
+            is_scalar = not isinstance(value, list | Call)
+            return {"format": name, "scalar": TreeBuilder().node(value, 0)[1] if is_scalar else None}
+        if (inner := from_base64(data)) and (
+            SENTENCE.fullmatch(inner) or COMPRESSED.match(inner) or glance(inner)
+        ):
+            return {"format": "base64"}
+    return {}
 
 
 def parse(data: bytes, notes: list[str]) -> tuple[str, object] | None:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from gossamer.ops.browse.connections import STRING_MAX_BYTES
-from gossamer.ops.browse.decoding import TreeBuilder, decode, has_format, parse_json
+from gossamer.ops.browse.decoding import TreeBuilder, decode, glance, parse_json
 from gossamer.ops.browse.elements import (
     BLOCKING_BYTES,
     CELL_BYTES,
@@ -39,7 +39,6 @@ from gossamer.ops.browse.versions import element_version, version_of, version_to
 from gossamer.ops.common.progress import size_text
 
 STRING_PAGE_BYTES: Final = 32 << 10
-SHORT_BYTES: Final = 200  # the page offers to open any longer cell
 CHUNK_BYTES: Final = 256 << 10
 SAMPLES: Final = 1000
 GROUPS_MAX: Final = 200
@@ -215,13 +214,9 @@ def editable(key: Key, kind: str, name: bytes) -> Document:
 
 
 def element_cell(data: bytes) -> Document:
-    """A cell that says whether it can be decoded, or if it is partial, has the checksum to ask for the whole."""
-    found = cell(data, CELL_BYTES)
-    if found["partial"]:
-        return found | {"checksum": version_of(data)}
-    if not found["escaped"] and len(data) <= SHORT_BYTES and has_format(data):
-        return found | {"decodable": True}
-    return found
+    """A cell with its likely format. A partial one has the checksum by which to ask for the whole."""
+    found = cell(data, CELL_BYTES) | glance(data)
+    return found | {"checksum": version_of(data)} if found["partial"] else found
 
 
 def collection_page(key: Key, kind: str, size: Size, request: PageRequest) -> Document:

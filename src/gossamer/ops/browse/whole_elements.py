@@ -44,6 +44,7 @@ def name_on_page(key: Key, address: CellAddress) -> bytes:
 def read_cell(key: Key, address: CellAddress) -> bytes:
     """The bytes, which the key's connection may have clipped."""
     name = name_on_page(key, address) if address.name_checksum else address.name
+    data: bytes | None
     if address.column < 0:
         data = name
     elif isinstance(name, Clipped):

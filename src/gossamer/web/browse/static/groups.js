@@ -68,7 +68,7 @@ function pendingView(target, group, { pending, versions, consumers }, done) {
   return h(
     "div.stack.pending",
     { onchange },
-    h("div.bar", {}, h("label.bar.grow", {}, all, "All shown"), actions),
+    h("div.bar", {}, h("label.bar.title", {}, all, "All shown"), h("div.bar.trailing", {}, actions)),
     table(
       "Pending entries",
       [["", ".narrow"], ...PENDING_COLUMNS],

@@ -7,6 +7,7 @@ import { button, empty, fill, h, notice, properties, refill, table, toast } from
 import { count, keyText, size, time, typeBadge } from "./format.js";
 import { age, autoRefresh } from "./freshness.js";
 import { globLiteral } from "./pattern.js";
+import { transferButtons } from "./transfer.js";
 import { bytesView, decodedView, fileName } from "./viewer.js";
 
 const EDITABLE_BYTES = 1 << 20;
@@ -17,7 +18,7 @@ const UNKNOWN = { type: "none" };
 const contentOf = (value) =>
   JSON.stringify({ ...value, ttl_ms: null, memory_bytes: null, version: null, readAt: null });
 
-// `target` is {key, db}. `onChange` is called after the key was changed. Returns a function that reads it again.
+// `target` is {key, db}. `onChange` is called after the key was changed.
 export function showValue(pane, target, signal, onChange) {
   const part = (classes) => h(`div${classes}`, { tabindex: -1 });
   const parts = { head: part(".stack"), actions: part(".bar"), age: h("span.quiet"), body: part(".stack") };
@@ -119,9 +120,9 @@ export function showValue(pane, target, signal, onChange) {
     isTyping = false;
   });
   const freshness = h(
-    "div.bar",
+    "div.bar.reload",
     {},
-    button("Reload", () => view.load()),
+    button("Reload", () => view.load(), ".small"),
     !source().frozen_ms && [autoRefresh("Auto-refresh of the value", signal, refresh), parts.age],
   );
   // The previous key's buttons must not stay usable while this one loads.
@@ -133,7 +134,6 @@ export function showValue(pane, target, signal, onChange) {
   );
   pane.scrollTop = 0;
   view.load();
-  return refresh;
 }
 
 function head({ target }, value) {
@@ -186,6 +186,7 @@ function actions(view, value) {
     navigator.clipboard && button("Copy name", copy),
     value.type === "string" &&
       h("a.button", { href: link("download", target), download: fileName(target.key) }, "Download"),
+    exists && transferButtons(target.key, target.db, view.onChange),
     state.overview.backup &&
       h("a.button", { href: comparison, title: "Compare the backup with the live system" }, "Compare"),
     exists &&

@@ -1,12 +1,13 @@
 // Shows bytes as a decoded tree, as text or as hex.
 import { api, post } from "./api.js";
 import { button, dialog, fill, h, notice, properties, refill, segments } from "./dom.js";
-import { count, dateHint, plural, size } from "./format.js";
+import { badge, count, dateHint, plural, size } from "./format.js";
 
 const CHILDREN = 200,
   OPEN_ROWS = 150,
   STRING_CHARACTERS = 2000,
   PREVIEW_CHARACTERS = 200,
+  SERIALIZED_CHARACTERS = 60,
   REVOKE_MS = 60000;
 
 // A node is [kind, content, label]. Children are built when their parent opens, a few hundred at a time.
@@ -167,7 +168,7 @@ export function inspect(title, load, download = null) {
     const rawFooter =
       !isWhole &&
       h(
-        "div.bar",
+        "div.bar.byte-range",
         {},
         h("span.quiet.grow", {}, `Bytes ${count(page.offset)} to ${count(end)} of ${count(page.size)}`),
         download && !page.next && end < page.size && h("span.quiet", {}, "Download it for the rest."),
@@ -197,10 +198,11 @@ export function inspect(title, load, download = null) {
 }
 
 export function preview(cell) {
+  const characters = cell.escaped && cell.format ? SERIALIZED_CHARACTERS : PREVIEW_CHARACTERS;
   if (!cell.text) return h("span.quiet", {}, cell.size ? `(${size(cell.size)}, not loaded)` : "(empty)");
-  const isCut = cell.partial || cell.text.length > PREVIEW_CHARACTERS;
+  const isCut = cell.partial || cell.text.length > characters;
   return [
-    cell.text.slice(0, PREVIEW_CHARACTERS).replaceAll("\n", "↵"),
+    cell.text.slice(0, characters).replaceAll("\n", "↵"),
     isCut && h("span.quiet", {}, `… (${size(cell.size)})`),
     dateHint(cell.text),
   ];
@@ -212,9 +214,11 @@ export const decodeCell = (cell) => () => api("value/decode", { value: { ...cell
 // `address` tells the server where to read the rest of a partial cell.
 export function cellView(cell, title, address = null) {
   const isLong = cell.partial || cell.size > PREVIEW_CHARACTERS;
-  if (!(isLong || cell.escaped || cell.decodable || /^\s*[[{]|\n/.test(cell.text))) return preview(cell);
+  if (!(isLong || cell.escaped || cell.format || /^\s*[[{]|\n/.test(cell.text))) return preview(cell);
   const load = (confirmed, more) => api("value/element", { ...address, ...more, confirmed });
   const download = async (confirmed, more) => (await post("value/download", { ...address, ...more, confirmed })).blob();
   const open = () => (cell.partial && address ? inspect(title, load, download) : inspect(title, decodeCell(cell)));
-  return button(preview(cell), open, ".link", { title: "Show the whole value" });
+  const label = cell.format && cell.format !== "JSON" && [badge(cell.format), " "];
+  const text = cell.scalar ? [cell.scalar, dateHint(cell.scalar)] : preview(cell);
+  return button([label, text], open, ".link", { title: "Show the whole value" });
 }
