@@ -132,6 +132,16 @@ def port_in(output):
     return int(found[1]) if found else 0
 
 
+def downloaded(directory):
+    """The content of the only file that a browser saves in a directory, once it is complete."""
+
+    def files():
+        found = list(directory.iterdir())
+        return len(found) == 1 and found[0].suffix != ".crdownload" and found[0].name[0] != "." and found
+
+    return wait_until(files, WAIT_S, "the download")[0].read_bytes()
+
+
 class Tab:
     """The page in a browser. Elements are named by a selector and a part of their text."""
 
@@ -141,11 +151,12 @@ class Tab:
         browser.call("Network.setExtraHTTPHeaders", headers=LOGIN)
 
     def open(self, page, view, **query):
+        self.visit(f"http://127.0.0.1:{page.port}/{view}{'?' * bool(query)}{urlencode(query)}")
+
+    def visit(self, url):
         """Load an address anew, even if it is the current one."""
         self.browser.read("window.isPrevious = true")
-        self.browser.call(
-            "Page.navigate", url=f"http://127.0.0.1:{page.port}/{view}{'?' * bool(query)}{urlencode(query)}"
-        )
+        self.browser.call("Page.navigate", url=url)
         self.until("!window.isPrevious && document.readyState == 'complete'")
 
     def until(self, expression):

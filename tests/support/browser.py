@@ -12,6 +12,8 @@ import shutil
 import subprocess
 import tempfile
 import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -26,20 +28,21 @@ class BrowserAbsent(Exception):
 
 
 class Browser:
-    """One browser with one page."""
+    """One browser, of which one tab is in use."""
 
-    def __init__(self, width: int = 1200, height: int = 900) -> None:
+    def __init__(self, width: int = 1200, height: int = 900, options: Sequence[str] = ()) -> None:
         program = shutil.which("chromium") or shutil.which("chromium-browser")
         if program is None:
             raise BrowserAbsent("chromium")
         self.profile = tempfile.mkdtemp(prefix="browser-")
         theirs_in, self.to_browser = os.pipe()
         self.from_browser, theirs_out = os.pipe()
-        options = ["--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"]
+        options = [*options, "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"]
         options += [
             f"--user-data-dir={self.profile}",
             f"--window-size={width},{height}",
             "--remote-debugging-pipe",
+            "--allow-pre-commit-input",  # otherwise keys that are pressed before the first paint are lost
         ]
         # The browser uses descriptors 3 and 4 for its protocol.
         self.process = subprocess.Popen(
@@ -61,11 +64,27 @@ class Browser:
         self.number = 0
         self.session = ""
         self.messages: list[str] = []  # the page's errors and warnings
-        target = self.call("Target.createTarget", url="about:blank")["targetId"]
+        self.open_tab()
+
+    def open_tab(self) -> str:
+        self.session = ""
+        target: str = self.call("Target.createTarget", url="about:blank")["targetId"]
         self.session = self.call("Target.attachToTarget", targetId=target, flatten=True)["sessionId"]
         self.call("Page.enable")
         self.call("Runtime.enable")
         self.call("Log.enable")
+        return target
+
+    @contextmanager
+    def another_tab(self) -> Iterator[None]:
+        """Use a new tab, which is closed at the end of the block."""
+        earlier = self.session
+        target = self.open_tab()
+        try:
+            yield
+        finally:
+            self.session = earlier
+            self.call("Target.closeTarget", targetId=target)
 
     def __enter__(self) -> Browser:
         return self

@@ -136,8 +136,9 @@ class PageRequest(BaseHTTPRequestHandler):
         """Whether the request may be answered. If not, the refusal is sent here."""
         page = self.server.page
         if not page.password:
-            # Any other name could be a DNS rebinding attack. A proxy may replace Host, but keeps Origin.
-            urls = [f"//{self.headers.get('Host', '')}", *self.headers.get_all("Origin", [])]
+            # Any other name could be a DNS rebinding attack. A proxy may replace Host, but keeps the Origin of a POST.
+            origins = self.headers.get_all("Origin", []) if self.command == "POST" else []
+            urls = [f"//{self.headers.get('Host', '')}", *origins]
             if all(is_local(host_of(url)) for url in urls):
                 return True
             self.answer(HTTPStatus.FORBIDDEN, b"Use the loopback address, or start without --no-password.\n")

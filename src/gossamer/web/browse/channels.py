@@ -6,7 +6,7 @@ from typing import Final
 
 from gossamer.ops.browse.console import reconnect_if_closed
 from gossamer.ops.browse.text import Document, size_of
-from gossamer.ops.browse.values import whole_value
+from gossamer.ops.browse.values import bytes_page, whole_value
 from gossamer.web.browse.parameters import Parameters, Route
 
 
@@ -16,9 +16,14 @@ def poll(given: Parameters) -> Document:
     return subscription.update(given.integer("after") if subscription.id == given.text("id") else 0)
 
 
+def large_message(given: Parameters) -> bytes:
+    return given.workspace.subscriptions.get(given.text("id")).large_message(given.integer("number"))
+
+
 def message(given: Parameters) -> Document:
-    data = given.workspace.subscriptions.get(given.text("id")).large_message(given.integer("number"))
-    return whole_value(data, size_of(data))
+    data, offset = large_message(given), given.integer("offset")
+    page = bytes_page(data[offset:], offset, size_of(data)) if offset else whole_value(data, size_of(data))
+    return {**page, "size": size_of(data)}
 
 
 def stop(given: Parameters) -> Document:

@@ -5,7 +5,7 @@
     GET /static/NAME                                  scripts and styles
     GET /download?db=...&key=...                      the bytes of a string
     POST /api/ROUTE                                   JSON in and out; the modules beside this one list the routes
-    POST /api/value/download                          the bytes of an element
+    POST /api/value/download /api/channels/download   the bytes of an element, or of a message
 
 Every API request, even one that only reads, must come from our own page. An error is `{"error": text}` with status
 409, or 428 if the request may be repeated with `confirmed`. The security policy allows only our own files, and no
@@ -67,6 +67,7 @@ ROUTES: Final[dict[str, Route]] = {
     **console.ROUTES,
     **recovery.ROUTES,
 }
+DOWNLOADS: Final = {"value/download": values.download, "channels/download": channels.large_message}
 
 
 class BrowsePage(Page):
@@ -162,7 +163,7 @@ class BrowseRequest(MonitorRequest):
         name = self.path.removeprefix("/api/")
         if not self.is_own_page():
             self.answer(HTTPStatus.FORBIDDEN, b"Cross-origin requests are refused.\n")
-        elif name not in ROUTES and name != "value/download":
+        elif name not in ROUTES and name not in DOWNLOADS:
             self.answer(HTTPStatus.NOT_FOUND, b"Not found.\n")
         else:
             with self.reporting_errors():
@@ -173,7 +174,7 @@ class BrowseRequest(MonitorRequest):
                 if name in ROUTES:
                     self.answer_json(ROUTES[name](given))
                 else:
-                    self.answer(HTTPStatus.OK, values.download(given), kind="application/octet-stream")
+                    self.answer(HTTPStatus.OK, DOWNLOADS[name](given), kind="application/octet-stream")
 
     @contextmanager
     def reporting_errors(self) -> Iterator[None]:

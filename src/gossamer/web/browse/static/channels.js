@@ -1,12 +1,20 @@
 // The Channels view: the newest messages of a channel or a pattern.
-import { api, go, link, parameter, poller, source } from "./api.js";
+import { api, go, link, parameter, poller, post, source } from "./api.js";
 import { button, dialog, empty, fill, h, notice, table, toast } from "./dom.js";
 import { plural, time } from "./format.js";
-import { cellView } from "./viewer.js";
+import { cellView, inspect, preview } from "./viewer.js";
 
 const MESSAGES_MAX = 500,
+  WHOLE_MAX_BYTES = 1 << 20, // the server keeps only the beginning of a larger message
   POLL_MS = 250;
 const LINK_STATES = { connecting: "Connecting", subscribed: "Subscribed", reconnecting: "Reconnecting" };
+
+function largeMessage(cell, channel, request) {
+  const load = (_, page) => api("channels/message", { ...request, ...page });
+  const download = async () => (await post("channels/download", request)).blob();
+  const open = () => inspect(channel, load, cell.size <= WHOLE_MAX_BYTES && download);
+  return button(preview(cell), open, ".link", { title: "Show the whole value" });
+}
 
 function publish(pattern) {
   const channel = h("input.mono", { required: true, value: /[*?[]/.test(pattern) ? "" : pattern }),
@@ -91,14 +99,12 @@ export function channelsView(main, signal) {
   }
 
   function messageRow({ number, at_ms: at, channel, cell }) {
-    const request = { id, number };
-    const load = cell.partial ? () => api("channels/message", request) : undefined;
     return h(
       "tr",
       {},
       h("td.narrow.quiet", {}, `${time(at).slice(11)}.${String(at % 1000).padStart(3, "0")}`),
       h("td.data", {}, channel),
-      h("td.data", {}, cellView(cell, channel, load)),
+      h("td.data", {}, cell.partial ? largeMessage(cell, channel, { id, number }) : cellView(cell, channel)),
     );
   }
 
