@@ -644,7 +644,7 @@ def test_the_keyboard_is_enough(tab, cluster):
         tab.browser.press(key)
     tab.wait(".tree", "builtins.range")
     tab.browser.press("Tab")
-    assert tab.browser.read("document.activeElement.textContent") == "Reload"
+    assert tab.browser.read("document.activeElement.textContent") == "Copy name"
     tab.browser.read("document.querySelector('[aria-selected=true]').focus()")
     for key in ("ArrowLeft", "ArrowLeft"):
         tab.browser.press(key)
