@@ -61,7 +61,7 @@ def text_of(data: bytes) -> str:
 def single_precision(data: bytes) -> Number:
     """A big-endian 32-bit float, with the fewest digits that identify it."""
     (value,) = struct.unpack(">f", data)
-    rounded = (float(f"{value:.{digits}g}") for digits in range(1, 10))
+    rounded = (float(f"{value:.{digits}g}") for digits in range(6, 10))
     exact = (each for each in rounded if abs(each) < 3.4028235e38 and struct.pack(">f", each) == data)
     return Number(repr(next(exact, value)))
 

@@ -21,6 +21,7 @@ from gossamer.ops.browse.elements import (
     Collection,
     Size,
     as_bytes,
+    is_unread,
     number_in,
     size_of_key,
 )
@@ -216,7 +217,7 @@ def editable(key: Key, kind: str, name: bytes) -> Document:
 def element_cell(data: bytes) -> Document:
     """A cell with its likely format. A partial one has the checksum by which to ask for the whole."""
     found = cell(data, CELL_BYTES) | glance(data)
-    return found | {"checksum": version_of(data)} if found["partial"] else found
+    return found | {"checksum": version_of(data)} if found["partial"] and not is_unread(data) else found
 
 
 def collection_page(key: Key, kind: str, size: Size, request: PageRequest) -> Document:

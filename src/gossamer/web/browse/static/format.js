@@ -59,7 +59,7 @@ const FIRST_S = Date.UTC(2005, 0) / 1000,
   LAST_S = Date.UTC(2040, 0) / 1000;
 
 // The date that a text would be as a Unix time in s, ms, µs or ns, or as a stream ID; null if that is implausible.
-function guessedTime(text) {
+export function guessedTime(text) {
   const seconds = Number(TIMESTAMP.exec(text)?.[1]);
   return seconds >= FIRST_S && seconds < LAST_S ? time(seconds * 1000) : null;
 }

@@ -2,7 +2,7 @@
 import { api, source } from "./api.js";
 import { acknowledge, claim } from "./changes.js";
 import { button, dialog, fill, h, notice, refill, table } from "./dom.js";
-import { duration, plural, time } from "./format.js";
+import { duration, guessedTime, plural } from "./format.js";
 import { age } from "./freshness.js";
 
 const GROUP_COLUMNS = [
@@ -24,7 +24,7 @@ const PENDING_COLUMNS = [
   ["Deliveries", ".numeric"],
 ];
 
-export const entryId = (id) => [h("div.mono", {}, id), id !== "0-0" && h("div.quiet", {}, time(id.split("-")[0]))];
+export const entryId = (id) => [h("div.mono", {}, id), h("div.quiet", {}, guessedTime(id))];
 
 export const groupTable = (view, groups) =>
   table(
