@@ -173,10 +173,6 @@ export function keyTree(refresh, selection, reopen) {
     checkAll.indeterminate = checkAll.checked && !selectable([...list.children]).every(selection.has);
     const selected = rows.get(selectedId);
     if (!list.contains(document.activeElement)) makeTabStop(selected ?? list.firstChild);
-    if (selected && revealsSelected) {
-      selected.scrollIntoView({ block: "nearest" });
-      revealsSelected = false;
-    }
   }
 
   function makeTabStop(row) {
@@ -248,7 +244,7 @@ export function keyTree(refresh, selection, reopen) {
         prefix += part + state.overview.separator;
         open.set(prefix, firstPage(prefix));
       }
-      revealsSelected = true;
+      revealsSelected = !parameter("sort");
       element.scrollTop = 0;
       byName.update();
       byTtl.update(parameter("sort") || parameter("layout") === "list" ? "TTL" : "Keys / TTL");
@@ -285,6 +281,10 @@ export function keyTree(refresh, selection, reopen) {
         scan.state === "complete" ? "No keys found" : scan.state === "running" ? "Searching…" : "No keys so far",
       );
       markSelected();
+      if (revealsSelected && rows.has(selectedId)) {
+        rows.get(selectedId).scrollIntoView({ block: "nearest" });
+        revealsSelected = false;
+      }
       const only = listings
         .map((page) => page.rows.length === 1 && page.rows[0].prefix)
         .find((prefix) => prefix && !open.has(prefix) && !closed.has(prefix));

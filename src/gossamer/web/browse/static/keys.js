@@ -68,7 +68,7 @@ export function keysView(main, signal) {
   const search = h("input.search.mono", {
     type: "search",
     "aria-label": "Filter keys",
-    placeholder: "Part of a name, or a pattern such as user:*",
+    placeholder: "Name, or a pattern like user:*",
     spellcheck: "false",
     autocomplete: "off",
     autocapitalize: "off",

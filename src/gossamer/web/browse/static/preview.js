@@ -7,8 +7,8 @@ import { deniedNotice, progressLine, scanSummary } from "./progress.js";
 
 const FOLDERS_NAMED = 10;
 
-// `last` is the title of the last column and a function that gives its cell. `total` counts the keys not listed too.
-export const keyTable = (rows, total, [title, cell]) =>
+// `total` also counts the keys that are not listed. The last column has a title, a function of the row, and classes.
+export const keyTable = (rows, total, [title, cell, classes = ""]) =>
   rows.length > 0 &&
   h(
     "div.stack.previewed",
@@ -18,8 +18,8 @@ export const keyTable = (rows, total, [title, cell]) =>
       [
         ["Type", ".narrow"],
         ["Key", ".data"],
-        ["Database", ".numeric"],
-        [title, ".numeric"],
+        ["DB", ".numeric"],
+        [title, `.numeric${classes}`],
       ],
       rows.map((row) => [typeBadge(row.type), keyText(row.key).slice(0, 300), String(row.db), cell(row)]),
     ),
@@ -96,7 +96,7 @@ export function previewDialog(filter, { title, verb, action, fields = [], isChan
       const answer = await api(isChange ? "change/preview" : "keys/preview", scan ? { id: scan.id } : filter, signal);
       scan = answer.scan;
       progress.show(scan, scanSummary(scan), [], [deniedNotice(scan.denied)]);
-      fill(keys, keyTable(answer.rows, scan.keys, ["Memory", (row) => size(row.memory_bytes)]));
+      fill(keys, keyTable(answer.rows, scan.keys, ["Memory", (row) => size(row.memory_bytes), ".wide-only"]));
       if (scan.state === "complete" && scan.keys)
         Object.assign(modal.confirm, { disabled: false, textContent: action(plural(scan.keys, "key")) });
       return scan.state === "running";
