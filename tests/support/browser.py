@@ -42,7 +42,6 @@ class Browser:
             f"--user-data-dir={self.profile}",
             f"--window-size={width},{height}",
             "--remote-debugging-pipe",
-            "--allow-pre-commit-input",  # otherwise keys that are pressed before the first paint are lost
         ]
         # The browser uses descriptors 3 and 4 for its protocol.
         self.process = subprocess.Popen(

@@ -20,7 +20,7 @@ function setText(element, text) {
 
 function short(value, base = 1000) {
   if (value === null || value === undefined) return "–";
-  const units = base === 1024 ? ["", " KB", " MB", " GB", " TB"] : ["", "k", "M", "G", "T"];
+  const units = base === 1024 ? ["", " KiB", " MiB", " GiB", " TiB"] : ["", "k", "M", "G", "T"];
   let unit = 0;
   while (Math.abs(value) >= 999.5 && unit < units.length - 1) {
     value /= base;
@@ -30,19 +30,19 @@ function short(value, base = 1000) {
   return value.toFixed(digits) + units[unit];
 }
 const bytes = (value) => (value === null ? "–" : short(value, 1024).replace(/^([\d.]+)$/, "$1 B"));
-const percent = (value) => (value === null ? "–" : `${value.toFixed(1)} %`);
-const clock = (at) => new Date(at * 1000).toLocaleTimeString();
-const minute = (at) => new Date(at * 1000).toLocaleTimeString([], { hour: "numeric", minute: "2-digit" });
+const percent = (value) => (value === null ? "–" : `${value.toFixed(1)}%`);
+const clock = (at) => new Date(at * 1000).toLocaleTimeString("sv");
+const minute = (at) => clock(at).slice(0, 5);
 
 // -- charts -------------------------------------------------------------------------------------------------
 
 const sum = (a, b) => (a === null || b === null ? null : a + b);
 const CHARTS = [
-  ["Commands per second", (c) => c["cmd/s"], short],
+  ["Commands/s", (c) => c["cmd/s"], short],
   ["Hit rate", (c) => c["hit%/s"], percent],
   ["Memory", (c) => c.mem, bytes],
   ["Clients", (c) => c.cl, short],
-  ["Network per second", (c) => sum(c["in/s"], c["out/s"]), bytes],
+  ["Network/s", (c) => sum(c["in/s"], c["out/s"]), bytes],
   ["CPU", (c) => sum(c.us, c.sy), percent],
 ];
 const charts = CHARTS.map(([title, of, form]) => {
@@ -444,7 +444,7 @@ function draw(reading) {
     `${reading.systems.map((system) => system.kind || "not reached yet").join(", ")}: ` +
       `${count(shards, "shard")}, ${count(reading.rows.length, "server")}`,
   );
-  setText(by("clock"), new Date(reading.at * 1000).toLocaleString());
+  setText(by("clock"), new Date(reading.at * 1000).toLocaleString("sv"));
   document.title = `${reading.alerts.some((alert) => alert.severity === "critical") ? "(!) " : ""}${names} - gossamer stat`;
   drawAlerts(reading.alerts);
   drawCharts();
