@@ -149,7 +149,8 @@ def prefix_of(key: bytes, classes: bytes) -> bytes:
         else:
             others += 1
         position += 1
-    if digits > 0 and (start == 0 or digits < size - start):
+    is_identifier = others == 0 and (letters == 0 or size - start >= IDENTIFIER_BYTES)
+    if digits > 0 and (start == 0 or not is_identifier):
         stem_end = _identifier_start(key, start, classes)
         if stem_end > start or stem_end == 0:
             pieces.append(key[kept:stem_end])

@@ -116,6 +116,19 @@ def test_a_stem_is_a_group_only_with_several_keys_and_its_count_is_exact():
     assert any(line.split()[:2] == ["job-*", f"{keys:,}"] for line in report_lines(found, ["prefixes"], 9))
 
 
+def test_a_diff_has_the_groups_of_the_report():
+    from gossamer.ops.files.rdb_diff import Difference
+
+    difference = Difference(b":")
+    for side, key in ((0, b"job-1"), (1, b"job-1"), (1, b"job-2"), (0, b"top-10"), (1, b"top-10")):
+        difference.add_key(side, key, 50)
+    difference.merge_single_stems()
+    assert {prefix: each.keys for prefix, each in difference.prefixes.items()} == {
+        b"job-*": [1, 2],
+        b"": [1, 1],
+    }
+
+
 def test_the_page_is_one_file_whose_data_cannot_escape_its_element(hostile, tmp_path, capfd):  # noqa: F811
     page = tmp_path / "page.html"
     run(capfd, "--html", page, hostile)

@@ -56,8 +56,8 @@ class NameFilter:
         self.group = PrefixGroup(*grouping, separator) if any(grouping) else None
         patterns = [wanted.pattern, *(each.pattern for each in (self.search, self.group) if each)]
         if selection := wanted.selection:
-            shared = commonprefix([*selection.folders, *(key for _, key in selection.names)] or [b""])
-            patterns.append(glob_literal(shared) + b"*")
+            shared = commonprefix([*selection.folders, *(key for _, key in selection.names)])
+            patterns.append(glob_literal(shared or b"") + b"*")
         self.pattern = next((each for each in patterns if each != b"*"), b"*")
         self.is_pattern_exact = not (self.group or selection) and (
             self.search is None or (self.search.globs == {self.pattern} and wanted.pattern == b"*")

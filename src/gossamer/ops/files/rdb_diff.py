@@ -25,7 +25,7 @@ from gossamer.ops.files.rdb_report import short, spelled_cell, table, time_text
 from gossamer.rdb.escapes import utf8_of
 from gossamer.rdb.key_records import KeyRecords
 from gossamer.rdb.measure import KINDS
-from gossamer.rdb.summary import character_classes, prefix_above, prefix_of
+from gossamer.rdb.summary import STEMS_MAX, character_classes, has_stem, prefix_above, prefix_of
 
 PREFIXES_MAX: Final = 20000
 EXPIRY_TOLERANCE_MS: Final = 1
@@ -63,14 +63,30 @@ class Difference:
         self.counts = dict.fromkeys(WHAT, 0)
         self.total = Growth()
         self.prefixes: dict[bytes, Growth] = {}
+        self.stems: list[bytes] = []
 
     def add_key(self, side: int, key: bytes, memory_bytes: int) -> None:
         prefix = prefix_of(key, self.classes)
+        if prefix not in self.prefixes and has_stem(prefix, self.classes):
+            if len(self.stems) < STEMS_MAX and len(self.prefixes) < PREFIXES_MAX:
+                self.stems.append(prefix)
+            else:
+                prefix = prefix_above(prefix, self.classes)
         while len(self.prefixes) >= PREFIXES_MAX and prefix and prefix not in self.prefixes:
             prefix = prefix_above(prefix, self.classes)
         for growth in (self.prefixes.setdefault(prefix, Growth()), self.total):
             growth.keys[side] += 1
             growth.memory[side] += memory_bytes
+
+    def merge_single_stems(self) -> None:
+        """As in the report, a stem is a group only if it has several keys."""
+        for stem in self.stems:
+            if max(self.prefixes[stem].keys) == 1:
+                single = self.prefixes.pop(stem)
+                above = self.prefixes.setdefault(prefix_above(stem, self.classes), Growth())
+                for side in (0, 1):
+                    above.keys[side] += single.keys[side]
+                    above.memory[side] += single.memory[side]
 
     def compare(
         self, old: Sequence[Source], new: Sequence[Source], selection: Selection, progress: Progress
@@ -84,6 +100,7 @@ class Difference:
                     for source in sources:
                         records = KeyRecords(digests.partitioner, on_key, selection.key_filter(), seen)
                         read_source(source, records, Head(records), progress)
+            self.merge_single_stems()
             for change in changes_between(before, after):
                 self.counts[change.what] += 1
                 yield change
