@@ -173,7 +173,11 @@ def test_a_burst_and_a_large_message_are_shown_whole(tab, single, tmp_path):
 def test_a_subscription_that_was_abandoned_is_renewed_with_a_warning(tab, single):
     tab.open(single.page, "channels", match="gap")
     tab.wait("[data-state=subscribed]")
-    tab.browser.read("dispatchEvent(new Event('pagehide'))")  # as before the back/forward cache
+    tab.browser.read(
+        "window.real = fetch; window.fetch = (...all) => (window.sent = all[1].body, real(...all))"
+    )
+    tab.until("window.sent")
+    single.page("channels/stop", id=tab.browser.read("JSON.parse(sent).id"))
     tab.wait(".warning", "messages may be missing")
     tab.wait("[data-state=subscribed]")
     single.server.value("PUBLISH", "gap", "afterwards")

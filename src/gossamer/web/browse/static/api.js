@@ -75,7 +75,6 @@ async function send(route, values, signal) {
       signal,
       body: JSON.stringify({ workspace: state.overview?.workspace, source: parameter("source"), ...values }),
       headers: { "X-Gossamer-Action": "yes", "X-Gossamer-Origin": location.origin, "Content-Type": "application/json" },
-      keepalive: route === "channels/stop", // it is sent while the tab closes
     });
   } catch (error) {
     throw signal?.aborted ? error : new Error("gossamer browse does not answer. Is it still running?");

@@ -136,9 +136,7 @@ export function channelsView(main, signal) {
     fill(problems, notice(error.message, "error"));
   }
 
-  // If this request is lost, the subscription ends once it is no longer polled.
-  const stop = () => id && api("channels/stop", { id }).catch(fail);
-  addEventListener("pagehide", stop, { signal });
-  signal.addEventListener("abort", stop);
+  // Without this request, as when the tab is closed, the subscription ends once it is no longer polled.
+  signal.addEventListener("abort", () => id && api("channels/stop", { id }).catch(fail));
   poller(signal, poll, fail, POLL_MS)();
 }
