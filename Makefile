@@ -132,7 +132,7 @@ format: $(STAMPS)/test-tools ## format the Python and the JavaScript, and apply 
 docs: $(STAMPS)/test-tools ## build the manual as a searchable site in build/site
 	$(BIN)/mkdocs build --strict
 
-peers: $(STAMPS)/venv ## install the Redis and Valkey releases, two S3 servers and Helm for the tests; needs micromamba
+peers: $(STAMPS)/venv ## install the Redis and Valkey releases, two S3 servers, nginx and Helm for the tests; needs micromamba
 	@tools/install-peers
 	@$(BIN)/python tools/requirements.py peers > $(STAMPS)/requirements-peers.txt
 	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements-peers.txt
