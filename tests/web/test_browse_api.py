@@ -111,7 +111,7 @@ def test_pages_have_every_element_once_even_if_the_encoding_ignores_count(server
                 assert key in ("set", "hash") or names[0] == (size - 1 if descending else 0)
         for key in ("set", "hash", "zset"):
             assert [
-                row["name"]["text"] for page in api.pages(key, pattern="499") for row in page["rows"]
+                row["name"]["text"] for page in api.pages(key, search="49[9]") for row in page["rows"]
             ] == ["499"]
 
 

@@ -443,6 +443,9 @@ def test_a_counter_is_changed_after_a_question_and_a_retyped_key_is_not(tab, sin
     tab.browser.read(f"{anyway}.dispatchEvent(new MouseEvent('click', {{detail: 2}}))")  # of a double click
     assert tab.browser.read(f"!!{anyway}") and single.call("INCR", "hits") == 3
     tab.click("dialog button", "Save anyway")
+    tab.wait("dialog [role=alert]", "It is now: 3")
+    assert "whatever it holds then" in tab.text("dialog") and single.call("INCR", "hits") == 4
+    tab.click("dialog button", "Save anyway")
     tab.wait("#value pre", "0")
     assert single.call("INCR", "hits") == 1
     tab.click("#value button", "Delete")

@@ -202,7 +202,7 @@ def test_recovery_compares_by_content_without_dumping_large_keys_and_restores_on
                     each[0]["text"] for each in api("recovery/key", key=f"changed:{kind}")["differences"]
                 ] == [name]
 
-            assert api.until_done("recovery", pattern="new")["rows"][0]["verdict"] == "added"
+            assert api.until_done("recovery", search="new")["rows"][0]["verdict"] == "added"
             run("SET back recreated")
             job = api.change("restore", id=result["scan"]["id"], verdicts=["missing"])
             assert job["restored"] == 1 and "back" in job["problems"][0]

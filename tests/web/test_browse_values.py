@@ -20,6 +20,7 @@ SETTINGS = ["--repl-diskless-sync-delay", "0"]
 CELL = "#value td.data button"
 DATE = "2023-11-14 22:13:20"
 DOCUMENT = json.dumps({"padding": "é" * 40_000, "last": "the end"}, ensure_ascii=False).encode()
+PASTED = ("users::SimpleKey []", "App\\User", "a:[2]", "tags[]")
 BLOB = random.Random(1).randbytes(1_200_000)
 
 
@@ -35,6 +36,7 @@ def stage(tmp_path_factory):
         server = stack.enter_context(ServerProcess("redis-server-8.8", SETTINGS))
         for name in ("saved:1", "saved:2"):
             server.value("SET", name, "saved", "EX", 30 * 86400)
+        server.value("MSET", *(word for name in [*PASTED, "tags[]:more"] for word in (name, "saved")))
         succeed(f"backup 127.0.0.1:{server.port} {store}")
         page = stack.enter_context(Browse(f"127.0.0.1:{server.port}", "--backup", store, "--allow-actions"))
         yield SimpleNamespace(browser=browser, server=server, page=page)
@@ -345,3 +347,41 @@ def test_a_key_deleted_since_the_comparison_is_skipped_unless_asked(stage, tab, 
     tab.click("dialog button", "Restore 2 keys")
     tab.wait("dialog", "2 of 2 keys restored" if anyway else "change since the comparison: saved:1")
     assert call("MGET", "saved:1", "saved:2") == [b"saved" if anyway else None, b"saved"]
+
+
+@pytest.mark.parametrize("name", PASTED)
+def test_recovery_finds_a_pasted_name(stage, tab, call, name):
+    tab.open(stage.page, "recovery", match=name)
+    tab.click("button", "Restore…")
+    tab.click("dialog button", "Restore 1 key")
+    tab.wait("dialog", "1 of 1 key restored")
+    assert call("KEYS", "*") == [name.encode()]
+    tab.open(stage.page, "recovery", match=name[1:])
+    tab.wait(".empty", "No key matches")
+
+
+@pytest.mark.parametrize("command", ["HSET", "SADD", "ZADD", "RPUSH"])
+def test_the_filter_finds_a_pasted_element(stage, tab, call, command):
+    for name in (*PASTED, "tags", "AppUser"):
+        call(command, "k", *{"HSET": (name, 1), "ZADD": (1, name)}.get(command, (name,)))
+    tab.show("k")
+    for name in PASTED:
+        tab.type("#value form input", name)
+        tab.browser.press("Enter")
+        rows = "[...document.querySelectorAll('#value tbody tr')].map(row => row.textContent)"
+        shown = json.dumps(name.replace("\\", ""))
+        tab.until(f"(rows => rows.length == 1 && rows[0].replaceAll('\\\\', '').includes({shown}))({rows})")
+
+
+def test_a_select_holds_through_a_reload_and_a_link_to_another_database(stage, tab, call):
+    call("SET", "k", "v")
+    call("COPY", "k", "k", "DB", 3)
+    tab.open(stage.page, "console")
+    tab.run("SELECT 3")
+    tab.wait(".log", "Commands now go to database 3")
+    tab.show("k")
+    tab.click("#views a", "Console")
+    tab.wait(".notice", "Commands still go to database 3")
+    tab.run("DEL k")
+    tab.wait(".is-number", "1")
+    assert call("GET", "k") == b"v" and b"db3" not in call("INFO", "keyspace")

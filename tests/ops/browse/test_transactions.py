@@ -9,6 +9,7 @@ from gossamer.ops.browse import changes
 from gossamer.ops.browse.bulk import Deletion
 from gossamer.ops.browse.changes import Shown
 from gossamer.ops.browse.key_scan import KeyScan, ScanFilter
+from gossamer.ops.browse.name_search import NameSearch
 from gossamer.ops.browse.recovery import CHANGED, TTL, Comparison, Restore
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.browse.text import BrowseError, NeedsConfirmation
@@ -136,7 +137,7 @@ def test_a_restore_keeps_a_write_after_its_check(stage, verdict, denied, size):
         stage.backup.value("SET", key, saved, "EX", 5000)
         stage.live.value("SET", key, saved if verdict == TTL else "wrong")
     backup, live = stage.source_of(stage.backup), stage.source_of(stage.live, denied)
-    comparison = finished(Comparison(backup, live, b"*", -1))
+    comparison = finished(Comparison(backup, live, NameSearch("*"), -1))
     stage.after_checks("SET", "a", "newer", times=2)
     job = finished(Restore(backup, live, comparison.batches([verdict]), 3, lambda: None)).status()
     assert job["restored"] == 2 and job["problems"][0].endswith("since the comparison: a")

@@ -1,7 +1,8 @@
 """Changes keys, after checking in the same transaction (transactions.py) that they are as the page showed them.
 
 A key of another type, or another element at a position, is never changed. If only the value under a name differs, the
-user is asked, because a counter is never as it was shown. An edit keeps the TTLs of the key and its fields.
+user is asked, and may accept that value, or any, because a counter is never as it was shown. An edit keeps the TTLs
+of the key and its fields.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class Shown:
     kind: str
     version: str  # see versions.py
     neighbors: Sequence[tuple[bytes, str]] = ()  # in a list: the indexes and versions beside the element
-    confirmed: bool = False  # the user accepts another value under the same name
+    confirmed: bool = False  # the user accepts any value under the same name
 
 
 def transact(key: Key, plan: Callable[[], Commands], insists: bool) -> list[Any]:
@@ -48,8 +49,8 @@ def check_key(key: Key, shown: Shown) -> None:
         raise BrowseError("The key no longer exists.")
     if shown.kind not in ("", kind):
         raise BrowseError(f"The key was replaced by one of type {kind}, so nothing was written. Reload it.")
-    if shown.version and not shown.confirmed and key_version(key) != shown.version:
-        raise NeedsConfirmation("The key has changed since it was shown, so nothing was written.")
+    if shown.version and not shown.confirmed and (version := key_version(key)) != shown.version:
+        raise NeedsConfirmation("The key has changed since it was shown, so nothing was written.", version)
 
 
 def is_positional(kind: str, name: bytes) -> bool:
@@ -77,7 +78,7 @@ def check_element(key: Key, shown: Shown, name: bytes) -> None:
     for index, version in shown.neighbors:  # a list may have shifted so that an equal element is at the index
         if (value := key.call("LINDEX", index)) is None or element_version("list", value) != version:
             raise BrowseError(CHANGED)
-    if not values or element_version(shown.kind, *values) == shown.version:
+    if not values or (current := element_version(shown.kind, *values)) == shown.version:
         return
     if is_positional(shown.kind, name):
         raise BrowseError(CHANGED)
@@ -85,7 +86,8 @@ def check_element(key: Key, shown: Shown, name: bytes) -> None:
         head = (values[0][1:-1] if shown.kind == JSON_TYPE else values[0])[:QUOTED_BYTES]
         more = f"… ({size_of(values[0]):,} bytes)" if size_of(values[0]) > QUOTED_BYTES else ""
         raise NeedsConfirmation(
-            f"The value has changed since it was shown, so nothing was written. It is now: {escape(head)}{more}"
+            f"The value has changed since it was shown, so nothing was written. It is now: {escape(head)}{more}",
+            current,
         )
 
 

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
-from gossamer.base.glob import match
 from gossamer.ops.browse.connections import STRING_MAX_BYTES, ClippedList
+from gossamer.ops.browse.name_search import NameSearch
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.text import BrowseError, Clipped, NeedsConfirmation, clipped, size_of
 from gossamer.ops.common.progress import size_text
@@ -104,21 +104,22 @@ class Collection:
     kind: str
     size: Size
     confirmed: bool = False
-    pattern: bytes = b"*"
+    search: NameSearch | None = None
     descending: bool = False
     read_bytes: float = BLOCKING_BYTES  # the most bytes of hash values that one page reads
 
     def __post_init__(self) -> None:
+        self.pattern = self.search.pattern if self.search else b"*"
         self.count = max(1, min(PAGE_ELEMENTS, PAGE_BYTES // max(self.size.element_bytes(), 1)))
 
     def page(self, position: str) -> Page:
         if self.kind == "hash":
             return self.hash_page(position)
         self.check_elements()
-        if self.kind == "set" or (self.kind == "zset" and self.pattern != b"*"):
+        if self.kind == "set" or (self.kind == "zset" and self.search):
             return self.scan_page(position, self.scan)
         readers = {
-            "list": self.list_page if self.pattern == b"*" else self.list_search,
+            "list": self.list_search if self.search else self.list_page,
             "zset": self.rank_page,
             "stream": self.stream_page,
             "array": self.array_page,
@@ -131,6 +132,9 @@ class Collection:
         while position is not None:
             elements, position = self.page(position)
             yield elements
+
+    def finds(self, text: bytes) -> bool:
+        return self.search is None or text in self.search
 
     def check_elements(self) -> None:
         if not self.confirmed and (self.size.has_outliers or self.size.element_bytes() > BLOCKING_BYTES):
@@ -147,7 +151,7 @@ class Collection:
         A position is `cursor-skipped-count`, where `skipped` is how many elements of that reply were already shown.
         Compact encodings ignore COUNT, so one reply may span several pages.
         """
-        searches = self.pattern != b"*" and self.count == PAGE_ELEMENTS
+        searches = self.search and self.count == PAGE_ELEMENTS
         parts = position.split("-") if position else ["0", "0", str(SEARCH_COUNT if searches else self.count)]
         cursor, skipped, count = map(number_in, (parts + ["", ""])[:3])
         count = max(1, min(count, SEARCH_COUNT))
@@ -156,6 +160,8 @@ class Collection:
         used = 0
         while True:
             following, found = scan(cursor, count)
+            # The end of a clipped name is unknown here, so the server's match stands.
+            found = [each for each in found if isinstance(each.name, Clipped) or self.finds(each.name)]
             for index in range(skipped, len(found)):
                 # The rest of a short reply is included, so that changes cannot shift it between two pages.
                 is_full = len(elements) >= PAGE_ELEMENTS and len(found) > PAGE_ELEMENTS * 3 // 2
@@ -243,7 +249,7 @@ class Collection:
         matches: list[Element] = []
         while True:
             elements, following = self.list_page(position)
-            matches += [each for each in elements if match(self.pattern, each.values[0], False)]
+            matches += [each for each in elements if self.finds(each.values[0])]
             is_full = len(matches) >= self.count or sum(map(Element.shown_bytes, matches)) >= PAGE_BYTES
             if following is None or is_full or time.monotonic() > deadline_s:
                 return Page(matches, following)

@@ -1,4 +1,4 @@
-r"""Decides which key names the text in the filter field finds.
+r"""Decides which names of keys or elements the text in a filter field finds.
 
 The text may be a glob pattern, or a name that was pasted from a program, from this page or from redis-cli. A name is
 found if any of these readings fits it:
@@ -36,15 +36,15 @@ def unescaped(text: bytes) -> bytes:
 class NameSearch:
     """`pattern` is for SCAN: it matches every name that is found. `names` are those that the text may spell out."""
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, finds_parts: bool = True) -> None:
         typed = encoded(text)
         self.names = {typed, unescaped(typed)}
-        margin = b"" if b"*" in typed else b"*"
+        margin = b"*" if finds_parts and b"*" not in typed else b""
         self.globs = {margin + glob_literal(name) + margin for name in self.names}
         unquoted = GLOB_ESCAPE.sub(b"", typed)
         if b"\\" not in unquoted:
             glob = pattern_of(text)
-            self.globs.add(glob if WILDCARD.search(unquoted) else b"*" + glob + b"*")
+            self.globs.add(glob if WILDCARD.search(unquoted) else margin + glob + margin)
         if not margin and not re.search(rb"[\[\\]", typed):
             self.globs = {typed}  # such a pattern matches its own text
         if len(typed) > 1 and typed[0] == typed[-1] == ord('"'):
@@ -57,6 +57,10 @@ class NameSearch:
 
     def __contains__(self, key: bytes) -> bool:
         return any(matches(glob, key) for glob in self.globs)
+
+    def narrowed(self, names: list[bytes]) -> list[bytes]:
+        """The names that are found, of some that match `pattern`."""
+        return names if len(self.globs) == 1 else [name for name in names if name in self]
 
 
 def matches(pattern: bytes, key: bytes) -> bool:

@@ -19,6 +19,7 @@ from gossamer.ops.browse.differences import NotComparable, differences
 from gossamer.ops.browse.elements import LENGTH_COMMANDS
 from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.key_scan import PAGE_ROWS, key_document
+from gossamer.ops.browse.name_search import NameSearch
 from gossamer.ops.browse.source import DataSource, Key, SourceRouter, checked, info_if_allowed
 from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
 from gossamer.ops.browse.transactions import Commands, Transaction
@@ -58,11 +59,11 @@ def small_keys(router: SourceRouter, db_index: int, kinds: dict[bytes, str]) -> 
 
 
 class Comparison(Job):
-    def __init__(self, backup: DataSource, live: DataSource, pattern: bytes, db_index: int) -> None:
+    def __init__(self, backup: DataSource, live: DataSource, search: NameSearch, db_index: int) -> None:
         super().__init__()
         self.backup, self.live = SourceRouter(backup), SourceRouter(live)
-        self.pattern, self.db_index = pattern, db_index
-        self.walks = [KeyWalk(router, self, pattern, db_index) for router in (self.backup, self.live)]
+        self.search, self.db_index = search, db_index
+        self.walks = [KeyWalk(router, self, search.pattern, db_index) for router in (self.backup, self.live)]
         self.lock = threading.Lock()
         self.database = TemporaryDatabase(
             "CREATE TABLE keys (key, db, verdict, type, version, PRIMARY KEY (key, db)) WITHOUT ROWID;"
@@ -72,14 +73,14 @@ class Comparison(Job):
 
     def work(self) -> None:
         with self.backup, self.live:
-            name = literal_of(self.pattern)
-            if name is not None and (databases := self.databases()):
+            names = [name for name in map(literal_of, self.search.globs) if name is not None]
+            if len(names) == len(self.search.globs) and (databases := self.databases()):
                 for db_index in databases:
-                    self.compare(db_index, [name])
+                    self.compare(db_index, names)
                 return
             for walk in self.walks:
                 for _, db_index, keys in walk.batches():
-                    self.compare(db_index, keys)
+                    self.compare(db_index, self.search.narrowed(keys))
 
     def databases(self) -> set[int]:
         """The databases in which to look for one key."""
@@ -348,7 +349,7 @@ class Restore(Job):
         replies = transaction.run_unwatched(keys) if self.confirmed else transaction.run(keys)
         for key in keys:
             if key not in replies:
-                self.tally.losses.add(KEPT, label(db_index, key))
+                self.tally.losses.add(LOST_EXISTING, label(db_index, key))
             elif checked(live.owner_of(key), replies[key])[0] == -2:
                 self.tally.losses.add("keys that are gone since the comparison; compare again", key)
             else:

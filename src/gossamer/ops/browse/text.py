@@ -22,7 +22,14 @@ class BrowseError(Exception):
 
 
 class NeedsConfirmation(BrowseError):
-    """A request may block the server or destroy much data. It runs if it is repeated with `confirmed`."""
+    """A request may block the server or destroy much data. It runs if it is repeated with `confirmed`.
+
+    If a value has changed, `version` is the new one. Repeated with that instead, the request accepts only this value.
+    """
+
+    def __init__(self, text: str, version: str = "") -> None:
+        super().__init__(text)
+        self.version = version
 
 
 class Clipped(bytes):

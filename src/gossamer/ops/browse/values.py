@@ -25,6 +25,7 @@ from gossamer.ops.browse.elements import (
     number_in,
     size_of_key,
 )
+from gossamer.ops.browse.name_search import NameSearch
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.structures import TooLarge
 from gossamer.ops.browse.text import (
@@ -60,7 +61,7 @@ QUANTILES: Final = ("0", "0.01", "0.1", "0.25", "0.5", "0.75", "0.9", "0.99", "0
 @dataclass(frozen=True)
 class PageRequest:
     position: str = ""
-    pattern: bytes = b"*"
+    search: NameSearch | None = None
     descending: bool = False
     path: str = "$"  # in a JSON document
     confirmed: bool = False
@@ -221,7 +222,7 @@ def element_cell(data: bytes) -> Document:
 
 
 def collection_page(key: Key, kind: str, size: Size, request: PageRequest) -> Document:
-    collection = Collection(key, kind, size, request.confirmed, request.pattern, request.descending)
+    collection = Collection(key, kind, size, request.confirmed, request.search, request.descending)
     elements, following = collection.page(request.position)
     rows = [
         {

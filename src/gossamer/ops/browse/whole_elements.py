@@ -34,7 +34,7 @@ def name_on_page(key: Key, address: CellAddress) -> bytes:
     kind, page = address.kind, address.page
     if kind not in COLLECTIONS:
         raise BrowseError(f"A {kind} has no elements.")
-    collection = Collection(key, kind, size_of_key(key, kind), page.confirmed, page.pattern, page.descending)
+    collection = Collection(key, kind, size_of_key(key, kind), page.confirmed, page.search, page.descending)
     for element in collection.page(page.position).elements:
         if version_of(element.name) == address.name_checksum:
             return element.name

@@ -180,19 +180,18 @@ class BrowseRequest(MonitorRequest):
     def reporting_errors(self) -> Iterator[None]:
         try:
             yield
+        except NeedsConfirmation as question:
+            self.answer_error(HTTPStatus.PRECONDITION_REQUIRED, str(question), version=question.version)
         except (*FAILURES, Blocked) as error:
-            is_question = isinstance(error, NeedsConfirmation)
-            self.answer_error(
-                HTTPStatus.PRECONDITION_REQUIRED if is_question else HTTPStatus.CONFLICT, str(error)
-            )
+            self.answer_error(HTTPStatus.CONFLICT, str(error))
         except OSError:
             raise
         except Exception as error:
             self.answer_error(HTTPStatus.INTERNAL_SERVER_ERROR, f"Internal error: {error!r}")
             raise
 
-    def answer_error(self, status: HTTPStatus, text: str) -> None:
-        self.answer(status, json.dumps({"error": text}).encode(), kind="application/json")
+    def answer_error(self, status: HTTPStatus, text: str, **details: str) -> None:
+        self.answer(status, json.dumps({"error": text, **details}).encode(), kind="application/json")
 
     def download(self) -> None:
         if self.headers.get("Sec-Fetch-Site", "none") not in ("same-origin", "none"):

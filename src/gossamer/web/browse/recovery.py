@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from gossamer.ops.browse.differences import key_differences
+from gossamer.ops.browse.name_search import NameSearch
 from gossamer.ops.browse.recovery import ADDED, CHANGED, MISSING, RESTORABLE, Batch, Comparison, Restore
 from gossamer.ops.browse.text import BrowseError, Document
 from gossamer.web.browse.parameters import Parameters, Route
@@ -27,7 +28,8 @@ def compare(given: Parameters) -> Document:
     if given.text("id"):
         job = workspace.comparisons.get(given.text("id"))
     else:
-        job = Comparison(workspace.source("backup"), workspace.main, given.pattern(), given.database(-1))
+        search = NameSearch(given.text("search") or "*", finds_parts=False)
+        job = Comparison(workspace.source("backup"), workspace.main, search, given.database(-1))
         workspace.comparisons.start(job).ended.wait(0.2)
     name, db_index = given.position("", 0)
     verdicts = verdicts_of(given, (*RESTORABLE, ADDED)) or [*RESTORABLE, ADDED]

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.ops.browse import pending, values
+from gossamer.ops.browse.name_search import NameSearch
 from gossamer.ops.browse.source import Key, SourceRouter
 from gossamer.ops.browse.text import Document
 from gossamer.ops.browse.whole_elements import CellAddress, cell_page, read_cell
@@ -17,7 +18,7 @@ from gossamer.web.browse.parameters import Parameters, Route
 def page_request(given: Parameters) -> values.PageRequest:
     return values.PageRequest(
         given.text("position"),
-        given.pattern(),
+        NameSearch(given.text("search")) if given.text("search") else None,
         given.flag("descending"),
         given.text("path", "$"),
         given.flag("confirmed"),

@@ -59,12 +59,13 @@ const PROXY_ERRORS = {
 };
 
 // Our own errors are JSON or plain text. Anything else is the error page of a proxy.
-async function errorText(response) {
+async function errorOf(response) {
   const type = response.headers.get("Content-Type") ?? "";
-  const own = type.includes("json")
-    ? (await response.json()).error
-    : type.startsWith("text/plain") && (await response.text());
-  return own || PROXY_ERRORS[response.status] || `The proxy answered with status ${response.status}.`;
+  const { error, version } = type.includes("json")
+    ? await response.json()
+    : { error: type.startsWith("text/plain") && (await response.text()) };
+  const text = error || PROXY_ERRORS[response.status] || `The proxy answered with status ${response.status}.`;
+  return Object.assign(new Error(text), { needsConfirmation: response.status === 428, version });
 }
 
 async function send(route, values, signal) {
@@ -80,7 +81,7 @@ async function send(route, values, signal) {
     throw signal?.aborted ? error : new Error("gossamer browse does not answer. Is it still running?");
   }
   if (response.ok) return response;
-  throw Object.assign(new Error(await errorText(response)), { needsConfirmation: response.status === 428 });
+  throw await errorOf(response);
 }
 
 export const post = (route, values, signal) => tracked(send(route, values, signal));

@@ -80,9 +80,17 @@ function keySummary({ type, length }) {
 
 // `what` counts what is changed. `done` gets the request, whether its dialog is still open, and the answer.
 function change(db, what, title, content, action, route, values, done, danger = false) {
-  const submit = async (confirmed) => {
+  // The first "anyway" accepts only the value that the question was about. If that has changed too, the next accepts any.
+  let askedVersion;
+  const submit = async (isAnyway) => {
     const given = values();
-    const answer = await api(`change/${route}`, { ...given, confirmed });
+    const accepted = isAnyway && (askedVersion ? { version: askedVersion } : { confirmed: true });
+    const answer = await api(`change/${route}`, { ...given, ...accepted }).catch((error) => {
+      askedVersion = !isAnyway && error.version;
+      if (error.needsConfirmation && !askedVersion)
+        error.message = `It keeps changing, so "${action} anyway" will apply to whatever it holds then. ${error.message}`;
+      throw error;
+    });
     done(given, modal.element.open, answer);
   };
   const modal = dialog(title, [hint(`${what} in ${destination(db)}.`), content], { action, submit, danger });

@@ -5,7 +5,6 @@ import { button, h, segments, table } from "./dom.js";
 import { count, duration, plural } from "./format.js";
 import { countdown } from "./freshness.js";
 import { entryId, groupTable } from "./groups.js";
-import { patternOf } from "./pattern.js";
 import { cellView, inspect, preview } from "./viewer.js";
 
 const COLUMNS = {
@@ -98,9 +97,9 @@ export function collectionView(view, { type, rows, next, length, groups, readAt 
   const onsubmit = (event) => {
     event.preventDefault();
     view.choice.filter = event.target.elements[0].value;
-    view.restart({ pattern: patternOf(view.choice.filter) });
+    view.restart({ search: view.choice.filter });
   };
-  const isFiltered = Boolean(view.request.pattern);
+  const isFiltered = Boolean(view.request.search);
   const summary = isFiltered
     ? `${plural(rows.length, "match", "matches")} on this page${next ? "; the search is not finished" : ""}`
     : `${count(rows.length)} of ${count(length ?? rows.length)}`;

@@ -10,8 +10,7 @@ const EXCHANGES_MAX = 100,
 const WHILE_BUSY = /^(script\s+kill|function\s+(kill|stats))$/i;
 // These last as long as the page, so they survive a visit to another view. They are not stored: commands may hold secrets.
 const lines = [],
-  logs = new Map(),
-  selected = new Set(); // the sources whose log has a SELECT
+  logs = new Map();
 let previous = Promise.resolve(); // commands reach the server in the order in which they were typed
 
 function inTurn(route, request) {
@@ -59,12 +58,16 @@ export function consoleView(main, signal) {
     suggestions = [],
     chosen = -1,
     historyIndex = lines.length;
-  // The last SELECT in the log holds. Without one, only an address that names a database changes it.
-  // The number is stored for this tab, because a visit to the Servers view loads the page again.
+  // The last SELECT holds. Without one, only an address that names a database changes it.
+  // This is stored for the tab, because a visit to the Servers view loads the page again.
   const storageKey = `database ${state.overview.workspace} ${source().kind}`;
   const earlier = JSON.parse(sessionStorage.getItem(storageKey));
-  const named = selected.has(source()) || parameter("db") === null ? null : database();
-  let db = named ?? earlier ?? database() ?? 0;
+  const named = parameter("db") === null ? null : database();
+  let db = (sessionStorage.getItem(`${storageKey} selected`) ? earlier : named) ?? earlier ?? database() ?? 0;
+  const reminder = h("div");
+  if (named !== null && named !== db)
+    fill(reminder, notice(`Commands still go to database ${db}. To change that, run SELECT ${named}.`, "warning"));
+  else if (earlier !== null && earlier !== db) fill(reminder, notice(`Commands now go to database ${db}.`, "warning"));
   let accepted = db, // the database to return to if the server refuses a SELECT
     lastSelect = null;
   if (!logs.has(source()))
@@ -96,6 +99,7 @@ export function consoleView(main, signal) {
   };
   main.append(
     log,
+    reminder,
     h(
       "form.bar.prompt",
       { onsubmit },
@@ -222,7 +226,8 @@ export function consoleView(main, signal) {
   function selectDatabase(number) {
     const reply = (lastSelect = h("div", {}, h("p.quiet", {}, "Running…")));
     useDatabase(number);
-    selected.add(source());
+    sessionStorage.setItem(`${storageKey} selected`, "yes");
+    fill(reminder);
     inTurn("console/select", { db, source: parameter("source") }).then(
       () => {
         accepted = number;
@@ -325,8 +330,6 @@ export function consoleView(main, signal) {
   signal.addEventListener("abort", withdrawConfirmation);
   useDatabase(db);
   if (!log.firstChild) welcome();
-  else if (db !== earlier && log.querySelector(".exchange"))
-    log.append(h("div.exchange", {}, notice(`Commands now go to database ${db}.`, "warning")));
   log.scrollTop = log.scrollHeight;
   input.focus();
   api("console/commands", {}, signal).then(

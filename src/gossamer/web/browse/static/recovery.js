@@ -216,6 +216,7 @@ export function recoveryView(main, signal) {
     const options = Object.entries(VERDICTS)
       .filter(([verdict]) => scan.counts[verdict])
       .map(([verdict, [label]]) => [verdict, `${label} ${count(scan.counts[verdict])}`]);
+    const outcome = Object.values(scan.counts).some(Boolean) ? "No differences" : "No key matches on either side";
     const canRestore = state.overview.main.writable && differing > (scan.counts.added ?? 0);
     refill(
       filters,
@@ -253,7 +254,7 @@ export function recoveryView(main, signal) {
               ],
             ]),
           )
-        : empty(scan.state === "complete" ? "No differences" : "None so far"),
+        : empty(scan.state === "complete" ? outcome : "None so far"),
       (next || starts.length > 1) &&
         h(
           "div.bar.padded",
@@ -276,7 +277,7 @@ export function recoveryView(main, signal) {
       const verdicts = [parameter("verdict")].filter(Boolean);
       const answer = await api(
         "recovery",
-        { id: scan?.id, pattern: parameter("match"), db: database(), verdicts, start: starts.at(-1) },
+        { id: scan?.id, search: parameter("match"), db: database(), verdicts, start: starts.at(-1) },
         own,
       );
       scan = answer.scan;
