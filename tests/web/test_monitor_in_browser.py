@@ -139,3 +139,11 @@ def test_a_quorum_shows_its_members_and_its_loss(browser):
             second.crash()
             browser.wait_for(shows("#rows td.critical", "no quorum"))
             assert browser.messages == []
+
+
+def test_the_totals_are_unknown_while_no_server_answers(browser):
+    with ServerProcess("redis-server") as server, served(server) as page:
+        open_page(browser, page)
+        browser.wait_for(shows("#charts b", "iB"))
+        server.crash()
+        browser.wait_for("[...document.querySelectorAll('#charts b')].every(e => e.textContent == '–')")

@@ -24,7 +24,7 @@ from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import Reading, Readings
 from gossamer.ops.monitor.recording import Recorder, moment, read_recording
 from gossamer.ops.monitor.rows import Number
-from gossamer.ops.monitor.samples import Sample
+from gossamer.ops.monitor.samples import SENTINEL, Sample
 
 HISTORY: Final = 900  # readings
 CHARTED: Final = ("cmd/s", "hit%/s", "mem", "cl", "us", "sy", "in/s", "out/s")
@@ -57,6 +57,12 @@ class Point:
 
     at: float
     columns: dict[str, Number]  # those of CHARTED
+
+
+def point_of(reading: Reading) -> Point:
+    """If no server has answered, the totals are unknown rather than zero."""
+    is_known = any(node.fields and node.role != SENTINEL for node in reading.sample.nodes)
+    return Point(reading.sample.at, {name: reading.columns[name] if is_known else None for name in CHARTED})
 
 
 class Feed:
@@ -95,7 +101,7 @@ class Feed:
             with self.news:
                 self.latest = reading
                 self.number += 1
-                self.history.append(Point(sample.at, {name: reading.columns[name] for name in CHARTED}))
+                self.history.append(point_of(reading))
                 self.news.notify_all()
             yield reading
 

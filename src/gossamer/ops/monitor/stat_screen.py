@@ -28,7 +28,7 @@ from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SeveralPrimaries
 from gossamer.ops.common.targets import TargetError, names_file, parse_target, read_names
 from gossamer.ops.monitor import node_actions
-from gossamer.ops.monitor.feed import Feed, StatOptions
+from gossamer.ops.monitor.feed import Feed, StatOptions, point_of
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import KeyFindings, Reading
 from gossamer.ops.monitor.recording import RecordingError
@@ -272,9 +272,9 @@ class StatScreen(App[None]):
             self.show_keys(reading.keys)
 
     def show_charts(self, reading: Reading) -> None:
-        points = list(self.feed.history)[-CHART_POINTS:]
+        points, totals = list(self.feed.history)[-CHART_POINTS:], point_of(reading).columns
         for index, (name, title, form) in enumerate(CHARTS):
-            self.query_one(f"#chart-{index}", Static).update(Text(f"{title}  {form(reading.columns[name])}"))
+            self.query_one(f"#chart-{index}", Static).update(Text(f"{title}  {form(totals[name])}"))
             self.query_one(f"#line-{index}", Sparkline).data = [
                 point.columns[name] or 0.0 for point in points
             ]
