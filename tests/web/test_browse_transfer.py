@@ -3,18 +3,22 @@
 import csv
 import gzip
 import random
+import re
 from contextlib import ExitStack
 from types import SimpleNamespace
 
 import pytest
 
 from gossamer.base.crc16 import key_slot
+from gossamer.ops.backup.restore import FIELDS_EXPIRED
+from gossamer.ops.browse.problems import problem_lines
 from gossamer.ops.browse.text import escape
+from gossamer.ops.data.dataset import KeyTally
 from support.browse import ApiError, Browse
 from support.browse_keys import chromium, keys_tab
 from support.clusters import ClusterOfProcesses
 from support.proxy import nginx
-from support.servers import ServerProcess, free_port
+from support.servers import ServerProcess, free_port, wait_until
 from support.tool_runs import succeed
 
 pytestmark = pytest.mark.peers
@@ -290,3 +294,117 @@ def test_a_duplicate_crosses_slots_and_databases_and_never_overwrites(tab, pair,
     succeed(f"restore {file} {address(pair.target)}")
     pair.target.value("SWAPDB", 0, 9)
     assert pair.target.value("GET", BINARY) == b"\x00\xff"
+
+
+def test_a_duplicate_is_refused_if_the_type_has_changed(tab, pair):
+    pair.target.value("SET", "a", "shown")
+    tab.listed(pair.writing, key="a")
+    tab.wait("#value pre", "shown")
+    tab.click("#value button", "Duplicate")
+    pair.target.value("DEL", "a")
+    pair.target.value("SADD", "a", "other")
+    tab.click("dialog button", "Duplicate")
+    tab.wait("dialog [role=alert]", "from string to set")
+    assert pair.target.value("KEYS", "*") == [b"a"]
+    pair.target.value("FLUSHALL")
+    for words in EVERY_TYPE[:-1]:
+        pair.target.value(*words)
+    for number, key in enumerate(pair.target.value("KEYS", "*")):
+        kind = pair.target.value("TYPE", key).decode()
+        pair.writing("change/duplicate", key=escape(key), db=0, type=kind, to=f"copy{number}", to_db=0)
+    assert pair.target.value("DBSIZE") == 2 * (KEYS - 1)
+
+
+def test_csv_protects_what_a_spreadsheet_would_alter(tab, pair, tmp_path):
+    altered = (
+        "007|12345678901234567890|1e5|1.50|.5|1,000|50%|$5|(5)| 5|1-2|2030-01-01|12:30|TRUE|SEPT2|'a|'=1|-5"
+    )
+    kept = "0|42|0.25|12345678901|text|a'b|1st|9f86d081|market1"
+    values = f"{altered}|{kept}".split("|")
+    pair.target.value("RPUSH", "0042", *values)
+    pair.target.value("PEXPIREAT", "0042", LATER_MS)
+    tab.listed(pair.writing)
+    tab.click("button", "Export")
+    tab.choose("dialog select", "csv")
+    _, *rows = csv.reader(tab.download(tmp_path, "Export 1 key").read_text().splitlines())
+    assert rows[0][:5] == ["0", "'0042", "list", "2096-10-02 07:06:40", "0"]
+    assert [row[5] for row in rows] == [f"'{each}" for each in altered.split("|")] + kept.split("|")
+
+
+def test_an_import_warns_of_expired_fields_and_can_keep_them(tab, pair, tmp_path):
+    call = pair.target.value
+    call("HSET", "hash", "brief", 1, "lasting", 2)
+    call("HPEXPIREAT", "hash", LATER_MS, "FIELDS", 1, "brief")
+    succeed(f"restore {address(pair.target)} {tmp_path}/later.rdb")
+    # The field's expiry time and the file's own time are moved into the past; a checksum of 0 is not checked.
+    content = (tmp_path / "later.rdb").read_bytes()[:-8] + bytes(8)
+    content = content.replace(LATER_MS.to_bytes(8, "little"), (1_600_000_100_000).to_bytes(8, "little"))
+    content = re.sub(rb"(?s)ctime(\xc2.{4}|\n\d{10})", b"ctime\n1600000000", content)
+    (tmp_path / "past.rdb").write_bytes(content)
+    for mode, fields in (("shift", [None, b"2"]), ("drop-all", [b"1", b"2"])):
+        call("FLUSHALL")
+        begin_import(tab, pair.writing, tmp_path / "past.rdb")
+        tab.wait("dialog .notice", "1 hash will lose fields")
+        tab.choose("dialog select", mode)
+        assert ("will lose" in tab.text("dialog")) == (mode == "shift")
+        tab.click("dialog button", "Import 1 key")
+        tab.wait("dialog [data-state=complete]", "1 of 1 key imported")
+        assert "--" not in tab.text("dialog") and call("HMGET", "hash", "brief", "lasting") == fields
+
+
+def test_an_import_says_which_ttls_it_does_not_write(tab, pair, tmp_path):
+    pair.target.value("HSET", "hash", "field", 1)
+    pair.target.value("HPEXPIREAT", "hash", LATER_MS, "FIELDS", 1, "field")
+    pair.target.value("SET", "same", 1, "EX", 5000)
+    succeed(f"restore {address(pair.target)} {tmp_path}/dump.rdb")
+    with ServerProcess("redis-server") as old, Browse(address(old), "--allow-actions") as page:
+        old.value("SET", "same", 1, "PXAT", LATER_MS)
+        begin_import(tab, page, tmp_path / "dump.rdb")
+        tab.wait("dialog .notice", "the fields of 1 hash will no longer expire")
+        tab.click("dialog button", "Import 2 keys")
+        tab.wait("dialog [data-state=complete]", "1 already present (the TTL is kept as it is)")
+        tab.wait("dialog .notice", "Hashes whose fields no longer expire: hash")
+        assert old.value("PEXPIRETIME", "same") == LATER_MS and old.value("HGET", "hash", "field") == b"1"
+        tab.browser.open("about:blank")
+
+
+def test_problems_name_no_flag_and_leave_keys_as_they_are():
+    tally = KeyTally()
+    for key in (b"a (--b)", b"c"):
+        tally.notes.add(FIELDS_EXPIRED, key)
+    assert problem_lines(tally) == [
+        "2 hashes with fields that have expired since they were saved: a (--b), c"
+    ]
+
+
+@pytest.mark.parametrize("job", ["Delete", "Export", "Import"])
+def test_a_job_shows_its_wait_for_a_silent_server_and_that_it_was_stopped(tab, pair, tmp_path, job):
+    server = pair.target
+    server.value("MSET", *(word for number in range(1500) for word in (f"k{number}", 1)))
+    if job == "Import":
+        succeed(f"restore {address(server)} {tmp_path}/dump.rdb")
+        server.value("FLUSHALL")
+        begin_import(tab, pair.writing, tmp_path / "dump.rdb")
+    else:
+        tab.listed(pair.writing)
+        tab.click("button", job)
+    tab.wait("dialog button", f"{job} 1,500 keys")
+    before = server.value("DBSIZE")
+    server.suspend()
+    try:
+        tab.click("dialog button", f"{job} 1,500 keys")
+        tab.wait("dialog .notice", "No progress for")
+        stop = tab.element("dialog button", "Stop")
+        assert tab.browser.read(f"(e => (e.click(), e.textContent))({stop})") == "Stopping…"
+        # The second answer from now on is to a request that was sent after the click.
+        tab.browser.read("performance.clearResourceTimings()")
+        wait_until(
+            lambda: tab.browser.read("performance.getEntriesByType('resource').length") > 1, 60, "polls"
+        )
+    finally:
+        server.resume()
+    tab.wait("dialog [data-state=stopped]", "Stopped. ")
+    summary = tab.text("dialog .progress")
+    changed = 0 if job == "Export" else int(summary.split()[1].replace(",", ""))
+    assert abs(server.value("DBSIZE") - before) == changed
+    assert "No progress" not in summary and "Download" not in summary

@@ -47,6 +47,7 @@ class BulkChange(Job):
         is_named = not self.preview.names.needs_walk()
         try:
             with source.changing(), SourceRouter(source) as router:
+                self.pause()  # the job may have been stopped while it waited for the server
                 # A cluster needs a transaction for each slot, which is slow. It is spent on the keys whose type or
                 # TTL the user has chosen or seen: beyond the first batch, a pattern selects by name alone.
                 by_slot = router.is_cluster() and bool(wanted.type or wanted.ttl or is_named)

@@ -1,14 +1,18 @@
-"""Writes keys as CSV for spreadsheets, with one row for each element. Cells are written as by `gossamer rdb`.
+"""Writes keys as CSV for spreadsheets, with one row for each element. Cells are escaped as by `gossamer rdb`.
 
     database,key,type,expires,field,value
     0,greeting,string,2030-01-01 12:00:00,,hello
     0,cart:7,hash,,lamp,'=2+2
 
 `field` is a hash field, a list index, a sorted set's member, or a stream entry's ID and field. `expires` is in UTC.
+
+A key, field or value gets a leading apostrophe if a spreadsheet would run or alter it, or if it begins with one.
+Removing one leading apostrophe therefore always restores the text.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import Final
 
@@ -26,10 +30,28 @@ from gossamer.rdb.registry import MODULE_TYPE
 HEAD: Final = b"database,key,type,expires,field,value\r\n"
 FLUSH_BYTES: Final = 1 << 18
 UNDECODED: Final = "module values that cannot be written as text; their rows have no value"
+MONTH: Final = (
+    "(?:jan(?:uary)?|feb(?:ruary)?|mar(?:ch)?|apr(?:il)?|may|june?|july?|aug(?:ust)?|sep(?:t|tember)?"
+    "|oct(?:ober)?|(?:nov|dec)(?:ember)?)"
+)
+# What a spreadsheet may read as a number, an amount, a date, a time or a truth value.
+CONVERTED: Final = re.compile(
+    r"[ ($€£.,]*\d[\d .,:/()%$€£+-]*(?:e[+-]?\d+ *|t[\d:.]+|[ap]m)?|true|false"
+    rf"|\d\d?[ /-]?{MONTH}(?:[ /-]?\d+)?|{MONTH}[ /-]?\d+(?:, \d+)?",
+    re.IGNORECASE,
+)
+PLAIN_NUMBER: Final = re.compile(rb"(?:0|[1-9]\d*)(?:\.\d*[1-9])?")
+PLAIN_NUMBER_BYTES: Final = 11  # Excel shows a longer number rounded or with an exponent, and saves it so
+
+
+def is_altered(data: bytes) -> bool:
+    if len(data) <= PLAIN_NUMBER_BYTES and PLAIN_NUMBER.fullmatch(data):
+        return False
+    return data.startswith(b"'") or CONVERTED.fullmatch(data.decode("utf-8", "replace")) is not None
 
 
 def cell(data: bytes) -> bytes:
-    return spelled_cell(data, "") if data else b""
+    return spelled_cell(b"'" + data if is_altered(data) else data, "") if data else b""
 
 
 class CsvRows(ElementVisitor):
@@ -42,8 +64,8 @@ class CsvRows(ElementVisitor):
         self.rows = 0  # of the current key
 
     def add(self, kind: str, entry: Entry) -> None:
-        cells = (b"%d" % entry.db_index, entry.key, kind.encode(), time_text(entry.expire_at_ms).encode())
-        self.first_cells = b",".join(map(cell, cells))
+        expires = time_text(entry.expire_at_ms).encode()
+        self.first_cells = b"%d,%b,%b,%b" % (entry.db_index, cell(entry.key), cell(kind.encode()), expires)
         self.label, self.is_list, self.rows = label(entry.db_index, entry.key), kind == "list", 0
         visit(entry, self)
         if not self.rows:

@@ -17,10 +17,11 @@ from gossamer.ops.browse.csv_rows import CsvRows
 from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.key_index import KeyRow
 from gossamer.ops.browse.key_scan import KeyScan
+from gossamer.ops.browse.problems import problem_lines
 from gossamer.ops.browse.source import SourceRouter
 from gossamer.ops.browse.spool import Spool, SpoolReader
 from gossamer.ops.browse.text import BrowseError, Document
-from gossamer.ops.data.dataset import KeyTally, label, loss_lines
+from gossamer.ops.data.dataset import KeyTally, label
 from gossamer.ops.data.key_reader import KeyReader, make_entry
 from gossamer.ops.data.series_rules import recover_rules
 from gossamer.ops.data.snapshot_file import SnapshotFile
@@ -89,7 +90,7 @@ class Export(Job):
         file = Spool()
         with SourceRouter(self.preview.source) as router:
             (self.write_rdb if self.format == "rdb" else self.write_csv)(router, file)
-        self.problems += [*loss_lines(self.tally.losses), *loss_lines(self.tally.notes)]
+        self.problems += problem_lines(self.tally)
         if not self.tally.written:
             raise BrowseError("No key could be exported.")
         self.file = file
@@ -133,6 +134,7 @@ class Export(Job):
         kinds = {row.key: row.type for row in rows}
         passing = self.preview.passing(router, None, db_index, list(kinds))
         for _, entry in reader.read([(db_index, key) for key, kind, _ in passing if kind == kinds[key]]):
+            self.record_progress()
             if entry is not None:
                 self.done += 1
                 yield kinds.pop(entry.key), entry

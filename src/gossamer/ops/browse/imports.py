@@ -18,24 +18,28 @@ from gossamer.ops.backup.restore import timed_batches
 from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.key_index import KeyIndex, KeyRow
 from gossamer.ops.browse.key_scan import PAGE_ROWS, key_document
+from gossamer.ops.browse.problems import page_lines, problem_lines
 from gossamer.ops.browse.source import DataSource, SourceRouter
 from gossamer.ops.browse.spool import Spool, SpoolReader
 from gossamer.ops.browse.text import BrowseError, Document
+from gossamer.ops.common.client import unless_denied
 from gossamer.ops.common.progress import Progress, size_text
 from gossamer.ops.data.conflicts import absent_keys
-from gossamer.ops.data.dataset import KeyTally, Part, Scope, loss_lines
+from gossamer.ops.data.dataset import KeyTally, Part, Scope
+from gossamer.ops.data.digest import WITH_FIELD_EXPIRY
 from gossamer.ops.data.expiry import by_clock
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.sources import Source, SourceError
-from gossamer.ops.data.writer import LOST_EXISTING, KeyWriter
+from gossamer.ops.data.writer import KeyWriter, decoding
 from gossamer.rdb.entries import Entry
+from gossamer.rdb.entry_batches import of_types
+from gossamer.rdb.entry_times import has_field_expiring_after, with_fields_expiring
 from gossamer.rdb.format import TYPE_MODULE_2
 from gossamer.rdb.input import Input
 from gossamer.rdb.modules import module_type_name
 from gossamer.rdb.registry import TYPES, kind_of
 
-TTL_MODES: Final = ("shift", "keep")  # as for `gossamer restore --ttl`
-SKIPPED: Final = "skipped, because they exist with another value"
+TTL_MODES: Final = ("shift", "keep", "drop-all")  # as for `gossamer restore --ttl`
 NOT_IMPORTED: Final = (
     "Its function libraries and search indexes are not imported; `gossamer restore` loads them."
 )
@@ -88,6 +92,13 @@ def type_name(entry: Entry) -> str:
     return name.decode("latin-1")
 
 
+def lacks_field_ttls(router: SourceRouter) -> bool:
+    """Whether the server has no TTLs for hash fields; False if it does not say."""
+    with unless_denied():
+        return bool(router.call(router.target.database, b"", "COMMAND", "INFO", "HPEXPIREAT") == [None])
+    return False
+
+
 class ImportPreview(Job):
     """Checks an upload, counts its keys, and finds those that exist. `into_db` is -1 for the file's databases."""
 
@@ -103,6 +114,9 @@ class ImportPreview(Job):
         self.rows: list[Document] = []
         self.notes: list[str] = []
         self.expiring = self.expired = 0
+        self.with_expired_fields = 0  # hashes with fields that have expired since the file was made
+        self.with_expiring_fields = 0  # hashes with fields that expire later
+        self.lacks_field_ttls = False
 
     def work(self) -> None:
         tally = KeyTally()
@@ -113,9 +127,17 @@ class ImportPreview(Job):
         ):
             for entries in batches:
                 self.examine(router, entries)
+                self.examine_fields(entries, reader.taken_ms[0], router.now_ms(b""))
                 self.pause(self.target.scan_delay_s(len(entries)))
+            self.lacks_field_ttls = self.with_expiring_fields > 0 and lacks_field_ttls(router)
         has_extras = reader.extras.libraries or reader.extras.modules
-        self.notes = [*loss_lines(tally.losses), *([NOT_IMPORTED] if has_extras else [])]
+        self.notes = [*page_lines(tally.losses), *([NOT_IMPORTED] if has_extras else [])]
+
+    def examine_fields(self, entries: list[Entry], taken_ms: int, at_ms: int) -> None:
+        hashes = of_types(entries, list(WITH_FIELD_EXPIRY))
+        with decoding():
+            self.with_expired_fields += len(with_fields_expiring(hashes, taken_ms, at_ms))
+            self.with_expiring_fields += sum(has_field_expiring_after(entry, at_ms) for entry in hashes)
 
     def examine(self, router: SourceRouter, entries: list[Entry]) -> None:
         db_index, at_ms = int(entries[0].db_index), router.now_ms(b"")
@@ -145,6 +167,9 @@ class ImportPreview(Job):
             "existing": self.existing.folder(b"").keys,
             "expiring": self.expiring,
             "expired": self.expired,
+            "with_expired_fields": self.with_expired_fields,
+            "with_expiring_fields": self.with_expiring_fields,
+            "lacks_field_ttls": self.lacks_field_ttls,
             "rows": self.rows,
             "notes": self.notes,
         }
@@ -174,10 +199,10 @@ class Import(Job):
         assert preview is not None
         try:
             with preview.target.changing(), SourceRouter(preview.target) as router:
+                self.pause()  # the job may have been stopped while it waited for the server
                 self.write(preview, router)
         finally:
-            lines = (*loss_lines(self.tally.losses), *loss_lines(self.tally.notes))
-            self.problems = [line.replace(LOST_EXISTING, SKIPPED) for line in lines]
+            self.problems = problem_lines(self.tally)
             self.on_end()
 
     def write(self, preview: ImportPreview, router: SourceRouter) -> None:

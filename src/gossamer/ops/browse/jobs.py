@@ -7,6 +7,7 @@ load on the server.
 
 from __future__ import annotations
 
+import math
 import secrets
 import sqlite3
 import threading
@@ -40,7 +41,7 @@ class Job:
         self.is_queued = False
         self.stopped = threading.Event()
         self.ended = threading.Event()
-        self.started_s = self.polled_s = self.ended_s = time.monotonic()
+        self.started_s = self.polled_s = self.progressed_s = self.ended_s = time.monotonic()
 
     def work(self) -> None:
         raise NotImplementedError
@@ -63,7 +64,18 @@ class Job:
             self.ended.set()
 
     def pause(self, seconds: float = 0.0) -> None:
-        """Wait between two steps. Raises Cancelled."""
+        """Wait after a step that has succeeded. Raises Cancelled."""
+        self.progressed_s = math.inf  # the job's own pause is not a wait for a server
+        try:
+            self.wait(seconds)
+        finally:
+            self.record_progress()
+
+    def record_progress(self) -> None:
+        self.progressed_s = time.monotonic()
+
+    def wait(self, seconds: float) -> None:
+        """Wait without counting as progress, as before a retry. Raises Cancelled."""
         is_stopped = self.stopped.wait(seconds)
         while not is_stopped and self.pauses_unwatched and not self.is_watched():
             is_stopped = self.stopped.wait(0.2)
@@ -80,8 +92,16 @@ class Job:
         return self.pauses_unwatched and not self.is_watched()
 
     def status(self) -> Document:
-        self.polled_s = time.monotonic()
-        return {"id": self.id, "state": self.state, "error": self.error, "queued": self.is_queued}
+        """`stalled_ms` is the time since a running job last made progress."""
+        now_s = self.polled_s = time.monotonic()
+        state = self.state
+        return {
+            "id": self.id,
+            "state": state,
+            "error": self.error,
+            "queued": self.is_queued,
+            "stalled_ms": int(1000 * max(now_s - self.progressed_s, 0)) if state == "running" else 0,
+        }
 
 
 J = TypeVar("J", bound=Job)

@@ -21,12 +21,13 @@ from typing import Final
 from gossamer.base.info import key_count
 from gossamer.ops.backup.jobs import FAILURES
 from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
+from gossamer.ops.browse.problems import page_lines
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.common.waiting import attempts
-from gossamer.ops.data.dataset import DataError, KeyTally, Part, Scope, loss_lines, now_ms
+from gossamer.ops.data.dataset import DataError, KeyTally, Part, Scope, now_ms
 from gossamer.ops.data.destination import load_libraries
 from gossamer.ops.data.indexes import carry_indexes
 from gossamer.ops.data.reader import DataReader
@@ -116,7 +117,7 @@ class SnapshotSource(DataSource):
                 writer.flush()
                 load_libraries(router, reader.extras.libraries, False, tally.losses)
                 carry_indexes(router, reader.extras, Scope(), False, tally.losses)
-        self.notes += [f"Not shown: {line}" for line in loss_lines(tally.losses)]
+        self.notes += [f"Not shown: {line}" for line in page_lines(tally.losses)]
         if tally.expired:
             self.notes.append(f"Not shown: {tally.expired:,} keys of foreign types that have expired since.")
         if not scope.is_whole():

@@ -84,7 +84,7 @@ class KeyWalk:
                     return sorted(node.slots for node in nodes if node.slots)
             except (Unreachable, DataError) as error:
                 self.shards = [ShardCursor(source.target.seeds[0], problem=str(error))]
-            self.job.pause(RETRY_S)
+            self.job.wait(RETRY_S)
         return None
 
     def one_pass(self) -> Iterator[tuple[Address, int, list[bytes]]]:
@@ -101,9 +101,9 @@ class KeyWalk:
                 if step := self.try_step(shard):
                     yield shard.address, *step
                 idle_s = started_s + self.busy_s / SERVER_SHARE - time.monotonic()
-                self.job.pause(max(idle_s, 0))
+                (self.job.wait if shard.problem else self.job.pause)(max(idle_s, 0))
             if all(shard.problem for shard in waiting):
-                self.job.pause(RETRY_S)
+                self.job.wait(RETRY_S)
                 self.router.refresh()
                 for shard in waiting:
                     if shard.address in self.router.addresses and shard.address not in self.router.owners:

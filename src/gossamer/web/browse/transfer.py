@@ -34,6 +34,8 @@ def transfer(workspace: Workspace, job_id: str, kind: type[J]) -> J:
 
 def status(given: Parameters) -> Document:
     job = given.workspace.transfers.get(given.text("id"))
+    if given.flag("stop"):
+        job.stopped.set()
     job.ended.wait(STATUS_WAIT_S)
     return job.status()
 
@@ -102,7 +104,7 @@ def start_import(given: Parameters) -> Document:
 
 def duplicate_key(given: Parameters) -> Document:
     copy = (given.integer("to_db", 0, DATABASE_MAX), given.name("to"))
-    problems = duplicate(given.source(), (given.database(), given.name("key")), copy)
+    problems = duplicate(given.source(), (given.database(), given.name("key")), copy, given.text("type"))
     given.workspace.key_changed(*copy)
     return {"problems": problems}
 

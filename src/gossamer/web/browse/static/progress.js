@@ -1,7 +1,9 @@
 // The status line of a scan or another job: how far it is, and anything that makes its result incomplete.
 import { api, source } from "./api.js";
-import { button, fill, h, notice, refill } from "./dom.js";
-import { count, plural, size, time } from "./format.js";
+import { button, fill, h, notice, refill, toast } from "./dom.js";
+import { count, duration, plural, size, time } from "./format.js";
+
+const STALLED_MS = 2000;
 
 export function progressLine() {
   const bar = h("progress", { "aria-label": "Progress", hidden: true });
@@ -9,19 +11,36 @@ export function progressLine() {
     actions = h("span.bar"),
     notices = h("div.stack");
   const element = h("div.progress", {}, h("div.bar", {}, bar, text, actions), notices);
-  let shownNotices;
+  let shownNotices, shownId, stoppingId;
   return {
     element,
+
+    // `stop` gets the id of the job that is shown. A job ends only after its current step, which may wait for a server.
+    stopButton(job, stop) {
+      const onclick = (event) => {
+        stoppingId = shownId;
+        event.target.textContent = "Stopping…";
+        Promise.resolve(stop(shownId)).catch((error) => {
+          stoppingId = undefined;
+          toast(error.message);
+        });
+      };
+      return button(job.id === stoppingId ? "Stopping…" : "Stop", onclick, ".link");
+    },
+
     show(job, summary, buttons = [], more = []) {
       element.dataset.state = job.state;
       bar.hidden = job.state !== "running";
       if (job.total) bar.value = job.examined / job.total;
       else bar.removeAttribute("value");
-      text.textContent = summary;
+      shownId = job.id;
+      text.textContent = job.state === "stopped" && summary ? `Stopped. ${summary}` : summary;
       if (actions.textContent !== buttons.map((each) => each.textContent).join("")) refill(actions, buttons);
       const lines = [
         job.error && notice(job.error, "error"),
         job.state === "running" && job.queued && notice("Queued: this begins when another tab's search has ended."),
+        job.stalled_ms >= STALLED_MS &&
+          notice(`No progress for ${duration(job.stalled_ms)}. A server may be busy or unreachable.`, "warning"),
         (job.waiting ?? []).map((reason) =>
           notice(`Waiting for a server, whose keys are still missing. ${reason}`, "warning"),
         ),
@@ -56,17 +75,9 @@ export const deniedNotice = (keys) =>
 
 // Shows a scan of the Keys or Memory view. `refresh(true)` starts it again.
 export function showScan(progress, scan, refresh, more = []) {
-  progress.scanId = scan.id;
   const control =
     scan.state === "running"
-      ? button(
-          "Stop",
-          () =>
-            api("keys/stop", { id: progress.scanId })
-              .catch(() => {})
-              .then(() => refresh()),
-          ".link",
-        )
+      ? progress.stopButton(scan, (id) => api("keys/stop", { id }).then(() => refresh()))
       : button("Scan again", () => refresh(true), ".link");
   const ofSource = source().notes.map((note) =>
     /^Backup /.test(note) ? h("p.quiet", {}, note) : notice(note, "warning"),
@@ -74,28 +85,20 @@ export function showScan(progress, scan, refresh, more = []) {
   progress.show(scan, scanSummary(scan), [control], [deniedNotice(scan.denied), ...ofSource, ...more]);
 }
 
-// Follows a deletion or a restore to its end, with a button that stops it.
-export async function followChange(progress, job, summary) {
+export const problemNotices = (job) => (job.problems ?? []).map((line) => notice(line, "warning"));
+
+// Follows a job to its end, with a button that stops it. When `signal` aborts, the result is null.
+export async function followJob(route, progress, job, summary, signal) {
   let stop = false;
-  for (;;) {
-    const problems = (job.problems ?? []).map((line) => notice(line, "warning"));
-    progress.show(
-      job,
-      summary(job),
-      job.state === "running"
-        ? [
-            button(
-              "Stop",
-              () => {
-                stop = true;
-              },
-              ".link",
-            ),
-          ]
-        : [],
-      problems,
-    );
-    if (job.state !== "running") return job;
-    job = await api("change/status", { id: job.id, stop });
+  const onStop = () => {
+    stop = true;
+  };
+  for (; !signal?.aborted; job = await api(route, { id: job.id, stop })) {
+    const isRunning = job.state === "running";
+    progress.show(job, summary(job), isRunning ? [progress.stopButton(job, onStop)] : [], problemNotices(job));
+    if (!isRunning) return job;
   }
+  return null;
 }
+
+export const followChange = (progress, job, summary) => followJob("change/status", progress, job, summary);

@@ -3,7 +3,7 @@ import { api, destination, link, source } from "./api.js";
 import { button, dialog, fill, h, notice, select, toast } from "./dom.js";
 import { badge, count, keyText, plural, size } from "./format.js";
 import { keyTable, previewDialog } from "./preview.js";
-import { followChange, progressLine, share } from "./progress.js";
+import { followChange, followJob, problemNotices, progressLine, share } from "./progress.js";
 
 const PIECE_BYTES = 384 << 10; // in base64, half of the default body limit of nginx
 const DOWNLOAD_START_MS = 60000;
@@ -14,27 +14,20 @@ const databaseInput = (attributes) => h("input", { type: "number", min: 0, max: 
 const discard = (job) =>
   api("transfer/discard", { id: job.id }).catch((error) => toast(`A temporary file was kept. ${error.message}`));
 
-// Shows a transfer until it ends. When `signal` aborts, the result is null.
-async function follow(job, signal, show) {
-  for (; !signal.aborted; job = await api("transfer/status", { id: job.id })) {
-    show(job);
-    if (job.state !== "running") return job;
-  }
-  return null;
-}
+const follow = (progress, job, summary, signal) => followJob("transfer/status", progress, job, summary, signal);
 
 function exportSummary(job) {
   if (job.state === "running") return `Exporting: ${share(job)} of ${plural(job.total, "key")}.`;
+  if (job.state === "stopped") return "There is no file.";
   if (job.state !== "complete") return "The export failed, so there is no file.";
   return `${count(job.exported)} of ${plural(job.total, "key")} exported, ${size(job.size_bytes)}.`;
 }
 
 async function followExport(progress, started, signal) {
-  const warnings = (job) => job.problems.map((line) => notice(line, "warning"));
-  const job = await follow(started, signal, (each) => progress.show(each, exportSummary(each), [], warnings(each)));
+  const job = await follow(progress, started, exportSummary, signal);
   if (job?.state !== "complete") return discard(started);
   const anchor = h("a", { href: link("download", { export: job.id }), download: true }, "Download again");
-  progress.show(job, exportSummary(job), [anchor], warnings(job));
+  progress.show(job, exportSummary(job), [anchor], problemNotices(job));
   anchor.click();
   signal.addEventListener("abort", () => setTimeout(discard, DOWNLOAD_START_MS, job));
 }
@@ -86,8 +79,11 @@ async function upload(file, signal, progress) {
   return id;
 }
 
+const hasTtls = (preview) => preview.expiring + preview.with_expired_fields + preview.with_expiring_fields > 0;
+
 function previewSummary(job) {
   if (job.state === "running") return `Checking the file: ${share(job)}.`;
+  if (job.state === "stopped") return "Nothing was written.";
   if (job.state !== "complete") return "The file cannot be imported. Nothing was written.";
   if (!job.keys) return "The file has no keys.";
   const [first, ...others] = job.databases;
@@ -95,9 +91,22 @@ function previewSummary(job) {
   return `${plural(job.keys, "key")} for ${place}. ${job.existing ? `${plural(job.existing, "exists", "exist")} already.` : ""}`;
 }
 
-function importSummary(job) {
+// What the hashes of a previewed file lose with a TTL mode. The expiry times of fields are never shifted.
+function fieldWarnings(preview, mode) {
+  const { with_expired_fields: expired, with_expiring_fields: expiring } = preview;
+  const lines = [
+    expired > 0 &&
+      `${plural(expired, "hash", "hashes")} will lose fields that have expired since the file was made. ` +
+        "To keep them, choose to remove all TTLs.",
+    preview.lacks_field_ttls &&
+      `This server has no TTLs for hash fields: the fields of ${plural(expiring, "hash", "hashes")} will no longer expire.`,
+  ];
+  return mode === "drop-all" ? [] : lines.filter(Boolean).map((line) => notice(line, "warning"));
+}
+
+function importSummary(job, preview) {
   const others = [
-    [job.identical, "already present"],
+    [job.identical, hasTtls(preview) ? "already present (the TTL is kept as it is)" : "already present"],
     [job.skipped, "skipped"],
     [job.expired, "expired"],
     [job.rejected, "failed"],
@@ -120,6 +129,7 @@ export function importKeys(done) {
 
   function showChoices(job) {
     const replace = h("input", { type: "checkbox", name: "replace" });
+    const warnings = h("div.stack", {}, fieldWarnings(job, "shift"));
     const ttl = select(
       "TTLs",
       [
@@ -128,8 +138,10 @@ export function importKeys(done) {
           "keep",
           `Keep the expiry times${job.expired ? ` (${plural(job.expired, "key has", "keys have")} expired)` : ""}`,
         ],
+        ["drop-all", "Remove all TTLs, of keys and of hash fields"],
       ],
       "shift",
+      (mode) => fill(warnings, fieldWarnings(job, mode)),
     );
     replace.onchange = () => {
       const overwritten = replace.checked ? `, overwriting ${count(job.existing)}` : "";
@@ -141,7 +153,8 @@ export function importKeys(done) {
       details,
       job.existing > 0 &&
         h("label.bar", {}, replace, `Overwrite the ${plural(job.existing, "key that exists", "keys that exist")}`),
-      job.expiring > 0 && field("TTLs", ttl),
+      hasTtls(job) && field("TTLs", ttl),
+      warnings,
       keyTable(job.rows, job.keys, ["Status", (row) => (row.exists ? badge("exists", 35) : "new")]),
     );
     choices = () => ({ replace: replace.checked, ttl: ttl.value });
@@ -160,7 +173,7 @@ export function importKeys(done) {
       if (!into.validity.valid) throw new Error("A database is a whole number, from 0.");
       signal.throwIfAborted();
       const job = await startJob("change/preview-import", { id, db: into.value ? Number(into.value) : null }, signal);
-      const ended = await follow(job, signal, (each) => progress.show(each, previewSummary(each)));
+      const ended = await follow(progress, job, previewSummary, signal);
       if (ended?.state !== "complete" || !ended.keys) return;
       showChoices((preview = ended));
       modal.confirm.disabled = false;
@@ -174,7 +187,7 @@ export function importKeys(done) {
     fill(details);
     inputs.hidden = modal.confirm.hidden = true;
     modal.cancel.focus();
-    await followChange(progress, job, importSummary);
+    await followChange(progress, job, (each) => importSummary(each, preview));
     done();
     return false;
   };
@@ -186,7 +199,7 @@ export function importKeys(done) {
   });
 }
 
-function duplicateKey(key, db, onDone) {
+function duplicateKey({ key, db }, type, onDone) {
   const name = h("input.mono", {
     value: `${key}-copy`,
     required: true,
@@ -200,7 +213,7 @@ function duplicateKey(key, db, onDone) {
   showPlace();
   const submit = async () => {
     const to = name.value;
-    const { problems } = await api("change/duplicate", { key, db, to, to_db: Number(into.value) });
+    const { problems } = await api("change/duplicate", { key, db, type, to, to_db: Number(into.value) });
     toast(`Created ${to.slice(0, 100)}.`);
     if (problems.length) dialog("The copy differs", [problems.map((line) => notice(line, "warning"))]);
     onDone?.();
@@ -219,7 +232,7 @@ function duplicateKey(key, db, onDone) {
 }
 
 // The buttons for one opened key. `onDone` is called after a key was created.
-export const transferButtons = (key, db, onDone) => [
+export const transferButtons = ({ key, db }, type, onDone) => [
   button("Export", () => exportKeys({ db, selected: [{ key, db }] })),
-  ...(source().writable ? [button("Duplicate", () => duplicateKey(key, db, onDone))] : []),
+  ...(source().writable ? [button("Duplicate", () => duplicateKey({ key, db }, type, onDone))] : []),
 ];

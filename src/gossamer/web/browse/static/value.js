@@ -4,7 +4,7 @@ import { deleteKey, editElement, renameKey, setTtl } from "./changes.js";
 import { chart } from "./chart.js";
 import { collectionView, ttlView } from "./collections.js";
 import { button, empty, fill, h, notice, properties, refill, table, toast } from "./dom.js";
-import { count, keyText, size, time, typeBadge } from "./format.js";
+import { count, keyText, plural, size, time, typeBadge } from "./format.js";
 import { age, autoRefresh } from "./freshness.js";
 import { globLiteral } from "./pattern.js";
 import { transferButtons } from "./transfer.js";
@@ -142,7 +142,7 @@ function head({ target }, value) {
     value.length === null || !exists
       ? null
       : value.type === "string"
-        ? ["Length", `${count(value.length)} bytes`]
+        ? ["Length", plural(value.length, "byte")]
         : ["Elements", count(value.length)];
   return [
     h(
@@ -186,7 +186,7 @@ function actions(view, value) {
     navigator.clipboard && button("Copy name", copy),
     value.type === "string" &&
       h("a.button", { href: link("download", target), download: fileName(target.key) }, "Download"),
-    exists && transferButtons(target.key, target.db, view.onChange),
+    exists && transferButtons(target, value.type, view.onChange),
     state.overview.backup &&
       h("a.button", { href: comparison, title: "Compare the backup with the live system" }, "Compare"),
     exists &&
@@ -301,7 +301,7 @@ function seriesView(view, value, details) {
   };
   return [
     chart(value.samples),
-    view.pager(value.next, `${count(rows.length)} samples`, ["Newer", "Older"]),
+    view.pager(value.next, plural(rows.length, "sample"), ["Newer", "Older"]),
     details,
     h(
       "details",
