@@ -121,7 +121,7 @@ def test_exactly_the_selected_keys_are_changed(tab, live):
     tab.click(".selection button", "Set TTL")
     tab.type("dialog input", "2h")
     tab.wait("dialog", f"3 selected keys, in database 0 of 127.0.0.1:{live.port}")
-    confirm(tab, "Change 3 keys", "3 of 3 keys changed")
+    confirm(tab, "Set the TTL of 3 keys", "3 of 3 keys changed")
     assert [key for key in live.keys() if live.call("TTL", key) > 0] == ["b", "d", "e"]
     tab.wait(f"{tab.row('e')} .ttl", "h")
 
@@ -234,3 +234,55 @@ def test_a_scan_leaves_the_idle_times(live):
     live.call("SET", "model", 1)
     live.call("RESTORE", "idle", 0, live.call("DUMP", "model"), "IDLETIME", 5000)
     assert live.page.names(search="idle") == ["idle"] and live.call("OBJECT", "IDLETIME", "idle") >= 5000
+
+
+def test_ttls_are_removed_only_by_the_button_that_says_so(tab, live):
+    live.call("SET", "a", 1, "EX", 5000)
+    tab.listed(live.page)
+    tab.mouse(f"{tab.row('a')} .check")
+    tab.click(".selection button", "Set TTL")
+    tab.wait("dialog button", "Remove the TTL of 1 key")
+    tab.type("dialog input", " ")
+    tab.browser.press("Enter")
+    tab.key("Enter", CONTROL)
+    tab.type("dialog input", "9h")
+    tab.wait("dialog button", "Set the TTL of 1 key")
+    assert 0 < live.call("TTL", "a") <= 5000
+    tab.browser.press("Enter")
+    tab.wait("dialog [data-state=complete]", "1 of 1 key changed")
+    assert live.call("TTL", "a") > 5000
+    tab.listed(live.page)
+    tab.mouse(f"{tab.row('a')} .check")
+    tab.click(".selection button", "Set TTL")
+    confirm(tab, "Remove the TTL of 1 key", "1 of 1 key changed")
+    assert live.call("TTL", "a") == -1
+
+
+@pytest.mark.parametrize("action", ["Delete", "Set TTL", "Export"])
+def test_a_selection_does_not_outlast_a_filter_that_was_just_typed(tab, live, action):
+    live.store("f:old", "f:new", "top")
+    tab.listed(live.page)
+    tab.mouse("[role=treeitem][aria-expanded] .check")
+    tab.browser.read(
+        "{ const e = document.querySelector('.search'); e.value = 'old'; e.dispatchEvent(new Event('input'));"
+        f" {tab.element('.selection button', action)}.click(); }}"
+    )
+    assert tab.browser.read("document.querySelector('dialog') === null")
+    tab.wait(tab.row("f:old"))
+    tab.wait_gone(".selection")
+    assert live.keys() == ["f:new", "f:old", "top"]
+
+
+def test_the_controls_take_one_row_and_a_filter_stays_visible(tab, live):
+    live.store("a")
+    live.call("COPY", "a", "a", "DB", 1)
+    height = "document.querySelector('[role=search]').offsetHeight"
+    tab.listed(live.page, db=1)
+    tab.wait("select", "Database 1")
+    assert tab.browser.read(height) < 50 and "db 1" not in tab.text("#keys")
+    tab.browser.look_like(390, 760, "light")
+    tab.wait("select", "Database 1")
+    tab.listed(live.page)
+    assert tab.browser.read(height) < 50 and "db 1" in tab.text("#keys")
+    tab.mouse("button", "Options")
+    tab.wait("button", "Delete matching")

@@ -22,13 +22,19 @@ export const deleteKeys = (filter, done) =>
 
 export function setTtls(filter, done) {
   const ttl = h("input.mono", { placeholder: "none", autocomplete: "off", autocapitalize: "off" });
+  const removes = () => !ttl.value.trim();
+  ttl.addEventListener("keydown", (event) => {
+    if (event.key !== "Enter" || !removes()) return;
+    event.preventDefault();
+    event.stopPropagation(); // the dialog submits on Ctrl+Enter
+  });
   previewDialog(filter, {
     title: "Set the TTL",
     verb: "Set the TTL of",
-    action: (keys) => `Change ${keys}`,
+    action: (keys) => `${removes() ? "Remove" : "Set"} the TTL of ${keys}`,
     fields: [
       h("label.field", {}, "Expires in", ttl),
-      h("p.quiet", {}, "For example 90s, 30m, 12h or 7d. Leave it empty to remove the TTL."),
+      h("p.quiet", {}, "For example 90s, 30m, 12h or 7d. To remove the TTL, leave it empty and use the button."),
     ],
     isChange: true,
     start: (preview) => api("change/ttl-previewed", { ...preview, ttl_ms: parseDuration(ttl.value) }),

@@ -90,6 +90,7 @@ export function channelsView(main, signal) {
       ),
     );
   }
+  messages.id = "messages";
   messages.classList.add("card", "log");
   main.append(status, problems, messages);
 
@@ -103,7 +104,7 @@ export function channelsView(main, signal) {
       "tr",
       {},
       h("td.narrow.quiet", {}, `${time(at).slice(11)}.${String(at % 1000).padStart(3, "0")}`),
-      h("td.data", {}, channel),
+      h("td.data.channel", {}, h("div", {}, channel)),
       h("td.data", {}, cell.partial ? largeMessage(cell, channel, { id, number }) : cellView(cell, channel)),
     );
   }

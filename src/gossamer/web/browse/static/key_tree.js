@@ -1,5 +1,5 @@
 // The tree of folders and keys. Rows are reused between updates, so the focus stays while a scan adds keys.
-import { amended, go, parameter, state } from "./api.js";
+import { amended, database, go, parameter, state } from "./api.js";
 import { button, fill, h, toast } from "./dom.js";
 import { badge, count, keyText, size, typeBadge } from "./format.js";
 import { ttlText } from "./scan_age.js";
@@ -259,7 +259,7 @@ export function keyTree(refresh, selection, reopen) {
     // Shows the pages of the open folders. Returns true if it opened a folder, because that was the only entry.
     show(folders, { scan, folders: listings }, reorders) {
       const pages = new Map(folders.map((folder, index) => [folder.prefix, listings[index]]));
-      const built = build(root, 0, pages, scan.databases.length > 1);
+      const built = build(root, 0, pages, scan.databases.length > 1 && database() === null);
       // New keys must not move a row away from under the pointer.
       if (!reorders && scan.state === "running" && list.matches(":hover") && list.children.length > 1) return false;
       const { activeElement } = document,

@@ -62,7 +62,7 @@ export function keysView(main, signal) {
   const listed = () => ({ ...filter(), pattern: folder() && `${globLiteral(folder())}*` });
   const layoutOf = () => (parameter("sort") ? "list" : (parameter("layout") ?? ""));
   const freshness = scanAge("Auto-refresh of the list", signal, () => refresh(false, false, true));
-  const selection = keySelection(listed, () => tree.mark(), changedMany);
+  const selection = keySelection(listed, applySearch, () => tree.mark(), changedMany);
   const tree = keyTree(() => refresh(false, true), selection, reopen);
   const pane = h("section.card.padded", { id: "value", "aria-label": "Value", tabindex: -1 });
   const search = h("input.search.mono", {
@@ -103,13 +103,14 @@ export function keysView(main, signal) {
     (ttl) => go(amended({ ttl })),
   );
   const databases = databaseSelect(),
-    layout = h("span"),
+    layout = h("span.layout"),
     scope = h("span");
 
   function applySearch() {
     clearTimeout(search.timer);
-    if (!signal.aborted && search.value !== (parameter("match") ?? ""))
-      go(amended({ match: search.value, ...UNSCOPED }));
+    const isNew = !signal.aborted && search.value !== (parameter("match") ?? "");
+    if (isNew) go(amended({ match: search.value, ...UNSCOPED }));
+    return isNew;
   }
 
   let shownScan;
@@ -157,9 +158,10 @@ export function keysView(main, signal) {
     applySearch(); // text that was just typed is not in the URL yet
     return listed();
   }
+  const showOptions = ({ target }) => target.setAttribute("aria-expanded", target.ariaExpanded !== "true");
   main.append(
     h(
-      "form.bar",
+      "form.bar.key-filters",
       {
         role: "search",
         onsubmit: (event) => {
@@ -169,16 +171,21 @@ export function keysView(main, signal) {
       },
       scope,
       search,
+      button("Options", showOptions, ".options", { "aria-expanded": "false" }),
       types,
       ttls,
       databases,
       layout,
-      button("Export…", () => exportKeys(matching())),
-      source().writable && [
-        button("Import…", () => importKeys(changedMany)),
-        button("New key", () => newKey(database() ?? 0, folder(), changed)),
-        button("Delete matching…", () => deleteKeys(matching(), changedMany), ".danger"),
-      ],
+      h(
+        "div.bar.actions",
+        {},
+        button("Export…", () => exportKeys(matching())),
+        source().writable && [
+          button("Import…", () => importKeys(changedMany)),
+          button("New key", () => newKey(database() ?? 0, folder(), changed)),
+          button("Delete matching…", () => deleteKeys(matching(), changedMany), ".danger"),
+        ],
+      ),
     ),
     h("div.scan-status", {}, progress.element, freshness.element),
     h("div.panes", {}, tree.element, pane),

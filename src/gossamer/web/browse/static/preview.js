@@ -60,11 +60,14 @@ const matchesAll = (filter) =>
   !(groupText(filter) || filter.type || filter.ttl || filter.selected);
 
 // `start` gets the preview's id and count, and returns a job. `follow` shows that job in a progress line.
+// `action` names the button; it is called again when a field changes.
 export function previewDialog(filter, { title, verb, action, fields = [], isChange = false, start, follow }) {
   const progress = progressLine(),
     keys = h("div"),
-    inputs = h("div.stack", {}, fields);
+    inputs = h("div.stack", { oninput: () => nameAction() }, fields);
   let scan;
+  const isReady = () => scan?.state === "complete" && scan.keys > 0;
+  const nameAction = () => fill(modal.confirm, action(isReady() ? plural(scan.keys, "key") : "keys"));
   const submit = async () => {
     const job = await start({ id: scan.id, keys: scan.keys });
     fill(keys);
@@ -97,8 +100,8 @@ export function previewDialog(filter, { title, verb, action, fields = [], isChan
       scan = answer.scan;
       progress.show(scan, scanSummary(scan), [], [deniedNotice(scan.denied)]);
       fill(keys, keyTable(answer.rows, scan.keys, ["Memory", (row) => size(row.memory_bytes), ".wide-only"]));
-      if (scan.state === "complete" && scan.keys)
-        Object.assign(modal.confirm, { disabled: false, textContent: action(plural(scan.keys, "key")) });
+      modal.confirm.disabled = !isReady();
+      nameAction();
       return scan.state === "running";
     },
     (error) => progress.fail(error),

@@ -10,26 +10,27 @@ const SELECTED_MAX = 2000;
 export const idOf = (row) => ("key" in row ? `key ${row.db} ${row.key}` : `folder ${row.prefix}`);
 
 // `filter` returns the filter of the list, which also limits a folder. `onChange` is called when the selection has
-// changed, and `onDone` when data has.
-export function keySelection(filter, onChange, onDone) {
+// changed, and `onDone` when data has. `applyTyped` applies filter text that was just typed, and says if there was any.
+export function keySelection(filter, applyTyped, onChange, onDone) {
   const items = new Map();
   let folders = [];
   const summary = h("strong.grow", { role: "status" });
-  const chosen = () => ({ ...filter(), selected: [...items.values()] });
+  const act = (open) => {
+    if (!applyTyped()) return open({ ...filter(), selected: [...items.values()] }, finish);
+    clear();
+    toast("The filter has changed, so the selection was cleared.");
+  };
   const finish = () => {
     clear();
     onDone();
   };
-  const remove = () => items.size && source().writable && deleteKeys(chosen(), finish);
+  const remove = () => items.size && source().writable && act(deleteKeys);
   const element = h(
     "div.bar.selection",
     { role: "group", "aria-label": "Selection", hidden: true },
     summary,
-    button("Export…", () => exportKeys(chosen()), ".small"),
-    source().writable && [
-      button("Set TTL…", () => setTtls(chosen(), finish), ".small"),
-      button("Delete…", remove, ".small.danger"),
-    ],
+    button("Export…", () => act(exportKeys), ".small"),
+    source().writable && [button("Set TTL…", () => act(setTtls), ".small"), button("Delete…", remove, ".small.danger")],
     button("Clear", clear, ".small"),
   );
 
