@@ -10,6 +10,7 @@ from mypy_extensions import i64
 from gossamer.base.clock import Clock
 from gossamer.base.intrinsics import truncated
 from gossamer.base.rng import Random64
+from gossamer.system.signals import run_signal_handlers
 
 # A longer gap between two readings may mean that the wall clock was adjusted.
 SUSPECT_US: Final = 20_000
@@ -85,4 +86,5 @@ class SystemDelay:
         if delay_us < 0:
             delay_us = 1 if self.rng.below(-delay_us) == 0 else 0
         if delay_us > 0:
+            run_signal_handlers()  # sleep() runs them only for a signal that interrupts it
             clock.sleep(float(delay_us) / 1_000_000)

@@ -14,8 +14,8 @@ from gossamer.base.processes import (
     BackgroundTask,
 )
 from gossamer.server.process.file_lock import FileLock
-from gossamer.server.process.process import run_signal_handlers
 from gossamer.system.files import generation, open_file, replace, sync_data, sync_directory
+from gossamer.system.signals import run_signal_handlers
 
 if TYPE_CHECKING:
     import queue

@@ -27,6 +27,11 @@ def reset_inherited() -> None:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
 
 
+def run_signal_handlers() -> None:
+    """Run pending signal handlers from compiled code. Python runs them on entry to any interpreted function."""
+    signal.getsignal(signal.SIGINT)
+
+
 def nonblocking_pipe() -> tuple[int, int]:
     """The reading and the writing end of a pipe. On Windows they are sockets: it can wait for nothing else."""
     if sys.platform == "win32":

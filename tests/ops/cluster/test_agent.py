@@ -154,15 +154,14 @@ def test_pods_come_back_with_other_addresses_and_are_one_cluster_again() -> None
 
 @pytest.mark.peers
 def test_the_agent_stays_small(records: Records) -> None:
-    """It runs beside servers whose memory is paid for."""
+    """It runs beside servers whose memory is paid for. Mapped libraries are shared, and vary with the page cache."""
     with ClusterOfProcesses(["redis-server"], join=False) as nodes:
         records.set([node.port for node in nodes.nodes])
         agent = start_agent(records, "--shards", "3")
         try:
             wait_until(lambda: b"cluster_state:ok" in nodes.call(0, "CLUSTER", "INFO"), 60, "the cluster")
             status = Path(f"/proc/{agent.pid}/status").read_text()
-            resident_kb = int(status.partition("VmRSS:")[2].split()[0])
-            assert resident_kb < (40_000 if sys.version_info < (3, 14) else 45_000)  # a larger interpreter
+            assert int(status.partition("RssAnon:")[2].split()[0]) < 28_000  # kB
         finally:
             agent.terminate()
             assert agent.wait(60) == 0, "the first process of a container has to hear of its end"

@@ -163,11 +163,6 @@ class Signals(Endpoint):
         self.pipe.close()
 
 
-def run_signal_handlers() -> None:
-    """Run pending signal handlers from compiled code. Python runs them on entry to any interpreted function."""
-    signal.getsignal(signal.SIGINT)
-
-
 def ignore(number: int, frame: object) -> None:
     """Do nothing: the signal is delivered through the wakeup pipe."""
 
