@@ -286,3 +286,19 @@ def test_the_controls_take_one_row_and_a_filter_stays_visible(tab, live):
     assert tab.browser.read(height) < 50 and "db 1" in tab.text("#keys")
     tab.mouse("button", "Options")
     tab.wait("button", "Delete matching")
+
+
+def test_a_stem_is_a_folder_that_reveals_its_key_and_is_deleted_as_listed(tab, live):
+    inside = [f"celery-task-meta-{uuid.UUID(int=number << 100 | 5)}" for number in range(30)]
+    inside += ["celery-task-meta-index", "celery-task-meta-x:y"]
+    outside = ["celery", "celery-task", "session_1", "session_2"]
+    live.store(*inside, *outside)
+    tab.listed(live.page, key=inside[7], keydb=0)
+    tab.wait("[role=treeitem][aria-selected=true]", inside[7][-36:])
+    tab.click("[aria-expanded=true]", "celery-task-meta-32")
+    tab.wait_gone("[role=treeitem]", inside[7][-36:])
+    assert tab.browser.read("document.querySelectorAll('[role=treeitem]').length") == 1 + len(outside)
+    tab.click("[aria-expanded] .check")
+    tab.click(".selection button", "Delete")
+    confirm(tab, "Delete 32 keys", "32 of 32 keys deleted")
+    assert live.keys() == outside

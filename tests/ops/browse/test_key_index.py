@@ -2,6 +2,8 @@
 
 import random
 
+import pytest
+
 from gossamer.ops.browse import key_index
 from gossamer.ops.browse.key_index import KeyIndex, KeyRow
 
@@ -53,3 +55,28 @@ def test_an_order_covers_all_keys_of_a_prefix_and_follows_changes():
     index.remove(0, b"a:3")
     index.add([KeyRow(b"a:0", 0, "string", -1, 30)])
     assert names("largest", 1) == b"a:1 a:b:2"
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_with_stems_each_key_is_in_the_tree_once_and_counted(seed, monkeypatch):
+    def listed(prefix):
+        direct, keys, start = index.direct_stems(prefix, stems), [], b""
+        while folders := index.subfolders(prefix, start, 3, direct):
+            for folder in folders[:2]:
+                assert folder.keys == len(inside := listed(folder.prefix))
+                keys += inside
+            start = folders[2].prefix if len(folders) > 2 else b"\xff"
+        first = (b"", 0)
+        while rows := index.direct_rows(prefix, first, 4, direct):
+            assert not any(row.key.startswith(tuple(direct)) for row in rows)
+            keys += [row[:2] for row in rows]
+            first = (rows[-1].key, rows[-1].db + 1)
+        return keys
+
+    monkeypatch.setattr(key_index, "LARGE_FOLDER_KEYS", 5)
+    rng, index = random.Random(seed), KeyIndex(b":")
+    names = list({(bytes(rng.choices(b"ab-:1", k=rng.randrange(6))), rng.randrange(2)) for _ in range(400)})
+    stems = [b"", b"a:", *(bytes(rng.choices(b"ab-:", k=rng.randrange(3))) + b"-" for _ in range(8))]
+    for first, end in ((0, 150), (150, len(names))):
+        index.add([KeyRow(*name, "string", -1, 1) for name in names[first:end]])
+        assert sorted(listed(b"")) == sorted(names[:end])

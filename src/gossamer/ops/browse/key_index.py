@@ -1,6 +1,7 @@
 """The keys that a scan has found, in a temporary file, so that memory does not grow with their number.
 
-Keys are shown as a tree: a folder is a key prefix that ends with the separator, such as `user:`.
+Keys are shown as a tree: a folder is a key prefix that ends with the separator, such as `user:`, or a stem that
+the caller names, such as `session_`. A folder holds every key with its prefix.
 SQLite removes duplicates and keeps the keys in order. The primary key starts with the depth (the number of separators
 in the key), so the keys directly in a folder are one range, and its subfolders are found by one seek each. The totals
 of large folders are kept up to date in memory; those of small ones are summed when they are shown.
@@ -10,7 +11,8 @@ from __future__ import annotations
 
 import heapq
 import threading
-from collections.abc import Iterator, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -21,6 +23,7 @@ CACHE_KIB: Final = 48 << 10
 DEPTH_MAX: Final = 16  # deeper keys are listed in their folder at this depth
 LARGE_FOLDER_KEYS: Final = 500
 LARGE_FOLDERS_MAX: Final = 20_000
+LARGE_STEMS_MAX: Final = 100
 DATABASES_MAX: Final = 1 << 16
 QUERY_KEYS: Final = 500
 COLUMNS: Final = "key, db, type, expire_at_ms, memory_bytes"
@@ -65,6 +68,7 @@ class KeyIndex:
         self.depths: set[int] = set()
         # The key count and bytes of each large folder. The parent of a listed folder is listed too.
         self.totals: dict[bytes, list[int]] = {b"": [0, 0]}
+        self.large_stems: tuple[bytes, ...] = ()  # these are in `totals` too
 
     def depth_of(self, key: bytes) -> int:
         return min(key.count(self.separator), DEPTH_MAX)
@@ -101,6 +105,10 @@ class KeyIndex:
                 self.count(key, -1, -size)
 
     def count(self, key: bytes, keys: int, memory_bytes: int) -> None:
+        if key.startswith(self.large_stems):
+            for stem in filter(key.startswith, self.large_stems):
+                self.totals[stem][0] += keys
+                self.totals[stem][1] += memory_bytes
         end = 0
         while (total := self.totals.get(key[:end])) is not None:
             total[0] += keys
@@ -133,22 +141,56 @@ class KeyIndex:
                 ]
                 total = [sum(each[0] for each in sums), int(sum(each[1] for each in sums))]
                 parent = prefix[: prefix.rfind(self.separator, 0, len(prefix) - 1) + 1]
-                is_large = total[0] >= LARGE_FOLDER_KEYS and prefix.endswith(self.separator)
-                if is_large and parent in self.totals and len(self.totals) < LARGE_FOLDERS_MAX:
-                    self.totals[prefix] = total
+                if total[0] >= LARGE_FOLDER_KEYS and len(self.totals) < LARGE_FOLDERS_MAX:
+                    if prefix.endswith(self.separator):
+                        if parent in self.totals:
+                            self.totals[prefix] = total
+                    elif len(self.large_stems) < LARGE_STEMS_MAX:
+                        self.totals[prefix] = total
+                        self.large_stems += (prefix,)
             return Folder(prefix, *total)
 
-    def subfolders(self, prefix: bytes, start: bytes, limit: int) -> list[Folder]:
-        """The first folders directly in `prefix`, from `start` on."""
+    def direct_stems(self, prefix: bytes, stems: Iterable[bytes]) -> list[bytes]:
+        """Those of the stems that are folders directly in `prefix`, in order."""
+        found: list[bytes] = []
+        for stem in sorted(each for each in stems if each.startswith(prefix) and each != prefix):
+            if self.separator not in stem[len(prefix) :] and not (found and stem.startswith(found[-1])):
+                found.append(stem)
+        return found
+
+    def subfolders(
+        self, prefix: bytes, start: bytes, limit: int, stems: Sequence[bytes] = ()
+    ) -> list[Folder]:
+        """The first folders directly in `prefix`, from `start` on. `stems` are its `direct_stems`."""
         found: list[Folder] = []
         depths = self.depths_from(self.depth_of(prefix) + 1)
         position: bytes | None = start
         while position is not None and len(found) < limit:
             firsts = [self.select("key", each, prefix, position, "ORDER BY key LIMIT 1") for each in depths]
-            if (key := min((rows[0][0] for rows in firsts if rows), default=None)) is None:
+            keys: list[bytes] = [rows[0][0] for rows in firsts if rows]
+            candidates = [key[: key.index(self.separator, len(prefix)) + 1] for key in keys]
+            following = bisect_left(stems, position)
+            if (name := min([*candidates, *stems[following : following + 1]], default=None)) is None:
                 break
-            found.append(self.folder(key[: key.index(self.separator, len(prefix)) + 1]))
-            position = end_of(found[-1].prefix)
+            if (folder := self.folder(name)).keys:
+                found.append(folder)
+            position = end_of(name)
+        return found
+
+    def direct_rows(
+        self, prefix: bytes, start: tuple[bytes, int], limit: int, stems: Sequence[bytes]
+    ) -> list[KeyRow]:
+        """Up to `limit` keys of a folder that are in none of its subfolders or `direct_stems`."""
+        found: list[KeyRow] = []
+        while rows := self.rows(prefix, start, limit - len(found), False):
+            for row in rows:
+                preceding = bisect_right(stems, row.key)
+                if preceding and row.key.startswith(stem := stems[preceding - 1]):
+                    start = (end_of(stem) or b"", 0)  # a stem ends with punctuation, so it has an end
+                    break
+                found.append(row)
+            else:
+                break
         return found
 
     def rows(self, prefix: bytes, start: tuple[bytes, int], limit: int, recursive: bool) -> list[KeyRow]:

@@ -23,6 +23,7 @@ from gossamer.resp.pipelines import key_requests
 from gossamer.resp.reply_reader import ErrorReply
 
 PAGE_ROWS: Final = 100
+STEM_KEYS_MIN: Final = 10  # to become a folder
 REBUILD_BATCH: Final = 5000
 NAME_MAX_BYTES: Final = 16 << 10  # a longer key does not fit into a URL
 RENEWAL_FACTOR: Final = 10
@@ -186,8 +187,10 @@ class KeyScan(Job):
         """
         in_keys, name, db_index = start
         entries: list[tuple[list[Any], Document]] = []
+        with self.index.lock:
+            stems = [] if is_flat else self.index.direct_stems(prefix, self.report.stems(STEM_KEYS_MIN))
         if not (in_keys or is_flat):
-            for folder in self.index.subfolders(prefix, name, limit + 1):
+            for folder in self.index.subfolders(prefix, name, limit + 1, stems):
                 only = self.index.rows(folder.prefix, (b"", 0), 1, True) if folder.keys == 1 else []
                 document = {
                     **folder._asdict(),
@@ -196,7 +199,12 @@ class KeyScan(Job):
                 }
                 entries.append(([False, folder.prefix, 0], self.row_document(only[0]) if only else document))
         first = (name, db_index) if in_keys else (b"", 0)
-        for row in self.index.rows(prefix, first, limit + 1 - len(entries), is_flat):
+        left = limit + 1 - len(entries)
+        for row in (
+            self.index.rows(prefix, first, left, True)
+            if is_flat
+            else self.index.direct_rows(prefix, first, left, stems)
+        ):
             entries.append(([True, row.key, row.db], self.row_document(row)))
         following = entries[limit][0] if len(entries) > limit else None
         return {

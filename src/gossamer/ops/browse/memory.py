@@ -80,6 +80,14 @@ class MemoryReport:
         self.types: dict[str, list[int]] = {}
         self.largest: list[tuple[int, KeyRow]] = []
 
+    def stems(self, keys_min: int) -> list[bytes]:
+        """The stems that have so many keys, without their final *."""
+        return [
+            prefix[:-1]
+            for prefix, tally in self.summary.prefixes.items()
+            if tally.keys >= keys_min and has_stem(prefix, self.summary.classes)
+        ]
+
     def add(self, rows: Sequence[KeyRow]) -> None:
         stats, attributes = KeyStats(), KeyAttributes()
         for row in rows:

@@ -20,13 +20,14 @@ from gossamer.ops.browse.elements import LENGTH_COMMANDS
 from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.key_scan import PAGE_ROWS, key_document
 from gossamer.ops.browse.name_search import NameSearch
+from gossamer.ops.browse.problems import problem_lines
 from gossamer.ops.browse.source import DataSource, Key, SourceRouter, checked, info_if_allowed
 from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
 from gossamer.ops.browse.transactions import Commands, Transaction
 from gossamer.ops.browse.versions import key_versions, lengths_of, query, small_sizes
 from gossamer.ops.browse.walk import KeyWalk
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.data.dataset import TIME_MAX_MS, KeyTally, Name, label, loss_lines
+from gossamer.ops.data.dataset import TIME_MAX_MS, KeyTally, Name, label
 from gossamer.ops.data.digest import digest_of, same_value
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import TemporaryDatabase
@@ -327,10 +328,7 @@ class Restore(Job):
                     self.done += len(names)
                     self.pause(self.live.scan_delay_s(4 * len(names)))
         finally:
-            self.problems = [
-                line.replace(LOST_EXISTING, KEPT)
-                for line in (*loss_lines(self.tally.losses), *loss_lines(self.tally.notes))
-            ]
+            self.problems = problem_lines(self.tally, KEPT)
             self.on_end()
 
     def copy_ttls(

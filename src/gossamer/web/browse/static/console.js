@@ -1,7 +1,7 @@
 // The Console view: a prompt with completion, help and history, and the replies. Search results become tables.
 import { amended, api, database, link, parameter, source, state } from "./api.js";
 import { button, empty, fill, h, notice, table } from "./dom.js";
-import { count } from "./format.js";
+import { count, plural } from "./format.js";
 
 const EXCHANGES_MAX = 100,
   SUGGESTIONS_MAX = 8,
@@ -37,7 +37,7 @@ function resultTable({ total, columns, rows, has_keys: hasKeys }, db) {
     ),
   );
   return [
-    h("p.quiet", {}, hasKeys ? `${count(rows.length)} of ${total} results` : `${count(rows.length)} rows`),
+    h("p.quiet", {}, hasKeys ? `${count(rows.length)} of ${total} results` : plural(rows.length, "row")),
     rows.length > 0 &&
       table(
         "Results",

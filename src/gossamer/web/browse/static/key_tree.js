@@ -48,8 +48,10 @@ export function keyTree(refresh, selection, reopen) {
     rows = new Map(),
     selectedId = null,
     anchor = null,
+    revealedKey,
     revealsSelected = false;
 
+  const holdsRevealed = (row) => revealsSelected && "prefix" in row && revealedKey?.startsWith(row.prefix);
   const firstPage = (prefix) => ({ prefix, limit: PAGE_ROWS });
 
   function toggle(prefix) {
@@ -244,6 +246,7 @@ export function keyTree(refresh, selection, reopen) {
         prefix += part + state.overview.separator;
         open.set(prefix, firstPage(prefix));
       }
+      revealedKey = key;
       revealsSelected = !parameter("sort");
       element.scrollTop = 0;
       byName.update();
@@ -256,7 +259,8 @@ export function keyTree(refresh, selection, reopen) {
       markSelected();
     },
 
-    // Shows the pages of the open folders. Returns true if it opened a folder, because that was the only entry.
+    // Shows the pages of the open folders. Returns true if it opened a folder, because that was the only entry, or
+    // because it is a stem that holds the key to reveal.
     show(folders, { scan, folders: listings }, reorders) {
       const pages = new Map(folders.map((folder, index) => [folder.prefix, listings[index]]));
       const built = build(root, 0, pages, scan.databases.length > 1 && database() === null);
@@ -286,7 +290,8 @@ export function keyTree(refresh, selection, reopen) {
         revealsSelected = false;
       }
       const only = listings
-        .map((page) => page.rows.length === 1 && page.rows[0].prefix)
+        .flatMap((page) => page.rows.filter((row) => page.rows.length === 1 || holdsRevealed(row)))
+        .map((row) => row.prefix)
         .find((prefix) => prefix && !open.has(prefix) && !closed.has(prefix));
       if (!only || open.size >= OPEN_MAX) return false;
       open.set(only, firstPage(only));
