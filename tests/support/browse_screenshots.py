@@ -126,6 +126,9 @@ def scenarios(tab, page, client):
     tab.wait(".in-backup")
     yield "recovery"
     tab.open(page, "keys", match="cache:page:*")
+    tab.wait("[data-state=complete]")
+    if tab.browser.read(f"!!{tab.element('button', 'Options')}"):
+        tab.click("button", "Options")
     tab.click("button", "Delete matching")
     tab.wait("dialog button", "Delete 1")
     yield "delete"

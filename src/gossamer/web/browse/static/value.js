@@ -190,14 +190,11 @@ function actions(view, value) {
     state.overview.backup &&
       h("a.button", { href: comparison, title: "Compare the backup with the live system" }, "Compare"),
     exists &&
-      source().writable &&
-      h(
-        "div.bar.trailing",
-        {},
+      source().writable && [
         button("Set TTL", () => setTtl(target, value, view.changed)),
         button("Rename", () => renameKey(target, value, leave)),
         button("Delete", () => deleteKey(target, value, () => leave(null)), ".danger"),
-      ),
+      ],
   ];
 }
 
