@@ -143,6 +143,7 @@ def tab(browser):
     yield Tab(browser)
     assert browser.read("document.images.length") == 0
     assert [each for each in browser.messages if not re.search("status of (409|428)", each)] == []
+    browser.read("try { sessionStorage.clear() } catch {}")  # as in a new tab
     browser.open("about:blank")
 
 

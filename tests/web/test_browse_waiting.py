@@ -45,6 +45,7 @@ def tab(browser):
     browser.messages.clear()
     yield Tab(browser)
     assert [each for each in browser.messages if "Failed to load resource" not in each] == []
+    browser.read("try { sessionStorage.clear() } catch {}")  # as in a new tab
     browser.open("about:blank")
 
 

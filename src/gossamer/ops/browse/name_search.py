@@ -44,7 +44,7 @@ class NameSearch:
         unquoted = GLOB_ESCAPE.sub(b"", typed)
         if b"\\" not in unquoted:
             glob = pattern_of(text)
-            self.globs.add(glob if WILDCARD.search(unquoted) else margin + glob + margin)
+            self.globs.add(b"*" + glob + b"*" if finds_parts and not WILDCARD.search(unquoted) else glob)
         if not margin and not re.search(rb"[\[\\]", typed):
             self.globs = {typed}  # such a pattern matches its own text
         if len(typed) > 1 and typed[0] == typed[-1] == ord('"'):
