@@ -97,13 +97,14 @@ def test_the_monotonic_clock_ignores_wall_clock_steps(step_us: int) -> None:
 
 
 def test_a_pause_between_reading_the_two_clocks_is_no_step(monkeypatch: pytest.MonkeyPatch) -> None:
-    def slow_at_first(clock_id: int) -> float:
+    def slow_at_first(*arguments: int) -> float:
         if pauses_s:
             time.sleep(pauses_s.pop())
-        return clock_gettime(clock_id)
+        return read(*arguments)
 
-    clock, clock_gettime, pauses_s = SystemClock(), time.clock_gettime, [0.05, 0.05]
-    monkeypatch.setattr(time, "clock_gettime", slow_at_first)
+    name = "clock_gettime" if hasattr(time, "clock_gettime") else "perf_counter"
+    clock, read, pauses_s = SystemClock(), getattr(time, name), [0.05, 0.05]
+    monkeypatch.setattr(time, name, slow_at_first)
     clock.corrected_us()
     assert not pauses_s and clock.steps_us == 0
 
