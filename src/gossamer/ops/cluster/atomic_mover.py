@@ -10,17 +10,18 @@ from collections.abc import Sequence
 from typing import Final
 
 from gossamer.ops.cluster.plan import MigrationOptions
-from gossamer.ops.cluster.view import ClusterView, Member, ranges_of
+from gossamer.ops.cluster.view import ClusterView, Member, ranges_of, slots_of
 from gossamer.ops.common.client import pairs, text_of
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.session import Session, Stop
-from gossamer.ops.common.waiting import attempts
+from gossamer.ops.common.waiting import attempts, wait_for
 
 POLL_S: Final = 0.02
 REPORT_S: Final = 5.0
 ATTEMPTS: Final = 3
+GOSSIP_S: Final = 15.0
 ENDED: Final = ("success", "failed", "cancelled")
-TRANSIENT: Final = ("cluster bus", "handover was aborted", "does not agree")
+TRANSIENT: Final = ("cluster bus", "handover was aborted", "does not agree", "has no node served")
 HANDOVER: Final = "slot handover"
 
 
@@ -86,6 +87,13 @@ def move_atomically(
         if attempt == ATTEMPTS or not any(part in reason for part in TRANSIENT):
             raise Stop(f"[ERR] {source} did not move its slots: {reason}")
         session.print_error(f"*** Retrying: {reason}")
+        wait_for(lambda: knows_owner(target, source, slots), GOSSIP_S)  # if not, the next attempt says so
+
+
+def knows_owner(member: Member, owner: Member, slots: Sequence[int]) -> bool:
+    """A node that has just joined may not know yet who serves the slots."""
+    member.read()
+    return any(node.node_id == owner.node_id and set(slots) <= set(slots_of(node)) for node in member.known)
 
 
 def jobs_of(member: Member) -> list[dict[str, object]]:
