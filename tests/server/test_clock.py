@@ -91,9 +91,10 @@ def test_the_monotonic_clock_ignores_wall_clock_steps(step_us: int) -> None:
     clock.start_offset_us -= step_us  # as if the wall clock had been behind by that much until now
     clock.last_us -= step_us
     begin_us = clock.last_us
-    assert 0 <= clock.wake_us() - begin_us < 60_000_000
+    assert 0 <= clock.wake_us() - begin_us < 10_000_000
+    assert abs(int(clock.steps_us) - step_us) < 1_000_000
     assert clock.wake_us() <= clock.wake_us()
-    assert abs(int(clock.unix_us()) - time.time() * 1_000_000) < 60_000_000
+    assert abs(int(clock.unix_us()) - time.time() * 1_000_000) < 10_000_000
 
 
 def test_a_pause_between_reading_the_two_clocks_is_no_step(monkeypatch: pytest.MonkeyPatch) -> None:
