@@ -22,6 +22,7 @@ from gossamer.ops.common.guard import Blocked
 UNWATCHED_S: Final = 4.0
 RUNNING_MAX: Final = 8  # of each kind of job that only reads; further ones are queued
 QUEUE_POLL_S: Final = 0.1
+STATUS_WAIT_S: Final = 0.2
 
 
 class Cancelled(Exception):
@@ -159,6 +160,19 @@ class Jobs(Generic[J]):
         if (job := self.find(lambda each: each.id == job_id)) is None:
             raise BrowseError("This result was replaced by newer ones; start it again.")
         return job
+
+    def poll(self, job_id: str, stops: bool) -> Document:
+        """The status of a job, after a short wait for its end."""
+        job = self.get(job_id)
+        if stops:
+            job.stopped.set()
+        job.ended.wait(STATUS_WAIT_S)
+        return job.status()
+
+    def discard(self, job_id: str) -> None:
+        """Drop a job, unless it is gone already."""
+        if job := self.find(lambda each: each.id == job_id):
+            self.drop(job)
 
     def drop(self, job: J) -> None:
         job.stopped.set()

@@ -61,13 +61,15 @@ def read_cell(key: Key, address: CellAddress) -> bytes:
     return data
 
 
+def page_at(data: bytes, offset: int) -> Document:
+    """A page of bytes that were read already. The first one has them decoded."""
+    page = bytes_page(data[offset:], offset, size_of(data)) if offset else whole_value(data, size_of(data))
+    return page | {"size": size_of(data)}
+
+
 def cell_page(key: Key, address: CellAddress, offset: int) -> Document:
     """A page of the cell. The pages end where the connection clips it."""
     data = read_cell(key, address)
-    page = bytes_page(data[offset:], offset, size_of(data)) if offset else whole_value(data, size_of(data))
+    page = page_at(data, offset)
     is_last = page["next"] is None or len(data) - int(page["next"]) < 4 * isinstance(data, Clipped)
-    return page | {
-        "size": size_of(data),
-        "checksum": version_of(data),
-        "next": None if is_last else page["next"],
-    }
+    return page | {"checksum": version_of(data), "next": None if is_last else page["next"]}

@@ -60,11 +60,7 @@ def claim(key: Key, given: Parameters) -> Document:
 
 
 def job_status(given: Parameters) -> Document:
-    job = given.workspace.changes.get(given.text("id"))
-    if given.flag("stop"):
-        job.stopped.set()
-    job.ended.wait(0.2)
-    return job.status()
+    return given.workspace.changes.poll(given.text("id"), given.flag("stop"))
 
 
 ROUTES: Final[dict[str, Route]] = {

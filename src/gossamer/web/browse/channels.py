@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.ops.browse.console import reconnect_if_closed
-from gossamer.ops.browse.text import Document, size_of
-from gossamer.ops.browse.values import bytes_page, whole_value
+from gossamer.ops.browse.text import Document
+from gossamer.ops.browse.whole_elements import page_at
 from gossamer.web.browse.parameters import Parameters, Route
 
 
@@ -21,15 +21,11 @@ def large_message(given: Parameters) -> bytes:
 
 
 def message(given: Parameters) -> Document:
-    data, offset = large_message(given), given.integer("offset")
-    page = bytes_page(data[offset:], offset, size_of(data)) if offset else whole_value(data, size_of(data))
-    return {**page, "size": size_of(data)}
+    return page_at(large_message(given), given.integer("offset"))
 
 
 def stop(given: Parameters) -> Document:
-    subscriptions = given.workspace.subscriptions
-    if subscription := subscriptions.find(lambda each: each.id == given.text("id")):
-        subscriptions.drop(subscription)
+    given.workspace.subscriptions.discard(given.text("id"))
     return {}
 
 

@@ -7,7 +7,6 @@ from typing import Final
 from gossamer.ops.browse.key_index import ORDERS
 from gossamer.ops.browse.key_scan import PAGE_ROWS, KeyScan
 from gossamer.ops.browse.text import BrowseError, Document, unescape
-from gossamer.web.browse import bulk, transfer
 from gossamer.web.browse.filters import filter_of
 from gossamer.web.browse.parameters import Parameters, Route
 
@@ -51,10 +50,4 @@ def memory(given: Parameters) -> Document:
     return {"scan": scan.status(), **scan.memory()}
 
 
-ROUTES: Final[dict[str, Route]] = {
-    "keys": list_keys,
-    "keys/stop": stop_scan,
-    "memory": memory,
-    **bulk.ROUTES,
-    **transfer.ROUTES,
-}
+ROUTES: Final[dict[str, Route]] = {"keys": list_keys, "keys/stop": stop_scan, "memory": memory}

@@ -29,9 +29,8 @@ from gossamer.ops.browse.values import string_chunks
 from gossamer.ops.browse.workspace import Workspace
 from gossamer.ops.common.guard import Blocked
 from gossamer.ops.monitor.feed import Feed, StatOptions
-from gossamer.web.browse import changes, channels, console, keys, recovery, values
+from gossamer.web.browse import bulk, changes, channels, console, keys, recovery, transfer, values
 from gossamer.web.browse.parameters import Parameters, Route
-from gossamer.web.browse.transfer import send_export
 from gossamer.web.monitor import THEME, MonitorRequest, Page, page_document
 from gossamer.web.serving import PageOptions, PageServer, hash_source
 
@@ -63,6 +62,8 @@ ROUTES: Final[dict[str, Route]] = {
     **keys.ROUTES,
     **values.ROUTES,
     **changes.ROUTES,
+    **bulk.ROUTES,
+    **transfer.ROUTES,
     **channels.ROUTES,
     **console.ROUTES,
     **recovery.ROUTES,
@@ -198,7 +199,7 @@ class BrowseRequest(MonitorRequest):
             raise BrowseError("Cross-origin requests are refused.")
         query = dict(parse_qsl(urlsplit(self.path).query, keep_blank_values=True))
         if "export" in query:
-            send_export(self, self.page.workspace, query["export"])
+            transfer.send_export(self, self.page.workspace, query["export"])
             return
         db_text = query.get("db", "0")
         is_number = db_text.isascii() and db_text.isdigit() and len(db_text) < 10

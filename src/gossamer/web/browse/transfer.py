@@ -21,7 +21,6 @@ from gossamer.web.serving import PageRequest
 
 PIECE_BYTES: Final = 1 << 18
 NAME_CHARACTERS: Final = 200
-STATUS_WAIT_S: Final = 0.2
 
 J = TypeVar("J", bound=Job)
 
@@ -33,18 +32,12 @@ def transfer(workspace: Workspace, job_id: str, kind: type[J]) -> J:
 
 
 def status(given: Parameters) -> Document:
-    job = given.workspace.transfers.get(given.text("id"))
-    if given.flag("stop"):
-        job.stopped.set()
-    job.ended.wait(STATUS_WAIT_S)
-    return job.status()
+    return given.workspace.transfers.poll(given.text("id"), given.flag("stop"))
 
 
 def discard(given: Parameters) -> Document:
     """Stop a transfer, and free its file."""
-    transfers = given.workspace.transfers
-    if job := transfers.find(lambda each: each.id == given.text("id")):
-        transfers.drop(job)
+    given.workspace.transfers.discard(given.text("id"))
     return {}
 
 

@@ -2,8 +2,8 @@
 import { api, source } from "./api.js";
 import { addElement, editElement, editShown, removeElement } from "./changes.js";
 import { button, h, segments, table } from "./dom.js";
-import { count, duration, plural } from "./format.js";
-import { countdown } from "./freshness.js";
+import { count, plural } from "./format.js";
+import { ttlText } from "./freshness.js";
 import { entryId, groupTable } from "./groups.js";
 import { cellView, inspect, preview } from "./viewer.js";
 
@@ -41,9 +41,6 @@ const ORDERS = {
 };
 const READ_ALONE = ["hash", "list", "array"];
 const FILTERS = { hash: "fields", set: "members", zset: "members", list: "elements" };
-
-export const ttlView = (ttlMs, readAt, parts) =>
-  source().frozen_ms ? duration(ttlMs, parts) : countdown(ttlMs, readAt, parts);
 
 function cells({ target, request, positions }, type, { name, values, omitted }) {
   const page = { ...request, position: positions.at(-1) };
@@ -91,7 +88,7 @@ export function collectionView(view, { type, rows, next, length, groups, readAt 
   const columns = [...COLUMNS[type], hasTtls && ["TTL", ".numeric"], writable && ["", ".narrow"]].filter(Boolean);
   const lines = rows.map((row, at) => [
     ...cells(view, type, row),
-    ...(hasTtls ? [row.ttl_ms ? ttlView(row.ttl_ms, readAt) : ""] : []),
+    ...(hasTtls ? [row.ttl_ms ? ttlText(row.ttl_ms, readAt) : ""] : []),
     writable && actions(view, type, type === "list" ? { ...row, neighbors: neighborsOf(rows, at) } : row),
   ]);
   const onsubmit = (event) => {

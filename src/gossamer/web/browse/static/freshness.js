@@ -1,5 +1,5 @@
 // Shows how old a reading is: ages, TTL countdowns, the wait for an answer, and optional auto-refresh.
-import { waitingSince } from "./api.js";
+import { source, waitingSince } from "./api.js";
 import { h, select } from "./dom.js";
 import { duration } from "./format.js";
 
@@ -28,12 +28,16 @@ setInterval(() => {
 export const age = (readAt) =>
   ticking(() => (Date.now() - readAt < 2 * TICK_MS ? "just now" : `${duration(Date.now() - readAt, 1)} ago`));
 
-// What remains of a TTL that was `ttlMs` at `readAt`, and then "expired". For live data only.
-export const countdown = (ttlMs, readAt, parts = 2) =>
+// What remains of a TTL that was `ttlMs` at `readAt`, and then "expired".
+const countdown = (ttlMs, readAt, parts) =>
   ticking(() => {
     const left = ttlMs - (Date.now() - readAt);
     return left > 0 ? duration(Math.max(left, 1000), parts) : "expired";
   });
+
+// A TTL that was received at `readAt`. The clock of a file or a backup does not run.
+export const ttlText = (ttlMs, readAt, parts = 2) =>
+  ttlMs === null ? "" : source().frozen_ms ? duration(ttlMs, parts) : countdown(ttlMs, readAt, parts);
 
 // Shows in a popover, which also covers dialogs, for how long the oldest request has been unanswered.
 export function showWaits(popover) {

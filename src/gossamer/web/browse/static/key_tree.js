@@ -2,7 +2,7 @@
 import { amended, database, go, parameter, state } from "./api.js";
 import { button, fill, h, toast } from "./dom.js";
 import { badge, count, keyText, size, typeBadge } from "./format.js";
-import { ttlText } from "./scan_age.js";
+import { ttlText } from "./freshness.js";
 import { idOf } from "./selection.js";
 
 const PAGE_ROWS = 100,

@@ -2,9 +2,10 @@
 import { amended, api, database, link, parameter, poller, state } from "./api.js";
 import { button, h, notice, refill, table } from "./dom.js";
 import { count, keyText, percent, plural, size, TTLS, typeBadge, typeName } from "./format.js";
+import { ttlText } from "./freshness.js";
 import { databaseSelect } from "./keys.js";
 import { progressLine, showScan } from "./progress.js";
-import { scanAge, ttlText } from "./scan_age.js";
+import { scanAge } from "./scan_age.js";
 
 const HUES = [215, 160, 35, 280, 350, 190, 95, 15, 245, 320, 55];
 

@@ -1,12 +1,7 @@
 // What keeps the result of a scan from looking more recent than it is, in the Keys and Memory views.
 import { source } from "./api.js";
 import { fill, h } from "./dom.js";
-import { duration } from "./format.js";
-import { age, autoRefresh, countdown } from "./freshness.js";
-
-// A TTL that was received at `readAt`. The clock of a file or a backup does not run.
-export const ttlText = (ttlMs, readAt) =>
-  ttlMs === null ? "" : source().frozen_ms ? duration(ttlMs) : countdown(ttlMs, readAt);
+import { age, autoRefresh } from "./freshness.js";
 
 // The age of the scan that is shown, and the auto-refresh control. `renew` scans again if that is due.
 export function scanAge(label, signal, renew) {

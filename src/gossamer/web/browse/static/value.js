@@ -2,10 +2,10 @@
 import { amended, api, go, link, poller, source, state } from "./api.js";
 import { deleteKey, editElement, renameKey, setTtl } from "./changes.js";
 import { chart } from "./chart.js";
-import { collectionView, ttlView } from "./collections.js";
+import { collectionView } from "./collections.js";
 import { button, empty, fill, h, notice, properties, refill, table, toast } from "./dom.js";
 import { count, keyText, plural, size, time, typeBadge } from "./format.js";
-import { age, autoRefresh } from "./freshness.js";
+import { age, autoRefresh, ttlText } from "./freshness.js";
 import { globLiteral } from "./pattern.js";
 import { transferButtons } from "./transfer.js";
 import { bytesView, decodedView, fileName } from "./viewer.js";
@@ -154,7 +154,7 @@ function head({ target }, value) {
     ),
     exists &&
       properties([
-        ["TTL", value.ttl_ms === null ? "none" : ttlView(value.ttl_ms, value.readAt, 3)],
+        ["TTL", value.ttl_ms === null ? "none" : ttlText(value.ttl_ms, value.readAt, 3)],
         length,
         ["Memory", size(value.memory_bytes)],
         source().kind === "live" && ["Encoding", value.encoding],
