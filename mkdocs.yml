@@ -38,6 +38,7 @@ nav:
       - Aggregation: aggregation.md
       - Suggestions, highlighting and geoshapes: search-aids.md
       - Vector search: vector-search.md
+      - Hybrid search: hybrid-search.md
       - Vector sets: vector-sets.md
       - Probabilistic types: probabilistic.md
       - Time series: time-series.md

@@ -106,6 +106,7 @@ def test_a_directive_without_effect_is_logged():
 def test_every_setting_is_read_and_no_ignored_directive_is():
     package = Path(gossamer.__file__).parent
     parts = ("cluster", "commands", "keyspace", "engine", "persistence", "replication", "sentinel", "server")
+    parts += ("modules",)
     text = "".join(
         path.read_text(encoding="utf-8") for part in parts for path in (package / part).rglob("*.py")
     )

@@ -15,7 +15,7 @@ import pytest
 from gossamer.base.compat import COMPATS, REDIS_70, REDIS_72, VALKEY_80, Compat
 from gossamer.base.errors import ConfigError
 from gossamer.config.config import Config, ConfigBackend, SetError, pairs_of
-from gossamer.config.directives import directives_of
+from gossamer.config.directives import MODULE_DIRECTIVES, directives_of
 from gossamer.config.file import FileError, Loader, UnreadableFile, rewritten, start
 from gossamer.config.kinds import BufferLimits, Choice, Directive, Number, YesNo
 from support.servers import CURRENT_PEERS, ServerAbsent, ServerProcess, program_of
@@ -104,6 +104,8 @@ def config(compat: Compat) -> Config:
 
 def only_ours(compat: Compat) -> set[str]:
     names = OURS | BEYOND_72 if compat is REDIS_72 else OURS
+    if compat.redis_80:  # the peers are built without modules
+        names = names | {directive.name for directive in MODULE_DIRECTIVES}
     if compat.valkey_91:
         return {name for name in names if not name.startswith(("commandlog-", "cluster-databases"))}
     return names if compat.valkey else names | {"enable-debug-assert"}

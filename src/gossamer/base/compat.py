@@ -75,6 +75,8 @@ class Compat:
 
         # Search: BM25STD with b = 0.75 by default, errors for unknown fields, profiles by shard.
         self.search_of_redis_8: bool =          row(".   .   .   x   x   .   .", at)
+        # Search: valkey-search's replies, errors and query defaults.
+        self.search_of_valkey: bool =           row(".   .   .   .   .   x   x", at)
 
         # Configuration and ACL.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1

@@ -38,6 +38,21 @@ SANITIZE_NOBODY: Final = 0
 SANITIZE_ALWAYS: Final = 1
 SANITIZE_CLIENTS: Final = 2
 
+# Values of `search-default-scorer`.
+SEARCH_SCORERS: Final = (
+    b"BM25STD BM25STD.NORM BM25STD.TANH BM25 TFIDF TFIDF.DOCNORM DISMAX DOCSCORE HAMMING".split()
+)
+# The defaults of search's numeric settings, by their names in FT.CONFIG. -1 means unlimited.
+SEARCH_DEFAULTS: Final = {
+    b"DEFAULT_DIALECT": 1,
+    b"TIMEOUT": 500,
+    b"MINPREFIX": 2,
+    b"MAXEXPANSIONS": 100_000,
+    b"MAXSEARCHRESULTS": 1_000_000,
+    b"MAXAGGREGATERESULTS": -1,
+    b"CURSOR_MAX_IDLE": 300_000,
+}
+
 
 @final
 class Limits:
@@ -64,6 +79,8 @@ class Limits:
         self.stream_idmp_maxsize: i64 = 100
         self.builtin_modules: i64 = 1
         self.search_split_lines: i64 = 0
+        self.search_default_scorer: i64 = 0
+        self.search_settings: dict[bytes, int] = dict(SEARCH_DEFAULTS)  # FT.CONFIG also writes these
         self.durability: i64 = 0  # 0: async; 1: quorum
         self.allow_newer_data: i64 = 0
         self.rdb_version: i64 = 10

@@ -128,3 +128,8 @@ def check_announced_address(word: bytes, compat: Compat) -> None:
         if len(word) >= 46:
             raise ConfigError("Hostnames for cluster-announce-ip must be less than 46 characters") from None
         check_host_name(word, compat)
+
+
+def check_compaction_policy(word: bytes, compat: Compat) -> None:
+    if word:
+        raise ConfigError("automatic compaction rules are not supported: use TS.CREATERULE")

@@ -365,7 +365,10 @@ class Config:
         if self.limits is not None and directive.limit:
             value = self.values[directive.name]
             assert isinstance(value, int)
-            setattr(self.limits, directive.limit, min(value, LONG_MAX))
+            if directive.limit_key:
+                getattr(self.limits, directive.limit)[directive.limit_key] = value
+            else:
+                setattr(self.limits, directive.limit, min(value, LONG_MAX))
 
     # -- helpers for commands -----------------------------------------------------------------------------
 

@@ -9,13 +9,15 @@ Directives that have no effect here (jemalloc-bg-thread ...) are still accepted,
 logs them.
 """
 
+import math
 from typing import Final
 
 from gossamer.base.compat import COMPATS, REDIS_72, Compat
-from gossamer.base.limits import POLICIES, POLICY_NOEVICTION, SANITIZE_NOBODY
+from gossamer.base.limits import POLICIES, POLICY_NOEVICTION, SANITIZE_NOBODY, SEARCH_DEFAULTS, SEARCH_SCORERS
 from gossamer.config.checks import (
     check_announced_address,
     check_cluster_file,
+    check_compaction_policy,
     check_directory,
     check_file_name,
     check_host_name,
@@ -50,6 +52,7 @@ from gossamer.config.kinds import (
     EventClasses,
     Memory,
     MemoryOrPercent,
+    MultipleOfEight,
     Number,
     Octal,
     OomScoreValues,
@@ -57,6 +60,7 @@ from gossamer.config.kinds import (
     PowerOfTwo,
     PrimaryAddress,
     RdbVersion,
+    Real,
     SavePoints,
     ShutdownOptions,
     SignedMemory,
@@ -156,6 +160,46 @@ def words_only(directive: Choice, versions: dict[bytes, str]) -> Choice:
     directive.only_in = versions
     return directive
 
+
+def search_setting(name: str, key: bytes, low: int, high: int = LONG_MAX) -> Number:
+    """A setting that FT.CONFIG knows as `key`."""
+    directive = integer(name, SEARCH_DEFAULTS[key], low, high, limit="search_settings")
+    directive.limit_key = key
+    return directive
+
+
+# Redis 8 has these only with its modules.
+MODULE_DIRECTIVES: Final[tuple[Directive, ...]] = (
+    search_setting("search-cursor-max-idle", b"CURSOR_MAX_IDLE", 1),
+    search_setting("search-default-dialect", b"DEFAULT_DIALECT", 1, 4),
+    search_setting("search-max-aggregate-results", b"MAXAGGREGATERESULTS", -1),
+    search_setting("search-max-prefix-expansions", b"MAXEXPANSIONS", 1),
+    search_setting("search-max-search-results", b"MAXSEARCHRESULTS", -1),
+    search_setting("search-min-prefix", b"MINPREFIX", 1),
+    search_setting("search-timeout", b"TIMEOUT", 0),
+    limited(
+        choice("search-default-scorer", 0, numbered(b" ".join(SEARCH_SCORERS).decode())),
+        "search_default_scorer",
+    ),
+    choice("search-on-timeout", 0, numbered("fail")),
+    integer("search-workers", 0, 0, 8192),
+    Real("bf-error-rate", 0.01, 0.0, 1.0, False),
+    integer("bf-expansion-factor", 2, 0, 32768),
+    integer("bf-initial-size", 100, 1, GB),
+    integer("cf-bucket-size", 2, 1, 255),
+    integer("cf-expansion-factor", 1, 0, 32768),
+    integer("cf-initial-size", 1024, 2, GB),
+    integer("cf-max-expansions", 32, 1, 65535),
+    integer("cf-max-iterations", 20, 1, 65535),
+    MultipleOfEight("ts-chunk-size-bytes", 4096, 48, MB),
+    text("ts-compaction-policy", check=check_compaction_policy),
+    choice("ts-duplicate-policy", 0, numbered("block last first min max sum")),
+    choice("ts-encoding", 0, numbered("compressed uncompressed")),
+    integer("ts-ignore-max-time-diff", 0, 0, LONG_MAX),
+    Real("ts-ignore-max-val-diff", 0.0, 0.0, math.inf, True),
+    integer("ts-num-threads", 3, 1, 16, IMMUTABLE),
+    integer("ts-retention-policy", 0, 0, LONG_MAX),
+)
 
 DIRECTIVES: Final[tuple[Directive, ...]] = (
     # Gossamer's own.
@@ -493,6 +537,7 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     only(yes_no("repl-mptcp", False, IMMUTABLE), "valkey_91"),
     only(SignedMemory("slot-migration-max-failover-repl-bytes", 0, -1, LONG_MAX), "valkey_91"),
     only(integer("tls-auto-reload-interval", 0, 0, INT_MAX), "valkey_91"),
+    *[only(directive, "redis_80") for directive in MODULE_DIRECTIVES],
 )
 
 

@@ -92,6 +92,7 @@ class Directive:
         self.flags: int = flags
         self.only: str = ""
         self.limit: str = ""
+        self.limit_key: bytes = b""  # set if that field is a dictionary
 
     def parse(self, words: list[bytes], current: object, compat: Compat) -> object:
         """Parse the arguments into a value, given the current one; raises ConfigError."""
@@ -168,6 +169,15 @@ class PowerOfTwo(Number):
     def bounded(self, value: int) -> int:
         if super().bounded(value) & (value - 1):
             raise ConfigError(f"{self.name} must be a power of two")
+        return value
+
+
+class MultipleOfEight(Number):
+    """An integer within bounds that is a multiple of 8."""
+
+    def bounded(self, value: int) -> int:
+        if super().bounded(value) % 8:
+            raise ConfigError(f"{self.name} must be a multiple of 8")
         return value
 
 
@@ -251,6 +261,29 @@ class Octal(Number):
     def spell(self, value: object) -> bytes:
         assert isinstance(value, int)
         return f"{value:o}".encode()
+
+
+class Real(Directive):
+    """A number from `low` to `high`, both excluded unless `takes_low` is set; the value is a float."""
+
+    def __init__(self, name: str, default: float, low: float, high: float, takes_low: bool) -> None:
+        super().__init__(name, default)
+        self.low: float = low
+        self.high: float = high
+        self.takes_low: bool = takes_low
+
+    def parse_word(self, word: bytes, compat: Compat) -> object:
+        try:
+            value = parse_double(word)
+        except NotANumber:
+            raise ConfigError("argument couldn't be parsed into a number") from None
+        if not (self.low < value < self.high or (self.takes_low and value == self.low)):
+            relation = "at least" if self.takes_low else "greater than"
+            raise ConfigError(f"argument must be {relation} {self.low:g} and less than {self.high:g}")
+        return value
+
+    def spell(self, value: object) -> bytes:
+        return repr(value).removesuffix(".0").encode()
 
 
 class Choice(Directive):

@@ -11,6 +11,7 @@ from mypy_extensions import mypyc_attr
 
 from gossamer.base.errors import CommandError
 from gossamer.commands.session import Session
+from gossamer.config.settings import Settings
 from gossamer.datatypes.module_values import DataType, ModuleValue
 from gossamer.datatypes.value import Value
 from gossamer.engine.access.rules import READ, READ_WRITE, Selector
@@ -26,6 +27,7 @@ from gossamer.resp.errors import WRONGTYPE
 __all__: Final = [
     "NOTIFY_MODULE", "AuxCodec", "Codec", "CommandError", "Database", "FieldReader", "FieldWriter", "Keyspace",
     "ModuleState", "ModuleValue", "Session", "Value", "is_live", "lookup", "may_access_prefixes", "may_read_key",
+    "creation_settings",
     "has_foreign_replica", "module_state", "require_all_slots", "save", "slot_is_split", "store_again", "stored",
 ]  # fmt: skip
 
@@ -119,6 +121,17 @@ def save(session: Session, key: bytes, value: ModuleValue, event: bytes) -> None
     """Store a new or changed value, keeping the key's expiry, and report the change."""
     session.db.store(key, value)
     session.changed(key, NOTIFY_MODULE, event)
+
+
+def creation_settings(session: Session) -> Settings | None:
+    """The directives with the defaults for a new value; None if the built-in defaults apply.
+
+    A replayed write must not depend on this server's configuration. So a command that takes a default other than
+    the built-in one from here propagates it as an explicit option.
+    """
+    if isinstance(session, Caller) and not session.state.is_replaying():
+        return session.engine.config.settings
+    return None
 
 
 def is_live(db: Database, key: bytes) -> bool:

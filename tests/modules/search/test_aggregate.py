@@ -178,6 +178,16 @@ def test_a_cursor_skips_deleted_keys_and_belongs_to_its_index(client):
     assert b"does not exist" in client.answer("FT.CURSOR", "DEL", "i", cursor)
 
 
+@pytest.mark.parametrize(("count", "sizes"), [(2, [2, 2, 0]), (3, [3, 1]), (4, [4, 0]), (5, [4])])
+def test_a_cursor_ends_with_a_short_page(client, count, sizes):
+    page, cursor = client.answer(*"FT.AGGREGATE i * LOAD 1 n WITHCURSOR COUNT".split(), count)
+    found = [len(page) - 1]
+    while cursor:
+        page, cursor = client.answer("FT.CURSOR", "READ", "i", cursor)
+        found.append(len(page) - 1)
+    assert found == sizes
+
+
 def test_cursors_are_limited_and_expire():
     with gossamer.Server() as server:
         call = server.client().execute_command

@@ -162,6 +162,7 @@ def test_a_query_waits_for_a_build_and_others_do_not():
     client.call("DEL", *(number for number in range(4500) if number % 3))
     engine.end_iteration()
     assert float(info(client)[b"gc_stats"][1]) > 2500 * 16
+    assert len(info(client)[b"gc_stats"]) == 14 and float(info(client)[b"gc_stats"][5]) >= 1
     assert ask(client, "FT.SEARCH i word FILTER n 1500 (3000 SORTBY n DESC NOCONTENT LIMIT 0 1") == [
         500,
         b"2997",

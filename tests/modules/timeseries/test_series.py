@@ -23,6 +23,19 @@ def info(client, key):
     return dict(zip(fields[::2], fields[1::2], strict=True))
 
 
+@pytest.mark.parametrize(
+    ("kind", "counts"), [("countall", [[0, b"3"], [10, b"1"]]), ("countnan", [[0, b"2"]])]
+)
+def test_rules_that_count_nan(client, kind, counts):
+    rule = f"TS.CREATE a;TS.CREATE b;TS.CREATERULE a b AGGREGATION {kind} 10"
+    assert b"needs 'compat redis:8.8'" in run(client, rule)
+    client = new_client(REDIS_88)
+    run(client, rule + ";TS.MADD a 1 nan a 2 1")
+    assert client.answer("RESTORE", "a", 0, client.answer("DUMP", "a"), "REPLACE") == b"OK"
+    assert run(client, "TS.MADD a 3 nan a 11 1 a 21 nan;TS.RANGE b - +") == counts
+    assert run(client, "TS.ADD a 4 nan;TS.RANGE b 0 0") == [[0, b"%d" % (int(counts[0][1]) + 1)]]
+
+
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_recorded_replies_and_dumps(protocol):
     check_recording("timeseries", protocol)

@@ -6,7 +6,7 @@ from typing import Final
 from gossamer.base.errors import CommandError
 from gossamer.commands.arguments import integer_argument_or
 from gossamer.commands.session import Session
-from gossamer.modules.api import ModuleValue, lookup
+from gossamer.modules.api import ModuleValue, creation_settings, lookup
 from gossamer.modules.arguments import arity_error, at_least, number, refuse_option
 from gossamer.modules.probabilistic.bloom import (
     ADDED,
@@ -40,6 +40,7 @@ from gossamer.modules.probabilistic.storage import check_bloom, check_layer
 _DEFAULT_ERROR: Final = 0.01
 _DEFAULT_CAPACITY: Final = 100
 _DEFAULT_EXPANSION: Final = 2
+_BUILT_IN: Final = (_DEFAULT_ERROR, _DEFAULT_CAPACITY, _DEFAULT_EXPANSION)
 _BAD_DATA: Final = b"ERR received bad data"
 _BAD_ARGUMENT: Final = b"Bad argument received"
 _HEADER: Final = struct.Struct("<QIII")  # items, layers, flags, expansion
@@ -59,9 +60,31 @@ def _create(session: Session, error: float, capacity: int, expansion: int, scale
     return ModuleValue(BLOOM, bloom)
 
 
-def _open(session: Session, key: bytes) -> ModuleValue:
-    value = lookup(session, key, BLOOM, True)
-    return value or _create(session, _DEFAULT_ERROR, _DEFAULT_CAPACITY, _DEFAULT_EXPANSION, True)
+def _defaults(session: Session) -> tuple[float, int, int]:
+    """The error rate, capacity and expansion of a new filter. With an expansion of 0 it does not scale."""
+    settings = creation_settings(session)
+    if settings is None:
+        return _BUILT_IN
+    return settings.bf_error_rate, settings.bf_initial_size, settings.bf_expansion_factor
+
+
+def _create_for_items(
+    session: Session, key: bytes, error: float, capacity: int, expansion: int, scales: bool
+) -> tuple[ModuleValue, list[bytes]]:
+    """A new filter and, if a directive may have shaped it, the command to propagate with its items."""
+    scales = scales and expansion > 0
+    expansion = expansion or _DEFAULT_EXPANSION
+    value = _create(session, error, capacity, expansion, scales)
+    if _defaults(session) == _BUILT_IN:
+        return value, []
+    head = [b"BF.INSERT", key, b"ERROR", b"%r" % error, b"CAPACITY", b"%d" % capacity]
+    head += [b"EXPANSION", b"%d" % expansion]
+    return value, head + ([b"ITEMS"] if scales else [b"NONSCALING", b"ITEMS"])
+
+
+def _create_default(session: Session, key: bytes) -> tuple[ModuleValue, list[bytes]]:
+    error, capacity, expansion = _defaults(session)
+    return _create_for_items(session, key, error, capacity, expansion, True)
 
 
 def _add(session: Session, bloom: BloomFilter, item: bytes) -> bool:
@@ -75,8 +98,11 @@ def _add(session: Session, bloom: BloomFilter, item: bytes) -> bool:
     return outcome == ADDED
 
 
-def _add_all(session: Session, argv: list[bytes], first: int, value: ModuleValue) -> None:
-    """Add the items from argv[first] on, and reply. Stops at the first item that fails."""
+def _add_all(session: Session, argv: list[bytes], first: int, value: ModuleValue, head: list[bytes]) -> None:
+    """Add the items from argv[first] on, and reply. Stops at the first item that fails.
+
+    `head`, unless it is empty, is propagated in place of the arguments before the items.
+    """
     added: list[bool] = []
     failure = b""
     try:
@@ -86,8 +112,8 @@ def _add_all(session: Session, argv: list[bytes], first: int, value: ModuleValue
         failure = error.message
     if any(added):
         commit(session, argv[1], value)
-        if failure:
-            session.propagate(argv[: first + len(added)])
+        if failure or head:
+            session.propagate((head or argv[:first]) + argv[first : first + len(added)])
     session.reply.array(len(added) + bool(failure))
     for outcome in added:
         session.reply.boolean(outcome)
@@ -119,12 +145,24 @@ def reserve(session: Session, argv: list[bytes]) -> None:
         raise CommandError(b"Nonscaling filters cannot expand")
     if lookup(session, argv[1], BLOOM, True) is not None:
         raise CommandError(ITEM_EXISTS)
+    explicit: list[bytes] = []
+    if scales and not expansion:
+        expansion = _defaults(session)[2]
+        scales = expansion > 0
+        if expansion != _DEFAULT_EXPANSION:
+            explicit = [b"EXPANSION", b"%d" % expansion] if scales else [b"NONSCALING"]
     commit(session, argv[1], _create(session, error, capacity, expansion or _DEFAULT_EXPANSION, scales))
+    if explicit:
+        session.propagate(argv + explicit)
     session.reply.ok()
 
 
 def add(session: Session, argv: list[bytes]) -> None:
-    value = _open(session, argv[1])
+    value = lookup(session, argv[1], BLOOM, True)
+    if value is None:
+        value, head = _create_default(session, argv[1])
+        if head:
+            session.propagate([*head, argv[2]])
     added = _add(session, value.content, argv[2])
     if added:
         commit(session, argv[1], value)
@@ -132,11 +170,15 @@ def add(session: Session, argv: list[bytes]) -> None:
 
 
 def madd(session: Session, argv: list[bytes]) -> None:
-    _add_all(session, argv, 2, _open(session, argv[1]))
+    value = lookup(session, argv[1], BLOOM, True)
+    head: list[bytes] = []
+    if value is None:
+        value, head = _create_default(session, argv[1])
+    _add_all(session, argv, 2, value, head)
 
 
 def insert(session: Session, argv: list[bytes]) -> None:
-    error, capacity, expansion = _DEFAULT_ERROR, _DEFAULT_CAPACITY, _DEFAULT_EXPANSION
+    error, capacity, expansion = _defaults(session)
     flags = set()
     at = 2
     while at < len(argv) - 1 and (word := argv[at].upper()) != b"ITEMS":
@@ -158,11 +200,14 @@ def insert(session: Session, argv: list[bytes]) -> None:
     if not 0.0 < error < 1.0:
         raise CommandError(_BAD_ARGUMENT)
     value = lookup(session, argv[1], BLOOM, True)
+    head: list[bytes] = []
     if value is None:
         if b"NOCREATE" in flags:
             raise CommandError(NOT_FOUND)
-        value = _create(session, error, capacity, expansion, b"NONSCALING" not in flags)
-    _add_all(session, argv, at + 1, value)
+        value, head = _create_for_items(
+            session, argv[1], error, capacity, expansion, b"NONSCALING" not in flags
+        )
+    _add_all(session, argv, at + 1, value, head)
 
 
 def exists(session: Session, argv: list[bytes]) -> None:

@@ -6,7 +6,7 @@ from typing import Final
 from gossamer.base.errors import CommandError
 from gossamer.commands.arguments import integer_argument_or
 from gossamer.commands.session import Session
-from gossamer.modules.api import ModuleValue, lookup
+from gossamer.modules.api import ModuleValue, creation_settings, lookup
 from gossamer.modules.arguments import arity_error, at_least, refuse_option
 from gossamer.modules.probabilistic.common import (
     ITEM_EXISTS,
@@ -38,7 +38,7 @@ _RANGES: Final = {
     b"MAXITERATIONS": (1, MAX_ITERATIONS),
     b"EXPANSION": (0, MAX_EXPANSION),
 }
-_TABLE_LIMIT: Final = 32  # a filter with this many tables refuses further commands that add
+_TABLE_LIMIT: Final = 32  # the default of cf-max-expansions
 _TOO_SMALL: Final = b"Capacity must be at least (BucketSize * 2)"
 _BAD_POSITION: Final = b"Invalid position"
 _FULL: Final = b"Filter is full"
@@ -56,13 +56,38 @@ def _create(session: Session, capacity: int, options: dict[bytes, int]) -> Modul
     return ModuleValue(CUCKOO, cuckoo)
 
 
+def _defaults(session: Session) -> tuple[int, dict[bytes, int]]:
+    """The capacity and options of a new filter."""
+    settings = creation_settings(session)
+    if settings is None:
+        return _DEFAULT_CAPACITY, _DEFAULTS
+    return max(settings.cf_initial_size, 2 * settings.cf_bucket_size), {
+        b"BUCKETSIZE": settings.cf_bucket_size,
+        b"MAXITERATIONS": settings.cf_max_iterations,
+        b"EXPANSION": settings.cf_expansion_factor,
+    }
+
+
+def _reservation(key: bytes, capacity: int, options: dict[bytes, int]) -> list[bytes]:
+    argv = [b"CF.RESERVE", key, b"%d" % capacity]
+    for name, value in options.items():
+        argv += [name, b"%d" % value]
+    return argv
+
+
 def _open(session: Session, key: bytes, capacity: int, creates: bool) -> ModuleValue:
+    """The filter to add to. If directives shape a new one, its CF.RESERVE is propagated. `capacity` 0: the default."""
     value = lookup(session, key, CUCKOO, True)
     if value is None:
         if not creates:
             raise CommandError(NOT_FOUND)
-        return _create(session, capacity, _DEFAULTS)
-    if len(value.content.tables) >= _TABLE_LIMIT and not session.state.is_replaying():
+        default_capacity, options = _defaults(session)
+        value = _create(session, capacity or default_capacity, options)
+        if default_capacity != _DEFAULT_CAPACITY or options != _DEFAULTS:
+            session.propagate(_reservation(key, capacity or default_capacity, options))
+        return value
+    settings = creation_settings(session)
+    if settings is not None and len(value.content.tables) >= settings.cf_max_expansions:
         raise CommandError(b"Maximum expansions reached")
     return value
 
@@ -100,20 +125,25 @@ def reserve(session: Session, argv: list[bytes]) -> None:
             raise CommandError(
                 b"%b: value must be an integer between %d and %d, inclusive." % (name, low, high)
             )
-    options = _DEFAULTS | options
+    defaults = _defaults(session)[1]
+    options = defaults | options
     if capacity < 2 * options[b"BUCKETSIZE"]:
         raise CommandError(_TOO_SMALL)
     if lookup(session, argv[1], CUCKOO, True) is not None:
         raise CommandError(ITEM_EXISTS)
     commit(session, argv[1], _create(session, capacity, options))
+    if defaults != _DEFAULTS:
+        session.propagate(_reservation(argv[1], capacity, options))
     session.reply.ok()
 
 
 def add(session: Session, argv: list[bytes], if_new: bool = False) -> None:
-    value = _open(session, argv[1], _DEFAULT_CAPACITY, True)
+    value = _open(session, argv[1], 0, True)
     added = _add(session, value.content, argv[2], if_new)
     if added:
         commit(session, argv[1], value)
+        if session.propagated:
+            session.propagate(argv)
     session.reply.boolean(added)
 
 
@@ -122,7 +152,7 @@ def addnx(session: Session, argv: list[bytes]) -> None:
 
 
 def insert(session: Session, argv: list[bytes], if_new: bool = False) -> None:
-    capacity = _DEFAULT_CAPACITY
+    capacity = 0
     creates = True
     at = 2
     while at < len(argv) - 1 and (word := argv[at].upper()) != b"ITEMS":
@@ -130,7 +160,9 @@ def insert(session: Session, argv: list[bytes], if_new: bool = False) -> None:
             creates = False
         elif word == b"CAPACITY":
             at += 1
-            capacity = at_least(argv[at], 2 * _DEFAULTS[b"BUCKETSIZE"], b"Bad capacity", _TOO_SMALL)
+            capacity = at_least(
+                argv[at], 2 * _defaults(session)[1][b"BUCKETSIZE"], b"Bad capacity", _TOO_SMALL
+            )
         else:
             raise CommandError(b"Unknown argument received")
         at += 1

@@ -5,6 +5,7 @@ from typing import Any, Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.base.limits import SEARCH_SCORERS
 from gossamer.commands.session import Session
 from gossamer.datatypes.value import Value
 from gossamer.keyspace.database import Database
@@ -13,6 +14,7 @@ from gossamer.modules.api import ModuleState, may_access_prefixes, module_state,
 from gossamer.modules.search.documents import LAST_SERIAL
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.schema import VECTOR, Schema, load_part
+from gossamer.modules.search.valkey_clients import not_found
 
 # A unit of work is the cost of indexing one byte of text (see index.py).
 SLICE_WORK: Final = 20_000  # about a millisecond
@@ -33,15 +35,7 @@ class Catalog(ModuleState):
         self.profiled: list[object] | None = None  # receives the Result of a query within FT.PROFILE
         self.splits_lines: bool = keyspace.state.limits.search_split_lines != 0
         self.default_scorer: bytes = b""  # empty: the default of the emulated release
-        self.settings: dict[bytes, int] = {
-            b"DEFAULT_DIALECT": 1,
-            b"TIMEOUT": 500,
-            b"MINPREFIX": 2,
-            b"MAXEXPANSIONS": 100_000,
-            b"MAXSEARCHRESULTS": 1_000_000,
-            b"MAXAGGREGATERESULTS": -1,
-            b"CURSOR_MAX_IDLE": 300_000,
-        }
+        self.settings: dict[bytes, int] = keyspace.state.limits.search_settings
 
     def find(self, name: bytes) -> Index | None:
         index = self.indexes.get(name)
@@ -64,7 +58,9 @@ class Catalog(ModuleState):
         self.unsettled[index] = None
 
     def follow_directives(self) -> None:
-        """Index all text again after a CONFIG SET of search-split-lines."""
+        """Follow CONFIG SET: take the default scorer, and index all text again if search-split-lines has changed."""
+        if self.keyspace.state.limits.compat.search_of_redis_8:
+            self.default_scorer = SEARCH_SCORERS[self.keyspace.state.limits.search_default_scorer]
         splits_lines = self.keyspace.state.limits.search_split_lines != 0
         if splits_lines != self.splits_lines:
             self.splits_lines = splits_lines
@@ -222,7 +218,7 @@ def find_index(
     """The index, even an incomplete one, whose name or alias is argv[at]."""
     index = catalog_of(session).find(argv[at])
     if index is None:
-        raise CommandError(unknown)
+        raise CommandError(not_found(session, argv[at], unknown))
     check_access(session, argv, index.schema, for_write)
     index.uses += 1
     index.used_ms = session.state.now_ms

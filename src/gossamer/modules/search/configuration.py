@@ -1,8 +1,11 @@
-"""FT.CONFIG. Settings belong to one server and last until it stops."""
+"""FT.CONFIG. Settings belong to one server. Where the emulated release has `search-*` directives, they are the same."""
 
 from gossamer.base.glob import match
+from gossamer.base.limits import SEARCH_SCORERS
 from gossamer.base.numbers import parse_int64
-from gossamer.modules.api import CommandError, Session
+from gossamer.config.config import Config
+from gossamer.engine.engine import Caller
+from gossamer.modules.api import CommandError
 from gossamer.modules.search.analysis import MIN_PHONETIC_BYTES, MIN_STEM_BYTES, VALUE_GAP
 from gossamer.modules.search.catalog import Catalog, catalog_of
 from gossamer.modules.search.options import QueryOptions
@@ -40,12 +43,21 @@ def _set(catalog: Catalog, name: bytes, value: bytes) -> None:
         raise CommandError(b"Not modifiable at runtime" if name in _FIXED else b"Invalid option")
 
 
-def config(session: Session, argv: list[bytes]) -> None:
+def _update_directives(catalog: Catalog, server: Config) -> None:
+    for directive in server.directives:
+        if directive.limit_key:
+            server.put(directive.name, catalog.settings[directive.limit_key])
+        elif directive.name == "search-default-scorer":
+            server.put(directive.name, SEARCH_SCORERS.index(catalog.default_scorer))
+
+
+def config(session: Caller, argv: list[bytes]) -> None:
     catalog = catalog_of(session)
     reply = session.reply
     action, name = argv[1].upper(), argv[2].upper()
     if action == b"SET" and len(argv) == 4:
         _set(catalog, b"MAXEXPANSIONS" if name == b"MAXPREFIXEXPANSIONS" else name, argv[3])
+        _update_directives(catalog, session.engine.config)
         reply.ok()
     elif action == b"GET" and len(argv) == 3:
         found = [pair for pair in _values(catalog).items() if match(name, pair[0], False)]

@@ -59,7 +59,7 @@ _INDEX_COMMANDS = (
     _keyless("explaincli", "explain:explain", -3, "readonly", _QUERY, "Shows how a query is parsed, line by line."),
     _keyless("profile", "profiling:profile", -5, "readonly",
              "index SEARCH|AGGREGATE [LIMITED] QUERY query [option ...]", "Runs a query and reports its work."),
-    _keyless("info", "inspection:info", 2, "readonly", "index", "Describes an index."),
+    _keyless("info", "inspection:info", -2, "readonly", "index [option ...]", "Describes an index."),
     _keyless("_list", "inspection:list_indexes", 1, "readonly", "", "Lists the indexes."),
     _keyless("tagvals", "inspection:tag_values", 3, "readonly", "index field", "Lists the tags of a field."),
     _keyless("get", "inspection:get_documents", 3, "readonly", "index document", "Returns an indexed document."),
@@ -69,6 +69,9 @@ _INDEX_COMMANDS = (
     _keyless("debug", "inspection:debug", -2, "admin", "TTL index", "Returns the seconds left to a temporary index."),
     _keyless("aggregate", "aggregate.command:aggregate", -3, "readonly", "index query [step ...] [option ...]",
              "Groups, transforms and sorts the documents that match a query."),
+    _keyless("hybrid", "hybrid.command:hybrid", -7, "readonly",
+             "index SEARCH query VSIM @field $vector [option ...] [COMBINE RRF|LINEAR count ...] [step ...]",
+             "Combines the results of a text query and a vector query."),
     _keyless("cursor", "aggregate.command:cursor", -4, "readonly", "READ|DEL index cursor [COUNT count]",
              "Reads or closes the cursor of an aggregation."),
 )

@@ -14,6 +14,8 @@ from gossamer.modules.search.request import Request
 from gossamer.modules.search.scoring import UNSCORED
 from gossamer.modules.search.sources import number_of
 from gossamer.modules.search.syntax import QueryNode
+from gossamer.modules.search.valkey_clients import expects_valkey
+from gossamer.modules.search.valkey_queries import with_dialect
 from gossamer.resp.writer import ReplyWriter
 
 _HEADS = {
@@ -28,7 +30,7 @@ _STARS = {syntax.PREFIX: b"%b*", syntax.SUFFIX: b"*%b", syntax.INFIX: b"*%b*"}
 
 def explain(session: Session, argv: list[bytes]) -> None:
     request = Request(catalog_of(session))
-    request.parse(argv)
+    request.parse(with_dialect(catalog_of(session), argv) if expects_valkey(session) else argv)
     index = find_index(session, argv, argv[1] + b": no such index")
     planner = Planner(index, request.options, UNSCORED)
     node = parse_query(index, argv[2], request.options)

@@ -4,6 +4,7 @@ import math
 from typing import Any
 
 from gossamer.modules.api import CommandError, Session, module_state
+from gossamer.modules.arguments import arity_error
 from gossamer.modules.search.aggregate.cursors import Cursors
 from gossamer.modules.search.catalog import (
     catalog_of,
@@ -20,6 +21,8 @@ from gossamer.modules.search.loading import all_fields, load_document
 from gossamer.modules.search.management import UNKNOWN_INDEX, alias_target
 from gossamer.modules.search.replies import flattened, write_tree
 from gossamer.modules.search.schema import GEOSHAPE, TAG, TEXT, VECTOR, Field, Schema, plugin_of
+from gossamer.modules.search.valkey_clients import expects_valkey
+from gossamer.modules.search.valkey_info import parse_scope, valkey_form
 
 _MB = 1024 * 1024
 _FLAG_ORDER = (
@@ -97,11 +100,36 @@ def _sizes(index: Index) -> dict[str, Any]:
     }
 
 
+def _compactions(index: Index) -> dict[str, float]:
+    """Compactions of posting lists. They are not timed, and no concurrent write can cancel one."""
+    inverted = index.inverted_indexes()
+    cycles = sum(each.compactions for each in inverted)
+    return {
+        "bytes_collected": float(sum(each.collected_bytes for each in inverted)),
+        "total_ms_run": 0.0,
+        "total_cycles": float(cycles),
+        "average_cycle_time_ms": _ratio(0.0, cycles),
+        "last_run_time_ms": 0.0,
+        "gc_numeric_trees_missed": 0.0,
+        "gc_blocks_denied": 0.0,
+    }
+
+
 def info(session: Session, argv: list[bytes]) -> None:
+    if len(argv) > 2 and not session.limits.compat.search_of_valkey:
+        raise arity_error(argv)
+    scope = parse_scope(argv[2:])
     index = find_index(session, argv, UNKNOWN_INDEX)
+    entries = info_entries(session, index)
+    write_tree(
+        session.reply, valkey_form(entries, index.schema, scope) if expects_valkey(session) else entries
+    )
+
+
+def info_entries(session: Session, index: Index) -> dict[str, Any]:
     schema = index.schema
     keys = session.keyspace.databases[0].shown_size()
-    entries = {
+    return {
         "index_name": schema.name,
         "index_options": [flag for flag in INDEX_FLAGS if flag in schema.flags],
         "index_definition": _definition(schema),
@@ -113,9 +141,7 @@ def info(session: Session, argv: list[bytes]) -> None:
         "percent_indexed": min(0.99, _ratio(index.scanned, keys + 1)) if index.building else 1.0,
         "number_of_uses": index.uses,
         "cleaning": int(bool(catalog_of(session).discarded)),
-        "gc_stats": {
-            "bytes_collected": float(sum(each.collected_bytes for each in index.inverted_indexes()))
-        },
+        "gc_stats": _compactions(index),
         "cursor_stats": module_state(session, Cursors).statistics(index),
         **({"stopwords_list": sorted(schema.stopwords)} if schema.custom_stopwords else {}),
         "dialect_stats": {f"dialect_{number}": int(number in index.dialects) for number in range(1, 5)},
@@ -129,7 +155,6 @@ def info(session: Session, argv: list[bytes]) -> None:
             for part in index.fields
         ],
     }
-    write_tree(session.reply, entries)
 
 
 def list_indexes(session: Session, argv: list[bytes]) -> None:
@@ -138,7 +163,7 @@ def list_indexes(session: Session, argv: list[bytes]) -> None:
         for name, index in catalog_of(session).indexes.items()
         if may_access(session, argv, index.schema, False)
     ]
-    session.reply.set(len(names))
+    (session.reply.array if expects_valkey(session) else session.reply.set)(len(names))
     for name in names:
         write_tree(session.reply, name)
 

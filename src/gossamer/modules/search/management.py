@@ -17,6 +17,7 @@ from gossamer.modules.search.catalog import (
 )
 from gossamer.modules.search.definition import parse_fields, parse_schema
 from gossamer.modules.search.index import Index
+from gossamer.modules.search.valkey_clients import already_exists, expects_valkey, not_found
 
 UNKNOWN_INDEX = b"Unknown index name"
 
@@ -57,7 +58,7 @@ def create(session: Session, argv: list[bytes]) -> None:
         raise CommandError(b"Cannot create index on db != 0")
     catalog = catalog_of(session)
     if argv[1] in catalog.indexes:
-        return _refuse(session, argv, b"Index already exists")
+        return _refuse(session, argv, already_exists(session, argv[1]))
     schema = parse_schema(argv)
     check_access(session, argv, schema, schema.temporary_s > 0)
     _check_name(session, argv)
@@ -104,7 +105,8 @@ def drop(session: Session, argv: list[bytes]) -> None:
     """FT.DROPINDEX keeps the documents by default; the older FT.DROP deletes them."""
     catalog = catalog_of(session)
     if catalog.find(argv[1]) is None:
-        return _refuse(session, argv, b"Unknown Index name")
+        message = UNKNOWN_INDEX if expects_valkey(session) else b"Unknown Index name"  # mem0 needs the first
+        return _refuse(session, argv, not_found(session, argv[1], message))
     index = find_index(session, argv, UNKNOWN_INDEX, for_write=True)
     option = b" ".join(argv[2:]).upper()
     if option not in (b"", b"DD", b"KEEPDOCS", b"_FORCEKEEPDOCS"):
@@ -124,7 +126,7 @@ def drop(session: Session, argv: list[bytes]) -> None:
 def alias_target(session: Session, argv: list[bytes], for_write: bool) -> Index:
     """The index that the last argument names."""
     if argv[-1] not in catalog_of(session).indexes:
-        raise CommandError(b"Unknown index name (or name is an alias itself)")
+        raise CommandError(not_found(session, argv[-1], b"Unknown index name (or name is an alias itself)"))
     return find_index(session, argv, UNKNOWN_INDEX, len(argv) - 1, for_write)
 
 

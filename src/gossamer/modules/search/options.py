@@ -24,6 +24,7 @@ class QueryOptions:
         self.tanh_factor: float = 4.0
         self.payload: bytes = b""
         self.params: dict[bytes, bytes] = {}
+        self.scores_tags: bool = True
         self.verbatim: bool = False
         self.expander: bytes = b"DEFAULT"
         self.no_stopwords: bool = False
@@ -47,6 +48,10 @@ class QueryOptions:
             self.parse_params(args.counted(word))
         elif word == b"VERBATIM":
             self.verbatim = True
+        elif word == b"NOTAGSCORES":
+            self.scores_tags = False
+        elif word in (b"ALLSHARDS", b"SOMESHARDS", b"CONSISTENT", b"INCONSISTENT"):
+            pass  # a result is always complete
         elif word == b"NOSTOPWORDS":
             self.no_stopwords = True
         elif word == b"INORDER":

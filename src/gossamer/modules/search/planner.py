@@ -106,7 +106,7 @@ class Planner:
         if syntax.AND <= kind <= syntax.OPTIONAL:
             return self.combined(node, [self.plan(child, scope, weight) for child in node.children])
         if kind == syntax.TAGS:
-            return self.tags(node, weight)
+            return self.tags(node, weight if self.options.scores_tags else 0.0)
         if kind == syntax.RANGE or kind == syntax.CIRCLE:
             return self.ranges(node, weight)
         if kind == syntax.ALL:

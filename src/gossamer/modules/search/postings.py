@@ -92,6 +92,7 @@ class InvertedIndex:
         self.term_bytes: i64 = 0
         self.record_bytes: i64 = 0
         self.collected_bytes: i64 = 0
+        self.compactions: i64 = 0
 
     def memory_bytes(self) -> i64:
         tables: i64 = getsizeof(self.terms) + getsizeof(self.derived)
@@ -156,6 +157,7 @@ class InvertedIndex:
 
     def replace_entries(self, postings: Postings, entries: vec[i64]) -> None:
         self.term_bytes += 8 * (len(entries) - len(postings.entries))
+        self.compactions += 1
         self.collected_bytes += 16 * (postings.count - postings.live)
         postings.entries = entries
         postings.count = postings.live

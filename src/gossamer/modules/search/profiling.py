@@ -11,6 +11,7 @@ from gossamer.modules.search.query import Result
 from gossamer.modules.search.replies import flattened, write_tree
 from gossamer.modules.search.schema import load_part
 from gossamer.modules.search.searching import search
+from gossamer.modules.search.valkey_clients import expects_valkey
 
 _UNTIMED = 0.0  # steps are not timed, but clients read the reply by position and need the field
 
@@ -79,18 +80,19 @@ def profile(session: Caller, argv: list[bytes]) -> None:
     run = search if kind == b"SEARCH" else load_part("aggregate.command").aggregate
     reply, catalog, clock = session.reply, catalog_of(session), session.engine.loop_state.clock
     redis_8 = session.limits.compat.search_of_redis_8
+    protocol = 2 if expects_valkey(session) else reply.protocol
     start = len(reply.out)
-    reply.raw(b"*2\r\n" if reply.protocol == 2 else b"%2\r\n+Results\r\n" if redis_8 else b"")
+    reply.raw(b"*2\r\n" if protocol == 2 else b"%2\r\n+Results\r\n" if redis_8 else b"")
     results: list[Any] = []
     catalog.profiled = results
     started_us = clock.now_us()
     try:
         run(session, [b"FT." + kind, argv[1], *argv[args.at :]])
-        report = _report(results[0], (clock.now_us() - started_us) / 1000, limited, reply.protocol)
+        report = _report(results[0], (clock.now_us() - started_us) / 1000, limited, protocol)
     finally:
         catalog.profiled = None
         results.clear()  # breaks a reference cycle: the result refers to this list
-    if reply.protocol == 3:
+    if protocol == 3:
         if not redis_8 and not reply.is_discarding:
             reply.out[start + 1] += 1  # the profile is one more entry of the query's map
         reply.simple(b"Profile" if redis_8 else b"profile")

@@ -30,6 +30,7 @@ class Request:
         self.with_payloads: bool = False
         self.with_sort_keys: bool = False
         self.highlighter: Any = None
+        self.as_arrays: bool = False  # valkey-search's reply: the layout of RESP2, also in RESP3
 
     def parse(self, argv: list[bytes]) -> None:
         args = Arguments(argv, 3)

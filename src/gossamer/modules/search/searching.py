@@ -7,6 +7,7 @@ from librt.vecs import vec
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.base.numbers import format_double
 from gossamer.commands.session import Session
 from gossamer.modules.search.catalog import catalog_of, open_index, waits_for_index
 from gossamer.modules.search.index import Index
@@ -16,6 +17,9 @@ from gossamer.modules.search.ranking import Ranking
 from gossamer.modules.search.request import Request
 from gossamer.modules.search.schema import NUMERIC, Field, load_part
 from gossamer.modules.search.sources import Source, json_scalars
+from gossamer.modules.search.valkey_clients import expects_valkey
+from gossamer.modules.search.valkey_queries import with_search_defaults
+from gossamer.resp.writer import ReplyWriter
 
 _LOAD_STEPS: Final = 50
 
@@ -23,13 +27,49 @@ _LOAD_STEPS: Final = 50
 def search(session: Session, argv: list[bytes]) -> None:
     if waits_for_index(session, argv, argv[2:]):
         return
-    request = Request(catalog_of(session))
-    request.parse(argv)
+    request = parse_request(session, argv)
     index = open_index(session, argv)
     if request.highlighter is not None and b"NOHL" in index.schema.flags:
         raise CommandError(b"Cannot use highlight/summarize because the index has NOOFFSETS or NOHL")
     scored = request.count > 0 and (request.with_scores or request.sort_by is None)
     Page(session, index, request, run_query(session, index, argv[2], request.options, scored)).write()
+
+
+def parse_request(session: Session, argv: list[bytes]) -> Request:
+    catalog = catalog_of(session)
+    request = Request(catalog)
+    request.as_arrays = session.limits.compat.search_of_valkey and expects_valkey(session)
+    request.parse(with_search_defaults(catalog, argv) if request.as_arrays else argv)
+    return request
+
+
+def _uses_maps(reply: ReplyWriter, request: Request) -> bool:
+    return reply.protocol != 2 and not request.as_arrays
+
+
+def _row_width(request: Request) -> i64:
+    width: i64 = 1
+    for included in [request.with_scores, request.with_payloads, request.with_sort_keys, request.content]:
+        width += 1 if included else 0
+    return width
+
+
+def write_head(reply: ReplyWriter, request: Request, total: i64, rows: i64) -> None:
+    if _uses_maps(reply, request):
+        reply.raw(b"%5\r\n+attributes\r\n*0\r\n+total_results\r\n")
+        reply.integer(total)
+        reply.raw(b"+format\r\n+STRING\r\n+results\r\n")
+        reply.array(rows)
+    else:
+        reply.array(1 + rows * _row_width(request))
+        reply.integer(total)
+
+
+def write_tail(reply: ReplyWriter, request: Request, warnings: list[bytes]) -> None:
+    """Only the reply with maps has a place for warnings."""
+    if _uses_maps(reply, request):
+        reply.raw(b"+warning\r\n")
+        reply.bulk_array(warnings)
 
 
 def _leading_number(text: bytes) -> float:
@@ -109,38 +149,36 @@ class Page:
         order = self.order()
         rows: i64 = len(order) - request.offset if len(order) > request.offset else 0
         self.result.planner.budget.spend(rows * len(request.returned) * 10)
-        width: i64 = 1
-        for included in [request.with_scores, request.with_payloads, request.with_sort_keys, request.content]:
-            width += 1 if included else 0
-        if reply.protocol == 2:
-            reply.array(1 + rows * width)
-            reply.integer(self.result.count)
-        else:
-            reply.raw(b"%5\r\n+attributes\r\n*0\r\n+total_results\r\n")
-            reply.integer(self.result.count)
-            reply.raw(b"+format\r\n+STRING\r\n+results\r\n")
-            reply.array(rows)
+        write_head(reply, request, self.result.count, rows)
         for row in range(rows):
-            if reply.protocol != 2:
-                reply.map(width + 1)
             self.write_row(order[request.offset + row])
-        self.in_resp3(b"+warning\r\n*0\r\n")
+        write_tail(reply, request, [])
 
     def in_resp3(self, data: bytes) -> None:
-        if self.session.reply.protocol != 2:
+        if _uses_maps(self.session.reply, self.request):
             self.session.reply.raw(data)
+
+    def begin_fields(self, count: i64) -> None:
+        if self.request.as_arrays:
+            self.session.reply.array(2 * count)
+        else:
+            self.session.reply.map(count)
 
     def write_row(self, at: i64) -> None:
         request = self.request
         reply = self.session.reply
         doc: i64 = self.result.hits.docs[at]
-        self.in_resp3(b"+id\r\n")
+        if _uses_maps(reply, request):
+            reply.map(_row_width(request) + 1)
+            reply.raw(b"+id\r\n")
         reply.bulk(self.index.documents.keys[doc])
         if request.with_scores:
             self.in_resp3(b"+score\r\n")
             score = self.ranking.numbers[at] if request.sort_by is None else self.result.score(at)
             if request.explain_scores:
                 load_part("explain").write_score(reply, self.result, doc, score)
+            elif request.as_arrays:
+                reply.bulk(format_double(score, reply.compat))
             else:
                 reply.double(score)
         if request.with_payloads:
@@ -163,7 +201,7 @@ class Page:
         request = self.request
         reply = self.session.reply
         if self.only_distance is not None and doc in self.only_distance:  # the key need not be read
-            reply.map(1)
+            self.begin_fields(1)
             for name in request.returned:
                 reply.bulk(name)
             reply.bulk(b"%.12g" % self.only_distance[doc])
@@ -173,7 +211,7 @@ class Page:
         if document is not None and not request.returned:
             items = all_fields(self.index.schema, document, request.options.dialect)
             if request.sort_by is None and request.highlighter is None and not self.result.distances:
-                reply.map(len(items) >> 1)
+                self.begin_fields(len(items) >> 1)
                 reply.bulks(items)
                 return
         fields = {} if document is None else self.named_fields(doc, Source(document))
@@ -182,7 +220,7 @@ class Page:
                 fields[items[at]] = items[at + 1]
         if request.highlighter is not None:
             load_part("matched_words").highlight(request.highlighter, self.result, doc, fields)
-        reply.map(len(fields))
+        self.begin_fields(len(fields))
         for name, value in fields.items():
             reply.bulk(name)
             reply.bulk_or_null(value)

@@ -78,6 +78,8 @@ class QueryNode:
                 self.set_phonetic(enabled)
         elif self.kind < VECTOR_RANGE:
             raise CommandError(b"Invalid attribute " + name)
+        elif name == b"shard_k_ratio" and self.kind == KNN:
+            valid = 0.0 < number_or_nan(value) <= 1.0  # every shard is asked for all neighbours anyway
         elif name == b"as" or name == b"yield_distance_as":
             if self.alias:
                 raise CommandError(b"Distance field was specified twice for vector query: " + value)

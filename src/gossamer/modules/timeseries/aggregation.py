@@ -9,7 +9,7 @@ from mypy_extensions import i64
 from gossamer.base.numbers import INT64_MAX
 from gossamer.modules.timeseries.samples import count_before, size_of, time_at, value_at, write_sample
 
-# The aggregators. Up to TWA (time-weighted average), these are their numbers in RDB files.
+# The aggregators. These are their numbers in RDB files; Redis Stack has those up to TWA (time-weighted average).
 MIN: Final = 1
 MAX: Final = 2
 SUM: Final = 3
@@ -50,9 +50,12 @@ class Accumulator:
         self.until = NO_TIME
         self.value = 0.0
 
+    def takes(self, value: float) -> bool:
+        return self.kind == COUNT_ALL or (value != value) == (self.kind == COUNT_NAN)
+
     def add(self, time: int, value: float) -> None:
         kind = self.kind
-        if kind != COUNT_ALL and (value != value) != (kind == COUNT_NAN):
+        if not self.takes(value):
             return
         self.count += 1
         if kind == AVG:

@@ -147,7 +147,7 @@ def after_append(
             rule.accumulator = Accumulator(rule.kind)
             if rule.start != NO_TIME:
                 rule.accumulator.add_edge(start, line, 1)
-            rule.start = max(start, 0) if value == value else NO_TIME  # NaN opens no bucket
+            rule.start = max(start, 0) if rule.accumulator.takes(value) else NO_TIME
         rule.accumulator.add(time, value)
 
 

@@ -51,7 +51,7 @@ def createrule(session: Session, argv: list[bytes]) -> None:
     kind, duration = parse_aggregator(argv[4]), parse_duration(argv[5])
     alignment = at_least(argv[6], 0, b"ERR TSDB: Couldn't parse alignTimestamp") if len(argv) == 7 else 0
     if kind > TWA:
-        raise failure(b"%b is not supported in compaction rules" % NAMES[kind])
+        session.check_newer_data(b"TSDB: a compaction rule with " + NAMES[kind])
     if argv[1] == argv[2]:
         raise failure(b"the source key and destination key should be different")
     source_value, source = _with_partners(session, argv[1])

@@ -22,6 +22,8 @@ from gossamer.modules.timeseries.samples import (
     value_at,
 )
 
+DEFAULT_CHUNK_BYTES: Final = 4096
+
 # Duplicate policies by their numbers in RDB files. Without one, a duplicate is refused as with `block`.
 POLICIES: Final = [b"", b"block", b"last", b"first", b"min", b"max", b"sum"]
 KEEP_LAST: Final = 2
@@ -78,7 +80,7 @@ class Series:
     def __init__(self, name: bytes) -> None:
         self.name = name
         self.retention = 0
-        self.chunk_size = 4096
+        self.chunk_size = DEFAULT_CHUNK_BYTES
         self.compressed = True
         self.policy = 0
         self.ignore_time = 0

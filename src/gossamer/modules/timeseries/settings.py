@@ -6,13 +6,13 @@ As in Redis, LABELS takes all remaining arguments, and options among them also a
 from typing import Final
 
 from gossamer.commands.arguments import integer_argument_or
-from gossamer.modules.api import ModuleValue, Session, save
+from gossamer.modules.api import ModuleValue, Session, creation_settings, save
 from gossamer.modules.arguments import arity_error, at_least, number, refuse_option, word_at
 from gossamer.modules.timeseries.chunks import MAX_CHUNK_BYTES, MIN_CHUNK_BYTES
 from gossamer.modules.timeseries.declarations import SERIES
 from gossamer.modules.timeseries.keys import failure, required
 from gossamer.modules.timeseries.labels import pack_labels
-from gossamer.modules.timeseries.series import POLICIES, Series
+from gossamer.modules.timeseries.series import DEFAULT_CHUNK_BYTES, POLICIES, Series
 
 _ARGUMENTS: Final = {
     b"RETENTION": 1,
@@ -93,6 +93,32 @@ def _configure(series: Series, argv: list[bytes], options: dict[bytes, int]) -> 
             raise failure(b"IGNORE arguments cannot be negative")
 
 
+def with_defaults(session: Session, argv: list[bytes], at: int, options: dict[bytes, int]) -> list[bytes]:
+    """A command that creates a series, with the options that `ts-*` directives imply inserted at `at`.
+
+    Returns `argv` itself if there are none. Otherwise the result must be propagated.
+    """
+    settings = creation_settings(session)
+    if settings is None:
+        return argv
+    words: list[bytes] = []
+    if settings.ts_retention_policy and b"RETENTION" not in options:
+        words += [b"RETENTION", b"%d" % settings.ts_retention_policy]
+    if settings.ts_chunk_size_bytes != DEFAULT_CHUNK_BYTES and b"CHUNK_SIZE" not in options:
+        words += [b"CHUNK_SIZE", b"%d" % settings.ts_chunk_size_bytes]
+    if settings.ts_duplicate_policy != b"block" and b"DUPLICATE_POLICY" not in options:
+        words += [b"DUPLICATE_POLICY", settings.ts_duplicate_policy]
+    if settings.ts_encoding != b"compressed" and b"ENCODING" not in options and b"COMPRESSED" not in options:
+        words += [b"ENCODING", b"UNCOMPRESSED"]
+    if (settings.ts_ignore_max_time_diff or settings.ts_ignore_max_val_diff) and b"IGNORE" not in options:
+        words += [
+            b"IGNORE",
+            b"%d" % settings.ts_ignore_max_time_diff,
+            b"%r" % settings.ts_ignore_max_val_diff,
+        ]
+    return argv[:at] + words + argv[at:] if words else argv
+
+
 def new_series(argv: list[bytes], options: dict[bytes, int]) -> ModuleValue:
     series = Series(argv[1])
     _configure(series, argv, options)
@@ -101,10 +127,13 @@ def new_series(argv: list[bytes], options: dict[bytes, int]) -> ModuleValue:
 
 
 def create(session: Session, argv: list[bytes]) -> None:
-    value = new_series(argv, find_options(session, argv, 2))
+    explicit = with_defaults(session, argv, 2, find_options(session, argv, 2))
+    value = new_series(explicit, find_options(session, explicit, 2))
     if session.db.find_write(argv[1]):
         raise failure(b"key already exists")
     save(session, argv[1], value, b"ts.create")
+    if explicit is not argv:
+        session.propagate(explicit)
     session.reply.ok()
 
 

@@ -11,6 +11,8 @@ from gossamer.modules.codecs import RoundTripCodec, require, write_unsigned
 from gossamer.modules.timeseries.aggregation import (
     AVG,
     COUNT,
+    COUNT_ALL,
+    COUNT_NAN,
     FIRST,
     MAX,
     MIN,
@@ -28,6 +30,7 @@ from gossamer.modules.timeseries.series import POLICIES, Rule, Series, with_one_
 
 _UNCOMPRESSED: Final = 1
 _COMPRESSED: Final = 2
+_COUNTS: Final = (COUNT, COUNT_NAN, COUNT_ALL)
 _WORD: Final = 1 << 64
 
 
@@ -48,7 +51,7 @@ def _read_state(reader: FieldReader, state: Accumulator) -> None:
         _read_area(reader, state)
     elif state.kind in (MIN, MAX, RANGE):
         state.high, state.low = reader.double(), reader.double()
-    elif state.kind == COUNT:
+    elif state.kind in _COUNTS:
         state.count = int(reader.double())
     else:
         state.total = reader.double()
@@ -70,7 +73,7 @@ def _state_fields(rule: Rule) -> tuple[Any, ...]:
         return state.total, state.until, state.value, *span, state.count, 0
     if rule.kind in (MIN, MAX, RANGE):
         return state.high, state.low
-    if rule.kind == COUNT:
+    if rule.kind in _COUNTS:
         return (float(state.count),)
     if rule.kind == AVG:
         return state.total, float(state.count), int(state.overflowed)
@@ -85,7 +88,7 @@ def _read_rule(reader: FieldReader) -> Rule:
         Buckets(_natural(reader), _natural(reader)),
         reader.unsigned(),
     )
-    require(buckets.duration > 0 and MIN <= kind <= TWA, "compaction rule")
+    require(buckets.duration > 0 and MIN <= kind <= COUNT_ALL, "compaction rule")
     rule = Rule(destination, kind, buckets)
     rule.start = reader.signed()
     state = Accumulator(kind)

@@ -18,7 +18,7 @@ from gossamer.modules.timeseries.compaction import (
 from gossamer.modules.timeseries.declarations import SERIES
 from gossamer.modules.timeseries.keys import OTHER_TYPE, failure, peek
 from gossamer.modules.timeseries.series import KEEP_LAST, Series
-from gossamer.modules.timeseries.settings import find_options, new_series, parse_policy
+from gossamer.modules.timeseries.settings import find_options, new_series, parse_policy, with_defaults
 
 _NO_SERIES: Final = b"ERR TSDB: the key is not a TSDB key"
 _BAD_VALUE: Final = b"ERR TSDB: invalid value"
@@ -70,16 +70,18 @@ def add(session: Session, argv: list[bytes]) -> None:
     time = _time(session, argv[2])
     value = lookup(session, key, SERIES, True, _NO_SERIES)
     policy = 0
+    explicit = argv
     if value is None or len(argv) > 4:
         options = find_options(session, argv, 4, b"ON_DUPLICATE")
         if value is None:
-            value = new_series(argv, options)
+            explicit = with_defaults(session, argv, 4, options)
+            value = new_series(explicit, find_options(session, explicit, 4, b"ON_DUPLICATE"))
         elif b"ON_DUPLICATE" in options:
             policy = parse_policy(argv, options[b"ON_DUPLICATE"])
     answer = _insert(session, key, value.content, time, reading, policy)
     save(session, key, value, b"ts.add")
-    if argv[2] == b"*":
-        session.propagate([argv[0], key, format_int(time), *argv[3:]])
+    if argv[2] == b"*" or explicit is not argv:
+        session.propagate([argv[0], key, format_int(time), *explicit[3:]])
     session.reply.integer(answer)
 
 
@@ -118,8 +120,10 @@ def madd(session: Session, argv: list[bytes]) -> None:
 def _increase(session: Session, argv: list[bytes], sign: float, event: bytes) -> None:
     options = find_options(session, argv, 3, b"TIMESTAMP")
     value = lookup(session, argv[1], SERIES, True, OTHER_TYPE)
+    explicit = argv
     if value is None:
-        value = new_series(argv, options)
+        explicit = with_defaults(session, argv, 3, options)
+        value = new_series(explicit, find_options(session, explicit, 3, b"TIMESTAMP"))
     series: Series = value.content
     amount = finite_number(argv[2], b"ERR TSDB: invalid increase/decrease value")
     word = word_at(argv, options[b"TIMESTAMP"]) if b"TIMESTAMP" in options else b"*"
@@ -133,7 +137,9 @@ def _increase(session: Session, argv: list[bytes], sign: float, event: bytes) ->
     answer = _insert(session, argv[1], series, time, series.last_value() + sign * amount, KEEP_LAST)
     save(session, argv[1], value, event)
     if word == b"*":  # of two TIMESTAMP options the first counts
-        session.propagate([*argv[:3], b"TIMESTAMP", format_int(time), *argv[3:]])
+        session.propagate([*argv[:3], b"TIMESTAMP", format_int(time), *explicit[3:]])
+    elif explicit is not argv:
+        session.propagate(explicit)
     session.reply.integer(answer)
 
 

@@ -5,19 +5,23 @@ from gossamer.modules.api import CommandError, Session, module_state
 from gossamer.modules.search.aggregate.cursors import Cursor, Cursors, Row
 from gossamer.modules.search.aggregate.expressions import MATCHED_TERMS
 from gossamer.modules.search.aggregate.plan import Plan, positive
+from gossamer.modules.search.aggregate.replies import write_rows, write_rows_as_arrays
 from gossamer.modules.search.aggregate.table import Table
-from gossamer.modules.search.aggregate.values import MISSING, Budget, to_text
+from gossamer.modules.search.aggregate.values import MISSING, Budget
 from gossamer.modules.search.arguments import Arguments
 from gossamer.modules.search.catalog import catalog_of, open_index, waits_for_index
 from gossamer.modules.search.matched_words import matched_terms
 from gossamer.modules.search.query import QueryOptions, run_query
-from gossamer.resp.writer import ReplyWriter
+from gossamer.modules.search.valkey_clients import expects_valkey
+from gossamer.modules.search.valkey_queries import with_dialect
 
 
 def aggregate(session: Session, argv: list[bytes]) -> None:
     if waits_for_index(session, argv, argv[2:]):
         return
     index = open_index(session, argv)
+    if expects_valkey(session):
+        argv = with_dialect(catalog_of(session), argv)
     options = QueryOptions(catalog_of(session))
     plan = Plan(argv, options, session.rng.below)
     result = run_query(session, index, argv[2], options, plan.adds_scores)
@@ -37,13 +41,11 @@ def aggregate(session: Session, argv: list[bytes]) -> None:
         ]
     for step in plan.steps:
         table = step.run(session, table)
-    cursor = Cursor(table, options.dialect, plan.page_rows or table.count, plan.idle_ms)
-    rows = cursor.next_page(session)
-    if plan.page_rows:
-        number = 0 if cursor.is_finished() else module_state(session, Cursors).add(session, cursor)
-        _write_page(session.reply, table.total, rows, number)
-    else:
-        _write_rows(session.reply, table.total, rows)
+    answer(
+        session,
+        Cursor(table, options.dialect, plan.page_rows or table.count, plan.idle_ms),
+        plan.page_rows > 0,
+    )
 
 
 def cursor(session: Session, argv: list[bytes]) -> None:
@@ -76,38 +78,24 @@ def cursor(session: Session, argv: list[bytes]) -> None:
         rows = found.next_page(session)
         if found.is_finished():
             del cursors.open[number]
-        _write_page(session.reply, found.table.total, rows, 0 if found.is_finished() else number)
+        _write_page(session, found.table.total, rows, 0 if found.is_finished() else number)
 
 
-def _write_page(reply: ReplyWriter, total: int, rows: list[Row], number: int) -> None:
-    reply.array(2)
-    _write_rows(reply, total, rows)
-    reply.integer(number)
+def answer(session: Session, cursor: Cursor, is_paged: bool) -> None:
+    """Reply with all rows, or with the first page and the number of a cursor for the rest."""
+    rows = cursor.next_page(session)
+    if is_paged:
+        number = 0 if cursor.is_finished() else module_state(session, Cursors).add(session, cursor)
+        _write_page(session, cursor.table.total, rows, number)
+    else:
+        _write_rows(session, cursor.table.total, rows)
 
 
-def _write_rows(reply: ReplyWriter, total: int, rows: list[Row]) -> None:
-    if reply.protocol == 2:
-        reply.array(len(rows) + 1)
-        reply.integer(total)
-        for row in rows:
-            _write_row(reply, row)
-        return
-    reply.raw(
-        b"%%5\r\n+attributes\r\n*0\r\n+total_results\r\n:%d\r\n+format\r\n+STRING\r\n+results\r\n" % total
-    )
-    reply.array(len(rows))
-    for row in rows:
-        reply.raw(b"%2\r\n+extra_attributes\r\n")
-        _write_row(reply, row)
-        reply.raw(b"+values\r\n*0\r\n")
-    reply.raw(b"+warning\r\n*0\r\n")
+def _write_page(session: Session, total: int, rows: list[Row], number: int) -> None:
+    session.reply.array(2)
+    _write_rows(session, total, rows)
+    session.reply.integer(number)
 
 
-def _write_row(reply: ReplyWriter, row: Row) -> None:
-    reply.map(len(row))
-    for name, value in row.items():
-        reply.bulk(name)
-        if type(value) is tuple:
-            reply.bulk_array(list(map(to_text, value)))
-        else:
-            reply.bulk_or_null(None if value is None else to_text(value))
+def _write_rows(session: Session, total: int, rows: list[Row]) -> None:
+    (write_rows_as_arrays if expects_valkey(session) else write_rows)(session.reply, total, rows, [])

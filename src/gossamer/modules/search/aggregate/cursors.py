@@ -26,11 +26,13 @@ class Cursor:
         self.page_rows = page_rows
         self.idle_ms = idle_ms
         self.position = 0
+        self.was_short = False  # whether the latest page had fewer rows than were asked for
         self.expires_ms = 0
         self.size = 0
 
     def is_finished(self) -> bool:
-        return self.position == self.table.count
+        """As in Redis, a full page is never the last one, even if no row follows."""
+        return self.was_short
 
     def next_page(self, session: Session) -> list[Row]:
         table, index = self.table, self.table.index
@@ -63,6 +65,7 @@ class Cursor:
                     raise CommandError(b"The reply would exceed 512 MiB: use LIMIT or WITHCURSOR COUNT")
             at += 1
         self.position = at
+        self.was_short = len(rows) < self.page_rows
         return rows
 
 

@@ -22,10 +22,12 @@ def positive(args: Arguments, option: bytes) -> int:
 
 
 class Plan:
-    def __init__(self, argv: list[bytes], options: QueryOptions, below: Callable[[int], int]) -> None:
+    def __init__(
+        self, argv: list[bytes], options: QueryOptions, below: Callable[[int], int], at: int = 3
+    ) -> None:
         if len(argv) > ARGUMENT_LIMIT:
-            raise CommandError(b"FT.AGGREGATE takes at most %d arguments" % ARGUMENT_LIMIT)
-        self.args = args = Arguments(argv, 3)
+            raise CommandError(b"%b takes at most %d arguments" % (argv[0].upper(), ARGUMENT_LIMIT))
+        self.args = args = Arguments(argv, at)
         self.below = below
         self.steps: list[Step] = []
         self.arrange: SortAndLimit | None = None
