@@ -256,6 +256,8 @@ class Core:
         if myself.primary is not None:
             message.primary = myself.primary.node_id
         message.voters = state.settings.voters_mark
+        if myself.definitions:
+            message.definitions = myself.definitions
         message.features = SUPPORTS_HANDOVER
         if self.group.exists():
             message.features |= IN_QUORUM_GROUP

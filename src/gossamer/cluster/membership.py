@@ -256,6 +256,7 @@ def read_forgotten(core: Core, sender: Node, data: bytes) -> None:
 def record_sender(message: Message, sender: Node) -> None:
     """Record the sender's capabilities, which every packet carries."""
     sender.supports_handover = message.features & SUPPORTS_HANDOVER != 0
+    sender.definitions = message.definitions
     sender.is_in_group = message.features & IN_QUORUM_GROUP != 0
     sender.has_lost_leader = message.features & HAS_LOST_LEADER != 0
     if message.message_flags & HAS_EXTENSIONS:

@@ -139,6 +139,7 @@ class Node:
         self.offset: i64 = 0  # replication offset
         self.offset_ms: i64 = 0
         self.voters_mark: bytes = b""  # the hash of its cluster-voters, from its last packet
+        self.definitions: bytes = b""  # the digest of its search definitions, from its last packet
         self.supports_extensions: bool = False
         self.supports_handover: bool = False
         self.is_in_group: bool = False  # whether it is in a quorum group, as of its last packet

@@ -24,7 +24,7 @@ from gossamer.cluster import info
 from gossamer.cluster.core import Core
 from gossamer.cluster.migration.jobs import SlotJobs
 from gossamer.cluster.migration.key_sources import KeySources, fence_request
-from gossamer.cluster.migration.record import ABORTED, READS_MS
+from gossamer.cluster.migration.record import ABORTED, READS_MS, Handover
 from gossamer.cluster.nodes import Link, Node
 from gossamer.cluster.slot_usage import SlotUsage
 from gossamer.cluster.wire import NO_ID, PUBLISH, PUBLISHSHARD, SUPPORTS_LIGHT, Message
@@ -274,6 +274,9 @@ class Router(ClusterRouting):
             return False
         if writes or command.name in RUNNING_SCRIPTS:
             return not self.slot_jobs.holds_writes or self.engine.scripts.running is not None
+        return self.refuses_reads(record)
+
+    def refuses_reads(self, record: Handover) -> bool:
         if self.core.group.exists() and self.engine.clock.now_us() // 1000 - record.since_ms >= READS_MS:
             return True  # the other shard may have gone on without this node
         return record.stage == ABORTED and not record.is_source  # a restart may have lost keys

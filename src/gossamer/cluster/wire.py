@@ -10,7 +10,8 @@ header of 2,256 bytes and a payload that depends on its type; numbers are big-en
                          32 offset u64
 
 * The first eight bytes are a hash of the sender's `cluster-voters`, the ninth its features, the next eight a
-  term (succession.py); other servers neither set nor read them.
+  term (succession.py), the next eight a digest of its search definitions (modules/shards/); other servers neither set
+  nor read them.
 
 Slot s is bit s % 8, from the lowest, of byte s / 8. Gossip entries have 104 bytes each; extensions follow
 them: length u32 (including this header, a multiple of 8), type u16, 0 u16, data.
@@ -109,6 +110,8 @@ IN_QUORUM_GROUP: Final = 64
 HAS_LOST_LEADER: Final = 128  # a member of a quorum group cannot reach its primary (lost_leader.py)
 TERM_AT: Final = 2225
 NO_TERM: Final = -1
+DEFINITIONS_AT: Final = 2233
+NO_DEFINITIONS: Final = bytes(8)  # the sender takes no part in queries across shards
 
 # Extensions.
 EXT_HOSTNAME: Final = 0
@@ -201,6 +204,7 @@ class Message:
         self.voters: bytes = NO_VOTERS  # the hash of the sender's cluster-voters
         self.features: i64 = 0
         self.term: i64 = NO_TERM  # term of the sender's primary; in an UPDATE, of the node that it is about
+        self.definitions: bytes = NO_DEFINITIONS
         self.gossip: bytes = b""  # encoded entries, GOSSIP_BYTES each
         self.extensions: list[Extension] = []
         self.about: bytes = NO_ID  # FAIL, UPDATE: the node that it is about
@@ -292,6 +296,7 @@ def decode(data: bytes) -> Message:
     if message.features & HAS_TERM:
         message.features -= HAS_TERM
         message.term = epoch_at(data, TERM_AT)
+    message.definitions = data[DEFINITIONS_AT : DEFINITIONS_AT + 8]
     message.plain_port = u16(data, 2246)
     message.bus_port = u16(data, 2248)
     message.flags = u16(data, 2250)
@@ -465,7 +470,8 @@ def encode(message: Message) -> bytes:
     out.write(message.voters)
     out.append(u8(message.features if message.term == NO_TERM else message.features | HAS_TERM))
     write_i64_be(out, max(message.term, 0))
-    out.write(bytes(13))
+    out.write(message.definitions)
+    out.write(bytes(5))
     put_u16(out, message.plain_port)
     put_u16(out, message.bus_port)
     put_u16(out, message.flags)

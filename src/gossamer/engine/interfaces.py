@@ -209,6 +209,26 @@ class ClusterRouting:
         """DEBUG CLOSE-CLUSTER-LINK-ON-PACKET-DROP: close the link as well."""
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
+class ShardBackend:
+    """The modules' commands that span the shards of a cluster (modules/shards/)."""
+
+    def is_own(self, client: Client) -> bool:
+        """Whether this is the internal client that does this node's part of such commands."""
+        return False
+
+    def resume(self, client: Client, argv: list[bytes]) -> bool:
+        """Continue a command that was waiting for other nodes. False if the request is a new one."""
+        return False
+
+    def serve(self, client: Client, node: bytes, request: bytes) -> None:
+        """Answer another node's REPLCONF SHARD."""
+
+    def delays_migration(self, client: Client, argv: list[bytes]) -> bool:
+        """Whether this MIGRATE must return without effect. It is run again when the present queries have ended."""
+        return False
+
+
 # ------------------------------------------------------------------------------------------------------------
 
 
@@ -423,6 +443,7 @@ class Backends:
         self.replication: ReplicationBackend = ReplicationBackend()
         self.role: RoleBackend = RoleBackend()
         self.cluster: ClusterRouting | None = None  # set in cluster mode
+        self.shards: ShardBackend | None = None  # set in cluster mode, with the built-in modules
         self.migration_targets: MigrationTargets = MigrationTargets()
         # Takes (client, request, hosts, limit in seconds). If it returns True, the command must return without any
         # effect: it is run again when the look-ups have ended.

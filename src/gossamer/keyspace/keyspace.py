@@ -18,6 +18,7 @@ class Keyspace:
         self.state: KeyspaceState = state
         self.databases: list[Database] = [Database(i64(i), state) for i in range(count)]
         self.modules: ModuleStates = ModuleStates(self.databases)
+        self.departures: i64 = 0  # keys that were removed because another server has them
 
     def keep_by_slot(self) -> None:
         """Switch to per-slot tables, as cluster mode requires. The databases must be empty."""
@@ -56,6 +57,7 @@ class Keyspace:
                 for key in database.keys_in_slot(slot, -1):
                     if database.locate(key):
                         database.discard_found()
+                        self.departures += 1
                         state.dirty += 1
                         state.listener.on_removed_by_server(key, database.index, False)
                         state.notify(NOTIFY_GENERIC, b"del", key, database.index)

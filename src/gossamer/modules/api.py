@@ -27,9 +27,11 @@ from gossamer.resp.errors import WRONGTYPE
 __all__: Final = [
     "NOTIFY_MODULE", "AuxCodec", "Codec", "CommandError", "Database", "FieldReader", "FieldWriter", "Keyspace",
     "ModuleState", "ModuleValue", "Session", "Value", "is_live", "lookup", "may_access_prefixes", "may_read_key",
-    "creation_settings",
-    "has_foreign_replica", "module_state", "require_all_slots", "save", "slot_is_split", "store_again", "stored",
+    "creation_settings", "follows_others", "has_foreign_replica", "module_state", "require_all_slots", "save",
+    "slot_is_split", "store_again", "stored",
 ]  # fmt: skip
+
+FOREIGN_CLUSTER: Final = b"a cluster with Redis, Valkey or older Gossamer nodes"
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -144,13 +146,21 @@ def is_live(db: Database, key: bytes) -> bool:
     return (expire_ms == 0 or expire_ms >= db.state.now_ms) and not db.is_hidden(key)
 
 
+def follows_others(session: Session) -> bool:
+    """Whether the running command is replayed, or is this node's part of one that spans shards."""
+    shards = session.engine.backends.shards if isinstance(session, Caller) else None
+    is_own = shards is not None and isinstance(session, Caller) and shards.is_own(session)
+    return is_own or session.state.is_replaying()
+
+
 def require_all_slots(session: Session, name: bytes) -> None:
-    """Refuse a command that would see only a part of a cluster's keys."""
+    """Refuse a command that would see only a part of a cluster's keys, because it cannot ask the other shards."""
     cluster = session.engine.backends.cluster if isinstance(session, Caller) else None
-    if cluster is not None and not cluster.holds_all_slots() and not session.state.is_replaying():
+    if cluster is not None and not cluster.holds_all_slots() and not follows_others(session):
+        place = b"a transaction or script" if session.deny_blocking else FOREIGN_CLUSTER
         raise CommandError(
-            b"ERR %b is not supported in a cluster unless this shard serves all slots: its result would be partial"
-            % name
+            b"ERR %b is not supported in %b unless this shard serves all slots: its result would be partial"
+            % (name, place)
         )
 
 

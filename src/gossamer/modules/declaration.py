@@ -24,11 +24,12 @@ WRITE_KEY: Final = (KeySpec("RW access update", index=1),)
 
 @final
 class ModuleCommand:
-    """A command with its documentation and the import path of its handler."""
+    """A command with its documentation and the import paths of its handlers."""
 
-    def __init__(self, declared: Command, handler: str, syntax: str, summary: str) -> None:
+    def __init__(self, declared: Command, handler: str, syntax: str, summary: str, in_cluster: str) -> None:
         self.declared: Command = declared
         self.handler: Lazy = Lazy(handler)
+        self.in_cluster: Lazy = Lazy(in_cluster)
         self.syntax: str = syntax
         self.summary: str = summary
         declared.function = self.first_call
@@ -36,10 +37,17 @@ class ModuleCommand:
     def first_call(self, client: Any, argv: list[bytes]) -> None:
         """Import the handler and put it into this server's table, so that later calls reach it directly."""
         function: Handler = self.handler.get()
+        if self.in_cluster.path and client.engine.backends.shards is not None:
+            function = self.call_in_cluster
         running: Command = client.last_command
         if running.function is self.declared.function:  # else gossamer.testing has wrapped the function
             running.function = function
         function(client, argv)
+
+    def call_in_cluster(self, client: Any, argv: list[bytes]) -> None:
+        shards = client.engine.backends.shards
+        if not shards.resume(client, argv):
+            self.in_cluster.get()(shards, client, argv, self.handler.get())
 
 
 def command(
@@ -53,12 +61,17 @@ def command(
     summary: str,
     key_finder: KeyFinder | None = None,
     tips: tuple[bytes, ...] = (),
+    in_cluster: str = "",
 ) -> ModuleCommand:
-    """`handler` is `file:function` within the module's package; the rest is as for Command."""
+    """`handler` is `file:function` within the module's package; the rest is as for Command.
+
+    A command that spans shards also names `in_cluster`, which a cluster node calls with its Shards, the client, the
+    request and the handler.
+    """
     declared = Command(
         name.lower().encode(), None, arity, flags + " module", categories, keys, tips, (), key_finder
     )
-    return ModuleCommand(declared, handler, syntax, summary)
+    return ModuleCommand(declared, handler, syntax, summary, in_cluster)
 
 
 @final
@@ -84,7 +97,7 @@ class Module:
         parts: list[Lazy] = []
         for each in commands:
             each.declared.module = name
-            parts.append(each.handler)
+            parts += [each.handler, each.in_cluster]
         for stored in self.stored_types:
             stored.module = name
             stored.type_id = module_type_id(stored.name, stored.version)

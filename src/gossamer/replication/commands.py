@@ -29,7 +29,7 @@ from gossamer.replication.replica import (
     WITHOUT_FUNCTIONS,
 )
 from gossamer.replication.replicas import Replicas
-from gossamer.replication.rights import require_allowed, require_member, require_replica
+from gossamer.replication.rights import require_allowed, require_member, require_own_user, require_replica
 from gossamer.replication.role import Role
 from gossamer.resp.errors import NOT_INTEGER, SYNTAX
 
@@ -180,6 +180,11 @@ def replconf(client: Caller, argv: list[bytes]) -> None:
     if n == 3 and client.engine.forwarding.is_on and argv[1].lower() == b"group":
         require_member(client)
         group_of(client).on_request(client, argv[2].upper())
+        return
+    shards = client.engine.backends.shards
+    if n == 4 and shards is not None and argv[1].lower() == b"shard":
+        require_own_user(client)
+        shards.serve(client, argv[2], argv[3])
         return
     if n % 2 == 0:
         raise CommandError(SYNTAX)

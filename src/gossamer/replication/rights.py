@@ -28,12 +28,15 @@ def is_tool_user(user: User) -> bool:
     return explores and user.may_run(b"info") and user.root.reads_every_key()
 
 
-def is_named_member(client: Caller) -> bool:
-    """Whether the client logs in as this server does on a primary, or may choose this server's primary."""
+def is_own_user(client: Caller) -> bool:
+    """Whether the client logs in as this server does on a primary."""
     config = client.engine.config
-    own_user = config.text("masteruser") or DEFAULT_USER
-    is_own_user = bool(config.text("masterauth")) and client.user.name == own_user
-    return is_own_user or client.user.may_move_primary()
+    return bool(config.text("masterauth")) and client.user.name == (config.text("masteruser") or DEFAULT_USER)
+
+
+def is_named_member(client: Caller) -> bool:
+    """Whether the client logs in as this server does, or may choose this server's primary."""
+    return is_own_user(client) or client.user.may_move_primary()
 
 
 def require_replica(client: Caller) -> None:
@@ -51,6 +54,12 @@ def require_member(client: Caller) -> None:
     require_replica(client)
     if not (user.may_run(b"psync") and user.may_run(b"ping")):
         raise CommandError(NOT_A_MEMBER)
+
+
+def require_own_user(client: Caller) -> None:
+    """Raise CommandError unless the client may read any key and change any index, as another shard's node does."""
+    if not (client.user.unrestricted or is_own_user(client)) or client.deny_blocking:
+        raise CommandError(b"NOPERM Only this server's masteruser may act as another shard")
 
 
 def require_allowed(client: Caller, host: bytes, port: int) -> None:

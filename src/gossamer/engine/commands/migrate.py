@@ -289,6 +289,7 @@ class Transfer:
     def remove(self, key: bytes) -> None:
         """Delete a key that the target has confirmed."""
         self.client.db.delete(key)
+        self.client.keyspace.departures += 1
         self.client.changed(key, NOTIFY_GENERIC, b"del")
         self.moved.append(key)
 
@@ -306,6 +307,9 @@ def migrate(client: Caller, argv: list[bytes]) -> None:
     if client.engine.backends.waits_for_names(
         client, argv, [migration.host], int(migration.timeout_ms) / 1000
     ):
+        return
+    shards = client.engine.backends.shards
+    if shards is not None and shards.delays_migration(client, argv):
         return
     targets = client.engine.backends.migration_targets
     may_retry = True

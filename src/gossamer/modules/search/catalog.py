@@ -34,6 +34,9 @@ class Catalog(ModuleState):
         self.discarded_bytes: i64 = 0
         self.profiled: list[object] | None = None  # receives the Result of a query within FT.PROFILE
         self.splits_lines: bool = keyspace.state.limits.search_split_lines != 0
+        self.is_shared: bool = (
+            False  # with other shards, which decide together when a TEMPORARY index is idle
+        )
         self.default_scorer: bytes = b""  # empty: the default of the emulated release
         self.settings: dict[bytes, int] = keyspace.state.limits.search_settings
 
@@ -46,6 +49,8 @@ class Catalog(ModuleState):
         index.used_ms = self.keyspace.state.now_ms
         index.lacks_documents = scan
         index.splits_lines = self.splits_lines
+        if self.keyspace.is_by_slot():
+            index.documents.common_bytes = schema.common_bytes()
         self.indexes[schema.name] = index
         for alias in schema.aliases:
             self.aliases[alias] = schema.name
@@ -155,7 +160,7 @@ class Catalog(ModuleState):
         for index in [each for each in self.indexes.values() if each.schema.temporary_s]:
             if index.building or not state.removes_expired():
                 index.used_ms = state.now_ms
-            elif state.now_ms - index.used_ms >= index.schema.temporary_s * 1000:
+            elif state.now_ms - index.used_ms >= index.schema.temporary_s * 1000 and not self.is_shared:
                 self.drop(index)
                 state.dirty += 1
                 state.listener.add_effect(0, drop_command(index))
@@ -237,11 +242,8 @@ def waits_for_index(
     if index is None or not index.building:
         return False
     check_access(session, argv, index.schema, False)
-    if not index.lacks_documents:
-        if not words or not index.pending_fields:
-            return False
-        if not load_part("field_references").names_any(words, index.pending_fields):
-            return False
+    if not needs_scan(index, words):
+        return False
     if index.scanned == 0 or (session.deny_blocking and not index.lacks_documents):
         index.build(session.keyspace.databases[0], COMMAND_WORK)
     if not is_building(index):
@@ -253,6 +255,15 @@ def waits_for_index(
     session.block([], 0)
     session.block_polls = True
     return True
+
+
+def needs_scan(index: Index, words: list[bytes] | None) -> bool:
+    """Whether a query with these words needs something that the background scan has yet to index."""
+    if index.lacks_documents:
+        return True
+    if not words or not index.pending_fields:
+        return False
+    return bool(load_part("field_references").names_any(words, index.pending_fields))
 
 
 def is_building(index: Index) -> bool:

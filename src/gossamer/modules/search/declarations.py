@@ -25,12 +25,33 @@ _ALTER = "index [SKIPINITIALSCAN] SCHEMA ADD field type [option ...]"
 _QUERY = "index query [option ...]"
 
 
-def _keyless(name: str, handler: str, arity: int, flags: str, syntax: str, summary: str) -> ModuleCommand:
-    return command("ft." + name, handler, arity, flags, "search", (), syntax, summary)
+# The queries that span the shards of a cluster. So does every write without a key.
+_ACROSS_SHARDS = {
+    "search": "searching:search",
+    "aggregate": "aggregating:aggregate",
+    "hybrid": "aggregating:hybrid",
+    "cursor": "cursors:cursor",
+    "profile": "inspection:profile",
+    "info": "inspection:info",
+    "tagvals": "inspection:tag_values",
+    "get": "inspection:get_documents",
+    "mget": "inspection:get_documents",
+    "spellcheck": "inspection:spellings",
+}
+
+
+def _keyless(
+    name: str, handler: str, arity: int, flags: str, syntax: str, summary: str, categories: str = "search"
+) -> ModuleCommand:
+    across = "changing:define" if flags.startswith("write") else _ACROSS_SHARDS.get(name)
+    in_cluster = f"shards.{across}" if across else ""
+    return command(
+        "ft." + name, handler, arity, flags, categories, (), syntax, summary, in_cluster=in_cluster
+    )
 
 
 def _drop(name: str, syntax: str, summary: str) -> ModuleCommand:
-    return command("ft." + name, "management:drop", -2, "write", "search dangerous", (), syntax, summary)
+    return _keyless(name, "management:drop", -2, "write", syntax, summary, "search dangerous")
 
 
 # fmt: off

@@ -173,14 +173,22 @@ def field_arguments(field: Field, on_json: bool) -> list[bytes]:
     return argv + [flag for flag, (attribute, _) in FIELD_FLAGS.items() if getattr(field, attribute)]
 
 
+def with_fields(start: list[bytes], fields: list[list[bytes]]) -> list[list[bytes]]:
+    """Complete FT.CREATE or FT.ALTER with the arguments of fields, which can take further commands."""
+    commands = [list(start)]
+    for number, field in enumerate(fields):
+        # A name such as `weight` would be read as an option of the field before it.
+        if number and field[0].upper() in (*FIELD_FLAGS, b"WEIGHT", b"PHONETIC", b"SEPARATOR"):
+            commands.append([b"FT.ALTER", start[1], b"SCHEMA", b"ADD"])
+        commands[-1] += field
+    return commands
+
+
 def schema_commands(schema: Schema) -> list[list[bytes]]:
     """The commands that recreate an index."""
-    commands = [create_command(schema)]
-    for number, field in enumerate(schema.fields):
-        # A name such as `weight` would be read as an option of the field before it.
-        if number and field.path.upper() in (*FIELD_FLAGS, b"WEIGHT", b"PHONETIC", b"SEPARATOR"):
-            commands.append([b"FT.ALTER", schema.name, b"SCHEMA", b"ADD"])
-        commands[-1] += field_arguments(field, schema.on_json)
+    commands = with_fields(
+        create_command(schema), [field_arguments(each, schema.on_json) for each in schema.fields]
+    )
     groups: dict[bytes, list[bytes]] = {}
     for word in sorted(schema.synonyms):
         for group in schema.synonyms[word]:

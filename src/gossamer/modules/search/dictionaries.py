@@ -86,6 +86,7 @@ def dictadd(session: Session, argv: list[bytes]) -> None:
         state.size += _size(added) + (0 if name in state.by_name else len(name))
         state.by_name.setdefault(name, set()).update(added)
         session.count_unwatched_changes()
+        session.propagate(argv)
     session.reply.integer(len(added))
 
 
@@ -99,6 +100,7 @@ def dictdel(session: Session, argv: list[bytes]) -> None:
         if not words:
             del state.by_name[name]
         session.count_unwatched_changes()
+        session.propagate(argv)
     session.reply.integer(len(removed))
 
 

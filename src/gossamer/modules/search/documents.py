@@ -3,19 +3,31 @@
 A document's id is its row in the columns of `Documents`, and is reused. Its stamp is `serial << ID_BITS | id`, where
 `serial` counts the documents ever added, so a stamp is never reused. Postings (the entries of an inverted index,
 postings.py) hold stamps, so appending keeps them sorted; a posting whose stamp is no longer in `Documents` is dead.
+
+On a cluster node, a query can hide the documents that another shard answers for.
 """
 
 from sys import getsizeof
 from typing import Final, final
 
+from librt.strings import BytesWriter
 from librt.vecs import append, pop, vec
-from mypy_extensions import i64
+from mypy_extensions import i64, u8
+
+from gossamer.base.crc16 import key_slot
 
 ID_BITS: Final = 26
 ID_MASK: Final = 0x3FFFFFF
 LAST_SERIAL: Final = 0x1FFFFFFFFF
 BYTES_OVERHEAD: Final = 41  # size of a bytes object, with the allocator's average rounding
 _ROW_BYTES: Final = 80
+SLOT_BITS: Final = 14
+_SLOT_MASK: Final = 0x3FFF
+_HEAD_BYTES: Final = 6
+
+
+def _has_slot(bitmap: bytes, slot: i64) -> bool:
+    return i64(bitmap[slot >> 3]) >> (slot & 7) & 1 != 0
 
 
 @final
@@ -63,6 +75,15 @@ class Documents:
         self.last_mark: i64 = 0
         self.total_length: float = 0.0
         self.key_bytes: i64 = 0
+        # Only on a cluster node, where ties are ordered by key:
+        self.common_bytes: i64 = -1  # how many leading bytes all keys share; -1 on other servers
+        self.heads: vec[i64] = vec[
+            i64
+        ]()  # the key's next six bytes, which decide most comparisons, and its slot
+        self.checked_slots: bytes = b""  # a bitmap that has the slots of all documents, if one is known
+        self.hidden: bytes = b""  # 1 for each hidden document; empty if there is none
+        self.hidden_count: i64 = 0
+        self.hidden_length: float = 0.0
 
     def add(self, key: bytes, score: float, fingerprint: i64) -> i64:
         doc: i64 = len(self.keys)
@@ -78,7 +99,56 @@ class Documents:
         self.stamps[doc] = (self.serial << ID_BITS) | doc
         self.fingerprints[doc] = fingerprint
         self.scores[doc] = score
+        if self.common_bytes >= 0:
+            self.set_head(doc, key)
         return doc
+
+    def set_head(self, doc: i64, key: bytes) -> None:
+        head: i64 = 0
+        for at in range(self.common_bytes, self.common_bytes + _HEAD_BYTES):
+            head <<= 8
+            if at < len(key):
+                head |= key[at]
+        slot: i64 = key_slot(key)
+        if doc == len(self.heads):
+            self.heads = append(self.heads, 0)
+        self.heads[doc] = head << SLOT_BITS | slot
+        if len(self.checked_slots) > 0 and not _has_slot(self.checked_slots, slot):
+            self.checked_slots = b""
+
+    def hide_others(self, slots: bytes, copies: frozenset[bytes]) -> None:
+        """Until show_all(), hide the documents outside a bitmap of slots, and those of these keys."""
+        if slots == self.checked_slots and len(copies) == 0:
+            return
+        copied = {self.ids[key] for key in copies if key in self.ids}
+        has_copies = len(copied) > 0
+        flags = BytesWriter()
+        for doc in range(len(self.stamps)):
+            is_hidden = self.stamps[doc] != 0 and (
+                not _has_slot(slots, self.heads[doc] & _SLOT_MASK) or (has_copies and doc in copied)
+            )
+            flags.append(u8(1 if is_hidden else 0))
+            if is_hidden:
+                self.hidden_count += 1
+                self.hidden_length += self.lengths[doc]
+        if self.hidden_count:
+            self.hidden = flags.getvalue()
+        else:
+            self.checked_slots = slots
+
+    def show_all(self) -> None:
+        self.hidden = b""
+        self.hidden_count = 0
+        self.hidden_length = 0.0
+
+    def is_hidden(self, doc: i64) -> bool:
+        return self.hidden_count != 0 and self.hidden[doc] != 0
+
+    def count_hidden(self, hits: Hits) -> i64:
+        count: i64 = 0
+        for at in range(hits.count):
+            count += self.hidden[hits.docs[at]]
+        return count
 
     def add_row(self) -> None:
         self.keys.append(b"")
@@ -114,7 +184,7 @@ class Documents:
         self.deadlines[doc] = deadline
 
     def memory_bytes(self) -> i64:
-        return self.key_bytes + len(self.keys) * _ROW_BYTES + getsizeof(self.ids)
+        return self.key_bytes + len(self.keys) * _ROW_BYTES + 8 * len(self.heads) + getsizeof(self.ids)
 
     def everything(self) -> Hits:
         hits = Hits(self.count)
@@ -124,14 +194,14 @@ class Documents:
                 hits.add(doc, 0.0)
         return hits
 
-    def unexpired(self, hits: Hits, now_ms: i64) -> Hits:
-        """Leave out keys that have expired but are still stored."""
-        if not self.expiring:
+    def visible(self, hits: Hits, now_ms: i64) -> Hits:
+        """Leave out hidden documents, and keys that have expired but are still stored."""
+        if not self.expiring and not self.hidden_count:
             return hits
         kept = Hits(hits.count)
         for at in range(hits.count):
             deadline: i64 = self.deadlines[hits.docs[at]]
-            if deadline == 0 or deadline >= now_ms:
+            if (deadline == 0 or deadline >= now_ms) and not self.is_hidden(hits.docs[at]):
                 kept.add(hits.docs[at], hits.scores[at])
         return kept
 

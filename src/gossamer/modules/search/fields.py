@@ -8,7 +8,7 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.modules.search.documents import BYTES_OVERHEAD, Documents
 from gossamer.modules.search.numeric import NumericIndex
-from gossamer.modules.search.postings import MAX_OCCURRENCES, DocumentWriter, InvertedIndex
+from gossamer.modules.search.postings import MAX_OCCURRENCES, DocumentWriter, InvertedIndex, count_visible
 from gossamer.modules.search.schema import GEO, GEOSHAPE, NUMERIC, TAG, VECTOR, Field, load_part, plugin_of
 from gossamer.modules.search.sources import geohash_of, json_reader, json_scalars, number_of, tags_of
 from gossamer.modules.search.tokenizer import fold, lower, spellings
@@ -133,14 +133,19 @@ class FieldIndex:
         writer.finish()
 
     def tag_values(self, index: InvertedIndex) -> list[bytes]:
+        documents = index.documents
         values = index.vocabulary.with_prefix(b"")
+        if documents.hidden_count:
+            values = [value for value in values if count_visible(index.terms[value], documents)]
         if not index.derived:
             return values
         listed = set(values)
         for term, postings in index.derived.items():
-            if term.startswith(_HIDDEN) and index.terms[term[1:]].live == postings.live:
+            count = count_visible(postings, documents)
+            if term.startswith(_HIDDEN) and count_visible(index.terms[term[1:]], documents) == count:
                 listed.discard(term[1:])
-        return sorted(listed | {term[1:] for term in index.derived if term.startswith(_SHOWN)})
+        shown = [term for term in index.derived if term.startswith(_SHOWN)]
+        return sorted(listed | {term[1:] for term in shown if count_visible(index.derived[term], documents)})
 
     def remove(self, doc: i64) -> None:
         if self.field.index_missing:

@@ -1,6 +1,7 @@
 """FT.INFO and the other commands that describe indexes."""
 
 import math
+from collections.abc import Iterable
 from typing import Any
 
 from gossamer.modules.api import CommandError, Session, module_state
@@ -23,6 +24,7 @@ from gossamer.modules.search.replies import flattened, write_tree
 from gossamer.modules.search.schema import GEOSHAPE, TAG, TEXT, VECTOR, Field, Schema, plugin_of
 from gossamer.modules.search.valkey_clients import expects_valkey
 from gossamer.modules.search.valkey_info import parse_scope, valkey_form
+from gossamer.resp.writer import ReplyWriter
 
 _MB = 1024 * 1024
 _FLAG_ORDER = (
@@ -116,14 +118,23 @@ def _compactions(index: Index) -> dict[str, float]:
 
 
 def info(session: Session, argv: list[bytes]) -> None:
-    if len(argv) > 2 and not session.limits.compat.search_of_valkey:
-        raise arity_error(argv)
-    scope = parse_scope(argv[2:])
+    scope = info_scope(session, argv)
     index = find_index(session, argv, UNKNOWN_INDEX)
-    entries = info_entries(session, index)
-    write_tree(
-        session.reply, valkey_form(entries, index.schema, scope) if expects_valkey(session) else entries
-    )
+    write_info(session, index.schema, info_entries(session, index), scope)
+
+
+def info_scope(session: Session, argv: list[bytes]) -> bytes:
+    if (
+        len(argv) > 2
+        and not session.limits.compat.search_of_valkey
+        and [*map(bytes.upper, argv[2:])] != [b"LOCAL"]
+    ):
+        raise arity_error(argv)
+    return parse_scope(argv[2:])
+
+
+def write_info(session: Session, schema: Schema, entries: dict[str, Any], scope: bytes) -> None:
+    write_tree(session.reply, valkey_form(entries, schema, scope) if expects_valkey(session) else entries)
 
 
 def info_entries(session: Session, index: Index) -> dict[str, Any]:
@@ -175,17 +186,24 @@ def list_aliases(session: Session, argv: list[bytes]) -> None:
 
 
 def tag_values(session: Session, argv: list[bytes]) -> None:
-    field = find_index(session, argv, b"Unknown Index name").schema.by_name.get(argv[2])
+    find_index(session, argv, b"Unknown Index name")
+    if not waits_for_index(session, argv, [b"", argv[2]]):
+        write_tags(session.reply, tags_of(open_index(session, argv), argv[2]))
+
+
+def tags_of(index: Index, name: bytes) -> list[bytes]:
+    field = index.schema.by_name.get(name)
     if field is None:
         raise CommandError(b"No such field")
-    if waits_for_index(session, argv, [b"", argv[2]]):
-        return
-    part = open_index(session, argv).fields[field.number]
+    part = index.fields[field.number]
     if part.tags is None:
         raise CommandError(b"Not a tag field")
-    values = part.tag_values(part.tags)
-    session.reply.set(len(values))
-    session.reply.bulks(values)
+    return part.tag_values(part.tags)
+
+
+def write_tags(reply: ReplyWriter, values: list[bytes]) -> None:
+    reply.set(len(values))
+    reply.bulks(values)
 
 
 def synonym_dump(session: Session, argv: list[bytes]) -> None:
@@ -200,14 +218,25 @@ def get_documents(session: Session, argv: list[bytes]) -> None:
     if waits_for_index(session, argv):
         return
     index = open_index(session, argv)
+    write_documents(session.reply, argv, (indexed_document(session, index, key) for key in argv[2:]))
+
+
+def indexed_document(session: Session, index: Index, key: bytes) -> list[bytes] | None:
+    doc = index.documents.ids.get(key)
+    document = (
+        None if doc is None or index.documents.is_hidden(doc) else load_document(session, index.schema, key)
+    )
+    return None if document is None else all_fields(index.schema, document, 1)
+
+
+def write_documents(reply: ReplyWriter, argv: list[bytes], documents: Iterable[list[bytes] | None]) -> None:
     if argv[0].upper() == b"FT.MGET":
-        session.reply.array(len(argv) - 2)
-    for key in argv[2:]:
-        document = load_document(session, index.schema, key) if key in index.documents.ids else None
-        if document is None:
-            session.reply.null()
+        reply.array(len(argv) - 2)
+    for fields in documents:
+        if fields is None:
+            reply.null()
         else:
-            session.reply.bulk_array(all_fields(index.schema, document, 1))
+            reply.bulk_array(fields)
 
 
 def debug(session: Session, argv: list[bytes]) -> None:

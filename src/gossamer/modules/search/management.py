@@ -4,7 +4,7 @@ The forms that start with `FT._` are what replicas and the AOF get. These forms 
 """
 
 from gossamer.keyspace.events import NOTIFY_GENERIC
-from gossamer.modules.api import CommandError, Session, require_all_slots
+from gossamer.modules.api import CommandError, Session, follows_others
 from gossamer.modules.search.arguments import Arguments
 from gossamer.modules.search.catalog import (
     COMMAND_WORK,
@@ -40,7 +40,7 @@ def _refuse(session: Session, argv: list[bytes], message: bytes) -> None:
 
 def _revise(session: Session, index: Index, rescan: bool) -> None:
     catalog_of(session).revise(index, rescan)
-    if not session.state.is_replaying():
+    if not follows_others(session):
         index.build(session.keyspace.databases[0], COMMAND_WORK)
 
 
@@ -53,7 +53,6 @@ def _check_name(session: Session, argv: list[bytes]) -> None:
 
 
 def create(session: Session, argv: list[bytes]) -> None:
-    require_all_slots(session, argv[0].upper())
     if session.db.index != 0:
         raise CommandError(b"Cannot create index on db != 0")
     catalog = catalog_of(session)
@@ -101,18 +100,22 @@ def delete_document(session: Session, argv: list[bytes]) -> None:
     session.reply.integer(_delete(session, argv[2]))
 
 
-def drop(session: Session, argv: list[bytes]) -> None:
+def deletes_documents(index: Index, argv: list[bytes]) -> bool:
     """FT.DROPINDEX keeps the documents by default; the older FT.DROP deletes them."""
+    option = b" ".join(argv[2:]).upper()
+    if option not in (b"", b"DD", b"KEEPDOCS", b"_FORCEKEEPDOCS"):
+        raise CommandError(b"Unknown argument `%b`" % option[:128])
+    deletes_by_default = b"INDEX" not in argv[0].upper() or index.schema.temporary_s > 0
+    return option == b"DD" or (deletes_by_default and not option)
+
+
+def drop(session: Session, argv: list[bytes]) -> None:
     catalog = catalog_of(session)
     if catalog.find(argv[1]) is None:
         message = UNKNOWN_INDEX if expects_valkey(session) else b"Unknown Index name"  # mem0 needs the first
         return _refuse(session, argv, not_found(session, argv[1], message))
     index = find_index(session, argv, UNKNOWN_INDEX, for_write=True)
-    option = b" ".join(argv[2:]).upper()
-    if option not in (b"", b"DD", b"KEEPDOCS", b"_FORCEKEEPDOCS"):
-        raise CommandError(b"Unknown argument `%b`" % option[:128])
-    deletes_by_default = b"INDEX" not in argv[0].upper() or index.schema.temporary_s > 0
-    if option == b"DD" or (deletes_by_default and not option):
+    if deletes_documents(index, argv):
         if session.state.is_replaying():
             index.build(session.db, 2**62)
         elif waits_for_index(session, argv):

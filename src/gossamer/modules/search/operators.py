@@ -52,6 +52,8 @@ class Operator:
         self.kind: bytes = kind
         self.label: bytes = b""
         self.estimate: i64 = estimate  # never below the number of matches
+        # The estimate for all shards together. It shapes the plan, on which scores depend.
+        self.size: i64 = estimate
         self.produced: i64 = 0
         self.children: list[Operator] = []
 
@@ -64,6 +66,10 @@ class Operator:
 
     def select(self) -> Hits:
         return Hits(0)
+
+    def count_hidden(self) -> i64:
+        """How much of a filter's estimate is due to hidden documents."""
+        return self.documents.count_hidden(self.select())
 
     def narrow(self, among: Hits) -> Hits:
         self.budget.spend(among.count + self.estimate)
@@ -110,6 +116,7 @@ def _merge_positions(target: list[int], added_from: i64) -> None:
 class AllDocuments(Operator):
     def __init__(self, scorer: Scorer, budget: Budget, weight: float) -> None:
         super().__init__(scorer, budget, b"WILDCARD", scorer.documents.count)
+        self.size = scorer.count
         self.weight: float = weight
 
     def select(self) -> Hits:
@@ -152,13 +159,15 @@ class Term(Operator):
         postings: Postings,
         scope: Scope,
         weight: float,
+        size: i64,
     ) -> None:
         super().__init__(scorer, budget, b"TEXT" if scope.fields else b"TAG", postings.live)
         self.label = postings.word
         self.index: InvertedIndex = index
         self.postings: Postings = postings
         self.scope: Scope = scope
-        self.factor: float = weight * scorer.idf(postings.live)
+        self.size = size
+        self.factor: float = weight * scorer.idf(size)
         self.has_frequencies: bool = False
         self.has_positions: bool = False
         self.hint: i64 = 0
@@ -261,7 +270,17 @@ class Ranges(Operator):
         self.steps: i64 = (1 if circle is None else 10) * (1 + index.count // (self.documents.count + 1))
         for low, high in ranges:
             self.estimate += index.between(low, high, None)
+        self.size = self.estimate
         budget.spend(self.estimate >> 6)
+
+    def entries(self) -> Hits:
+        hits = Hits(self.estimate)
+        for low, high in self.ranges:
+            self.index.between(low, high, hits)
+        return hits
+
+    def count_hidden(self) -> i64:
+        return self.documents.count_hidden(self.entries())
 
     def accepts(self, value: float) -> bool:
         circle = self.circle
@@ -277,9 +296,7 @@ class Ranges(Operator):
     def select(self) -> Hits:
         if self.circle is not None:
             self.budget.spend(10 * self.estimate)
-        hits = Hits(self.estimate)
-        for low, high in self.ranges:
-            self.index.between(low, high, hits)
+        hits = self.entries()
         hits.count = 0
         for at in range(self.estimate):
             if self.accepts(hits.scores[at]):
@@ -318,6 +335,7 @@ class Union(Operator):
         self.others: list[int] = []
         for child in children:
             self.estimate += child.estimate
+            self.size += child.size
 
     def group_children(self) -> None:
         for at, child in enumerate(self.children):
@@ -371,8 +389,8 @@ class Union(Operator):
         return len(self.label) == 0
 
 
-def _estimate_of(operator: Operator) -> int:
-    return operator.estimate
+def _size_of(operator: Operator) -> int:
+    return operator.size
 
 
 @final
@@ -383,9 +401,12 @@ class Intersection(Operator):
         self, scorer: Scorer, budget: Budget, children: list[Operator], slop: i64, in_order: bool
     ) -> None:
         super().__init__(scorer, budget, b"INTERSECT", 0)
-        self.rarest_first: list[Operator] = sorted(children, key=_estimate_of)
+        self.rarest_first: list[Operator] = sorted(children, key=_size_of)
         self.children = children if in_order else self.rarest_first
-        self.estimate = self.rarest_first[0].estimate
+        self.size = self.rarest_first[0].size
+        self.estimate = children[0].estimate
+        for child in children:
+            self.estimate = min(self.estimate, child.estimate)
         self.slop: i64 = 0x7FFFFFFF if in_order and slop < 0 else slop
         self.in_order: bool = in_order
 
@@ -437,6 +458,7 @@ class Modifier(Operator):
 
     def __init__(self, scorer: Scorer, budget: Budget, child: Operator, negates: bool) -> None:
         super().__init__(scorer, budget, b"NOT" if negates else b"OPTIONAL", scorer.documents.count)
+        self.size = scorer.count
         self.children.append(child)
         self.negates: bool = negates
 

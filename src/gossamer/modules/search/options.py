@@ -10,6 +10,7 @@ from gossamer.modules.search.arguments import Arguments, bad_argument
 from gossamer.modules.search.catalog import Catalog
 from gossamer.modules.search.schema import LANGUAGE_CHOICES, LANGUAGES
 from gossamer.modules.search.scoring import SCORERS
+from gossamer.modules.search.statistics import Statistics
 from gossamer.modules.search.syntax import QueryNode
 
 
@@ -35,6 +36,10 @@ class QueryOptions:
         self.in_keys: list[bytes] | None = None
         self.filters: list[QueryNode] = []
         self.profiled: list[object] | None = catalog.profiled
+        self.allows_partial: bool = False  # SOMESHARDS
+        # Set for one shard's part of a query:
+        self.statistics: Statistics | None = None
+        self.chosen_keys: list[bytes] | None = None  # like `in_keys`, but without any effect on scores
 
     def parse(self, args: Arguments) -> bool:
         """Consume the next option if this class handles it. Returns whether it did."""
@@ -50,8 +55,10 @@ class QueryOptions:
             self.verbatim = True
         elif word == b"NOTAGSCORES":
             self.scores_tags = False
-        elif word in (b"ALLSHARDS", b"SOMESHARDS", b"CONSISTENT", b"INCONSISTENT"):
-            pass  # a result is always complete
+        elif word == b"SOMESHARDS" or word == b"ALLSHARDS":
+            self.allows_partial = word == b"SOMESHARDS"
+        elif word == b"CONSISTENT" or word == b"INCONSISTENT":
+            pass  # the second permits an inconsistent result, which is never needed
         elif word == b"NOSTOPWORDS":
             self.no_stopwords = True
         elif word == b"INORDER":

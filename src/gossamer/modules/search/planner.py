@@ -23,9 +23,10 @@ from gossamer.modules.search.operators import (
     Union,
 )
 from gossamer.modules.search.options import QueryOptions
-from gossamer.modules.search.postings import InvertedIndex, Postings
+from gossamer.modules.search.postings import InvertedIndex, count_visible
 from gossamer.modules.search.schema import load_part
 from gossamer.modules.search.scoring import Scorer
+from gossamer.modules.search.statistics import Statistics
 from gossamer.modules.search.stemming import stem
 from gossamer.modules.search.syntax import QueryNode
 from gossamer.modules.search.tokenizer import spellings, split_ideographs
@@ -54,15 +55,35 @@ class Planner:
     def __init__(self, index: Index, options: QueryOptions, scorer_kind: i64) -> None:
         self.index: Index = index
         self.options: QueryOptions = options
-        self.scorer: Scorer = Scorer(scorer_kind, index.documents, 0.75 if options.redis_8 else 0.5)
+        self.statistics: Statistics | None = options.statistics
+        self.leaves: i64 = 0
+        self.scorer: Scorer = Scorer(
+            scorer_kind, index.documents, 0.75 if options.redis_8 else 0.5, self.statistics
+        )
         self.budget: Budget = Budget(options.timeout_ms)
         self.language: bytes = options.language or index.schema.language
         self.distances: dict[bytes, dict[int, float]] = {}
+        self.nearest: dict[int, float] = {}  # the distances of a KNN query
         # Each Chinese word's characters, for highlighting.
         self.chinese_words: dict[Operator, list[bytes]] = {}
 
     def nothing(self) -> Operator:
         return Operator(self.scorer, self.budget, b"EMPTY", 0)
+
+    def sized(self, leaf: Operator) -> Operator:
+        """Give a filter its size in all shards. Every shard plans the same filters in the same order."""
+        statistics = self.statistics
+        if statistics is not None:
+            self.leaves += 1
+            if statistics.is_collecting and self.index.documents.hidden_count:
+                leaf.size -= leaf.count_hidden()
+            leaf.size = statistics.size_of(b"#%d" % self.leaves, leaf.size)
+        return leaf
+
+    def name_in(self, inverted: InvertedIndex, kind: bytes, text: bytes) -> bytes:
+        """The name of a term or pattern in Statistics."""
+        number = 0 if inverted is self.index.text else self.index.inverted_indexes().index(inverted)
+        return b"%d%b %b" % (number, kind, text)
 
     def part(self, name: bytes, kind: bytes) -> FieldIndex | None:
         """The index of a searchable field of this kind (empty: any kind), or None.
@@ -108,14 +129,14 @@ class Planner:
         if kind == syntax.TAGS:
             return self.tags(node, weight if self.options.scores_tags else 0.0)
         if kind == syntax.RANGE or kind == syntax.CIRCLE:
-            return self.ranges(node, weight)
+            return self.sized(self.ranges(node, weight))
         if kind == syntax.ALL:
             return AllDocuments(self.scorer, self.budget, weight)
         if kind == syntax.MISSING:
-            return self.missing(node)
+            return self.sized(self.missing(node))
         if kind == syntax.SHAPE:
-            return self.shape(node)
-        return self.vector_range(node) if kind == syntax.VECTOR_RANGE else self.nothing()
+            return self.sized(self.shape(node))
+        return self.sized(self.vector_range(node)) if kind == syntax.VECTOR_RANGE else self.nothing()
 
     def combined(self, node: QueryNode, children: list[Operator]) -> Operator:
         if node.kind == syntax.OR:
@@ -133,31 +154,42 @@ class Planner:
         return Intersection(self.scorer, self.budget, children, slop, in_order)
 
     def union(self, children: list[Operator]) -> Operator:
-        children = [child for child in children if child.estimate]
+        children = [child for child in children if child.size]
         if len(children) < 2:
             return children[0] if children else self.nothing()
         return Union(self.scorer, self.budget, children, b"")
 
     def best_of(self, children: list[Operator], label: bytes) -> Operator:
         """A union of alternatives for one word, of which only the best counts for a score."""
-        children = [child for child in children if child.estimate]
+        children = [child for child in children if child.size]
         if len(children) < 2:
             return children[0] if children else self.nothing()
         return Union(self.scorer, self.budget, children, label)
 
     def any_term(self, inverted: InvertedIndex, words: list[bytes], scope: Scope, weight: float) -> Operator:
         if len(words) == 1:
-            return self.term(inverted, inverted.terms.get(words[0]), scope, weight)
-        terms = [self.term(inverted, inverted.terms.get(word), scope, weight) for word in words]
+            return self.term(inverted, words[0], False, scope, weight)
+        terms = [self.term(inverted, word, False, scope, weight) for word in words]
         return self.best_of(terms, b"ANY - " + words[0])
 
     def term(
-        self, inverted: InvertedIndex, postings: Postings | None, scope: Scope, weight: float
+        self, inverted: InvertedIndex, word: bytes, is_derived: bool, scope: Scope, weight: float
     ) -> Operator:
-        if postings is None or scope.bits == 0:
+        if scope.bits == 0:
             return self.nothing()
+        postings = (inverted.derived if is_derived else inverted.terms).get(word)
+        size: i64 = i64(0) if postings is None else postings.live
+        statistics = self.statistics
+        if statistics is not None:
+            if postings is not None and statistics.is_collecting:
+                size = count_visible(postings, self.index.documents)
+            size = statistics.size_of(self.name_in(inverted, b"+" if is_derived else b"", word), size)
+        if postings is None or size == 0:
+            absent = self.nothing()
+            absent.size = size
+            return absent
         self.budget.spend(_TERM_STEPS)
-        term = Term(self.scorer, self.budget, inverted, postings, scope, weight)
+        term = Term(self.scorer, self.budget, inverted, postings, scope, weight, size)
         if inverted is self.index.text:
             term.has_frequencies = b"NOFREQS" not in self.index.schema.flags
             term.has_positions = True
@@ -201,9 +233,7 @@ class Planner:
             if is_group and (self.language == b"chinese" or word[1:] in self.index.pending_groups):
                 terms.append(self.synonyms(word[1:], scope, weight))
             else:
-                terms.append(
-                    self.term(text, (text.derived if is_derived else text.terms).get(word), scope, weight)
-                )
+                terms.append(self.term(text, word, is_derived, scope, weight))
         return self.union(terms)
 
     def synonyms(self, group: bytes, scope: Scope, weight: float) -> Operator:
@@ -234,7 +264,7 @@ class Planner:
             if piece not in text.terms and (piece.find(b"*") >= 0 or piece.find(b"?") >= 0):
                 terms.append(self.pattern(QueryNode(syntax.WILDCARD, piece), [piece], text, scope, weight))
             else:
-                terms.append(self.term(text, text.terms.get(piece), scope, weight))
+                terms.append(self.term(text, piece, False, scope, weight))
         word = self.intersection(terms, slop, True)
         if slop == 0 and len(terms) > 1 and all(isinstance(term, Term) for term in terms):
             self.chinese_words[word] = pieces
@@ -285,8 +315,14 @@ class Planner:
         limit = self.options.settings[b"MAXEXPANSIONS"]
         if len(words) > limit:
             raise CommandError(b"`%b` expands to more than %d terms (MAXEXPANSIONS)" % (text[:64], limit))
-        terms = [self.term(inverted, inverted.terms[word], scope, weight) for word in words]
-        return Union(self.scorer, self.budget, terms, PATTERN_NAMES[node.kind] + b" - " + text)
+        terms = [self.term(inverted, word, False, scope, weight) for word in words]
+        union = Union(self.scorer, self.budget, terms, PATTERN_NAMES[node.kind] + b" - " + text)
+        statistics = self.statistics
+        if statistics is not None:  # other shards have other terms
+            union.size = statistics.size_of(
+                self.name_in(inverted, b"*%d" % node.count, union.label), union.size
+            )
+        return union
 
     def tags(self, node: QueryNode, weight: float) -> Operator:
         part = self.part(node.text, schema.TAG)

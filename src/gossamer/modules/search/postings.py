@@ -74,6 +74,15 @@ class Postings:
         return low
 
 
+def count_visible(postings: Postings, documents: Documents) -> i64:
+    count: i64 = postings.live
+    for at in range(postings.count if documents.hidden_count else i64(0)):
+        stamp: i64 = postings.entries[2 * at]
+        if documents.is_hidden(stamp & ID_MASK) and documents.stamps[stamp & ID_MASK] == stamp:
+            count -= 1
+    return count
+
+
 _UNUSED: Final = Postings(b"", 0, False)
 
 

@@ -12,8 +12,11 @@ from gossamer.modules.search.replies import flattened, write_tree
 from gossamer.modules.search.schema import load_part
 from gossamer.modules.search.searching import search
 from gossamer.modules.search.valkey_clients import expects_valkey
+from gossamer.resp.writer import ReplyWriter
 
 _UNTIMED = 0.0  # steps are not timed, but clients read the reply by position and need the field
+
+Counted = tuple[Any, int]  # a server's tree of operators, and its number of matches
 
 
 def _with_children(entries: dict[str, Any], children: list[Any], flat: bool) -> Any:
@@ -43,29 +46,56 @@ def _describe(operator: Operator, limited: bool, flat: bool) -> Any:
     return _with_children(entries, [_describe(child, limited, flat) for child in operator.children], flat)
 
 
-def _report(result: Result, elapsed_ms: float, limited: bool, protocol: int) -> Any:
-    redis_8 = result.planner.options.redis_8
-    flat = protocol == 2 and not redis_8
+def counted(result: Result, limited: bool, flat: bool) -> Counted:
     tree = _describe(result.root, limited, flat)
     if result.is_knn:
         children = [] if result.root.kind == b"WILDCARD" else [tree]
         tree = _with_children({"Type": "VECTOR", "Time": _UNTIMED, "Counter": result.count}, children, flat)
-    report = {
-        "Total profile time": elapsed_ms,
-        "Parsing time": _UNTIMED,
-        "Pipeline creation time": _UNTIMED,
-        "Warning": [] if flat else "None",
-        "Iterators profile": tree if redis_8 else [tree],
-        "Result processors profile": [{"Type": "Index", "Time": _UNTIMED, "Counter": result.count}],
-    }
-    if flat:
-        return [
+    return tree, result.count
+
+
+class Style:
+    """The layout of the reply, which depends on the protocol and the emulated release."""
+
+    def __init__(self, session: Caller) -> None:
+        self.redis_8 = session.limits.compat.search_of_redis_8
+        self.protocol = 2 if expects_valkey(session) else session.reply.protocol
+        self.is_flat = self.protocol == 2 and not self.redis_8
+
+    def begin(self, reply: ReplyWriter) -> int:
+        """Write what precedes the query's own reply. Returns the position for finish()."""
+        start = len(reply.out)
+        reply.raw(b"*2\r\n" if self.protocol == 2 else b"%2\r\n+Results\r\n" if self.redis_8 else b"")
+        return start
+
+    def report(self, trees: Any, count: int, elapsed_ms: float) -> dict[str, Any]:
+        return {
+            "Total profile time": elapsed_ms,
+            "Parsing time": _UNTIMED,
+            "Pipeline creation time": _UNTIMED,
+            "Warning": [] if self.is_flat else "None",
+            "Iterators profile": trees,
+            "Result processors profile": [{"Type": "Index", "Time": _UNTIMED, "Counter": count}],
+        }
+
+    def finish(self, reply: ReplyWriter, start: int, shards: list[Counted], elapsed_ms: float) -> None:
+        if self.protocol == 3:
+            if not self.redis_8 and not reply.is_discarding:
+                reply.out[start + 1] += 1  # the profile is one more entry of the query's map
+            reply.simple(b"Profile" if self.redis_8 else b"profile")
+        if self.redis_8:
+            reports = [self.report(tree, count, elapsed_ms) for tree, count in shards]
+            write_tree(reply, {"Shards": reports, "Coordinator": {}})
+            return
+        report = self.report([tree for tree, _ in shards], sum(count for _, count in shards), elapsed_ms)
+        rows = [
             [name, *value] if isinstance(value, list) else [name, value] for name, value in report.items()
         ]
-    return {"Shards": [report], "Coordinator": {}} if redis_8 else report
+        write_tree(reply, rows if self.is_flat else report)
 
 
-def profile(session: Caller, argv: list[bytes]) -> None:
+def parse(argv: list[bytes]) -> tuple[bool, list[bytes]]:
+    """Whether the profile is LIMITED, and the query as a command of its own."""
     kind = argv[2].upper()
     if kind not in (b"SEARCH", b"AGGREGATE"):
         raise CommandError(b"No `SEARCH` or `AGGREGATE` provided")
@@ -75,25 +105,24 @@ def profile(session: Caller, argv: list[bytes]) -> None:
         raise CommandError(b"The QUERY keyword is expected")
     if kind == b"AGGREGATE" and b"WITHCURSOR" in [word.upper() for word in argv[args.at + 1 :]]:
         raise CommandError(b"FT.PROFILE does not support cursor")
+    return limited, [b"FT." + kind, argv[1], *argv[args.at :]]
+
+
+def profile(session: Caller, argv: list[bytes]) -> None:
+    limited, inner = parse(argv)
     if waits_for_index(session, argv, argv[4:]):
         return
-    run = search if kind == b"SEARCH" else load_part("aggregate.command").aggregate
-    reply, catalog, clock = session.reply, catalog_of(session), session.engine.loop_state.clock
-    redis_8 = session.limits.compat.search_of_redis_8
-    protocol = 2 if expects_valkey(session) else reply.protocol
-    start = len(reply.out)
-    reply.raw(b"*2\r\n" if protocol == 2 else b"%2\r\n+Results\r\n" if redis_8 else b"")
+    run = search if inner[0] == b"FT.SEARCH" else load_part("aggregate.command").aggregate
+    catalog, clock = catalog_of(session), session.engine.loop_state.clock
+    style = Style(session)
+    start = style.begin(session.reply)
     results: list[Any] = []
     catalog.profiled = results
     started_us = clock.now_us()
     try:
-        run(session, [b"FT." + kind, argv[1], *argv[args.at :]])
-        report = _report(results[0], (clock.now_us() - started_us) / 1000, limited, protocol)
+        run(session, inner)
+        elapsed_ms = (clock.now_us() - started_us) / 1000
+        style.finish(session.reply, start, [counted(results[0], limited, style.is_flat)], elapsed_ms)
     finally:
         catalog.profiled = None
         results.clear()  # breaks a reference cycle: the result refers to this list
-    if protocol == 3:
-        if not redis_8 and not reply.is_discarding:
-            reply.out[start + 1] += 1  # the profile is one more entry of the query's map
-        reply.simple(b"Profile" if redis_8 else b"profile")
-    write_tree(reply, report)

@@ -6,7 +6,8 @@ from mypy_extensions import i64
 
 from gossamer.commands.session import Session
 from gossamer.modules.search import syntax
-from gossamer.modules.search.documents import ID_MASK, Hits
+from gossamer.modules.search.documents import ID_MASK, Documents, Hits
+from gossamer.modules.search.fields import FieldIndex
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.loading import load_payload
 from gossamer.modules.search.operators import GivenDocuments, Operator
@@ -15,9 +16,10 @@ from gossamer.modules.search.parser import Parser
 from gossamer.modules.search.planner import Planner
 from gossamer.modules.search.schema import VECTOR
 from gossamer.modules.search.scoring import HAMMING, SCORERS, UNSCORED, hamming
+from gossamer.modules.search.statistics import Statistics
 from gossamer.modules.search.syntax import QueryNode
 
-__all__: Final = ["QueryOptions", "Result", "parse_query", "run_query"]
+__all__: Final = ["QueryOptions", "Result", "collect_statistics", "parse_query", "run_query"]
 
 
 @final
@@ -28,6 +30,7 @@ class Result:
         self.hits: Hits = hits
         self.count: i64 = hits.count
         self.is_knn: bool = is_knn
+        self.neighbours: i64 = -1  # the K of a KNN query
         self.distances: dict[bytes, dict[int, float]] = planner.distances
         # TFIDF and BM25 divide a score by how far apart the query's words are in the document. If set, this operator's
         # distance() gives that number, and `hits.scores` are not divided yet. Unrelated to the vector `distances`.
@@ -40,11 +43,13 @@ class Result:
         return score if self.divisor is None else score / float(self.divisor.distance(self.hits.docs[at]))
 
     def in_order(self) -> tuple[list[int], list[float]]:
-        """Documents and scores in the order of indexing; those of a KNN query nearest first."""
+        """Documents and scores in the order of indexing, or of keys in a cluster; for a KNN query nearest first."""
         hits = self.hits
         documents = self.root.documents
         docs = [int(hits.docs[at]) for at in range(hits.count)]
-        if not self.is_knn:
+        if not self.is_knn and documents.common_bytes >= 0:
+            docs.sort(key=documents.keys.__getitem__)
+        elif not self.is_knn:
             docs = [stamp & ID_MASK for stamp in sorted([int(documents.stamps[doc]) for doc in docs])]
         documents.mark(hits)
         return docs, [self.score(documents.position_in(hits, doc)) for doc in docs]
@@ -67,8 +72,39 @@ def _plan(planner: Planner, node: QueryNode) -> Operator:
     if options.in_keys is not None:
         ids = planner.index.documents.ids
         docs = {ids[key] for key in options.in_keys if key in ids}
-        operators.append(GivenDocuments(planner.scorer, planner.budget, b"ID-LIST", docs))
+        operators.append(planner.sized(GivenDocuments(planner.scorer, planner.budget, b"ID-LIST", docs)))
     return planner.intersection(operators, -1, False)
+
+
+def _matches(planner: Planner, root: Operator, now_ms: i64) -> Hits:
+    documents = root.documents
+    keys = planner.options.chosen_keys
+    if keys is None:
+        return documents.visible(root.run(None), now_ms)
+    chosen = Hits(len(keys))
+    for key in keys:
+        if key in documents.ids:
+            chosen.add(documents.ids[key], 0.0)
+    return documents.visible(root.run(chosen), now_ms)
+
+
+def _knn(
+    part: FieldIndex, node: QueryNode, among: Hits | None, documents: Documents
+) -> tuple[list[int], list[float]]:
+    """The nearest documents and their distances. In a cluster, the key decides between equal distances."""
+    candidates = None if among is None else among.docs[: among.count]
+    count = int(node.count)
+    by_key = documents.common_bytes >= 0 and 0 < count < 2**62
+    asked = count + 1 if by_key else count
+    while True:
+        docs, distances = part.plugin.knn(node.words[1], asked, candidates, node.attributes)
+        if not by_key:
+            return docs, distances
+        if len(docs) < asked or distances[-1] != distances[count - 1]:
+            break
+        asked *= 4
+    order = sorted([(distances[at], documents.keys[doc], doc) for at, doc in enumerate(docs)])[:count]
+    return [each[2] for each in order], [each[0] for each in order]
 
 
 def _nearest(planner: Planner, node: QueryNode, root: Operator, now_ms: i64) -> Hits:
@@ -79,19 +115,33 @@ def _nearest(planner: Planner, node: QueryNode, root: Operator, now_ms: i64) -> 
     candidates: Hits | None = None
     if part is not None:
         unfiltered = root.kind == b"WILDCARD"
-        if unfiltered:
-            docs, distances = part.plugin.knn(node.words[1], node.count, None, node.attributes)
-        if not unfiltered or any(0 < documents.deadlines[doc] < now_ms for doc in docs):
-            allowed = documents.unexpired(root.run(None), now_ms)
-            docs, distances = part.plugin.knn(
-                node.words[1], node.count, allowed.docs[: allowed.count], node.attributes
-            )
+        takes_any = unfiltered and planner.options.chosen_keys is None
+        if takes_any:
+            docs, distances = _knn(part, node, None, documents)
+        if not takes_any or any(
+            0 < documents.deadlines[doc] < now_ms or documents.is_hidden(doc) for doc in docs
+        ):
+            allowed = _matches(planner, root, now_ms)
+            docs, distances = _knn(part, node, allowed, documents)
             candidates = None if unfiltered else allowed
     planner.yield_distances(node, docs, distances)
+    if documents.common_bytes >= 0:
+        planner.nearest = {doc: distances[at] for at, doc in enumerate(docs)}
     hits = Hits(len(docs))
     for doc in docs:
         hits.add(doc, 0.0)
     return hits if candidates is None else documents.intersect(candidates, hits)
+
+
+def collect_statistics(index: Index, text: bytes, options: QueryOptions) -> Statistics:
+    """What the visible documents add to the statistics that a query's scores depend on."""
+    documents = index.documents
+    count: i64 = documents.count - documents.hidden_count
+    statistics = Statistics(count, documents.total_length - documents.hidden_length, {}, 0.0, True)
+    options.statistics = statistics
+    node = parse_query(index, text, options)
+    _plan(Planner(index, options, UNSCORED), node.children[0] if node.kind == syntax.KNN else node)
+    return statistics
 
 
 def run_query(session: Session, index: Index, text: bytes, options: QueryOptions, scored: bool) -> Result:
@@ -101,9 +151,7 @@ def run_query(session: Session, index: Index, text: bytes, options: QueryOptions
     is_knn = node.kind == syntax.KNN
     root = _plan(planner, node.children[0] if is_knn else node)
     now_ms: i64 = session.state.now_ms
-    hits = (
-        _nearest(planner, node, root, now_ms) if is_knn else index.documents.unexpired(root.run(None), now_ms)
-    )
+    hits = _nearest(planner, node, root, now_ms) if is_knn else _matches(planner, root, now_ms)
     if planner.scorer.kind == HAMMING:
         planner.budget.spend(100 * hits.count)
         for at in range(hits.count):
@@ -111,6 +159,7 @@ def run_query(session: Session, index: Index, text: bytes, options: QueryOptions
     else:
         planner.scorer.finish(hits, options.tanh_factor)
     result = Result(planner, root, hits, is_knn)
+    result.neighbours = node.count if is_knn else i64(-1)
     if options.profiled is not None:
         options.profiled.append(result)
     return result

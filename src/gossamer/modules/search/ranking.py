@@ -6,16 +6,21 @@ from typing import final
 from librt.vecs import vec
 from mypy_extensions import i64
 
-from gossamer.modules.search.documents import Documents, Hits
+from gossamer.modules.search.documents import SLOT_BITS, Documents, Hits
 from gossamer.modules.search.operators import Operator
 
 
 @final
 class Ranking:
-    """Orders hits by `numbers`, then by `texts` if given, then by order of indexing. NaN (no value) sorts last."""
+    """Orders hits by `numbers`, then by `texts` if given, then by order of indexing. NaN (no value) sorts last.
+
+    On a cluster node the key takes the place of the order of indexing, which no other node shares.
+    """
 
     def __init__(self, documents: Documents, hits: Hits, numbers: vec[float], descending: bool) -> None:
         self.stamps: vec[i64] = documents.stamps
+        self.documents: Documents = documents
+        self.by_key: bool = documents.common_bytes >= 0
         self.hits: Hits = hits
         self.numbers: vec[float] = numbers
         self.texts: list[bytes] = []
@@ -34,7 +39,15 @@ class Ranking:
             return math.isnan(right)
         if self.texts and self.texts[a] != self.texts[b]:
             return (self.texts[a] > self.texts[b]) == self.descending
+        if self.by_key:
+            return self.has_greater_key(self.hits.docs[a], self.hits.docs[b]) == self.newest_first
         return (self.stamps[self.hits.docs[a]] > self.stamps[self.hits.docs[b]]) == self.newest_first
+
+    def has_greater_key(self, doc: i64, other: i64) -> bool:
+        documents = self.documents
+        left: i64 = documents.heads[doc] >> SLOT_BITS
+        right: i64 = documents.heads[other] >> SLOT_BITS
+        return left > right if left != right else documents.keys[doc] > documents.keys[other]
 
     def sink(self, item: i64, at: i64, size: i64) -> None:
         heap = self.heap

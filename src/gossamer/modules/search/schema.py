@@ -132,5 +132,15 @@ class Schema:
                 self.members.setdefault(group, []).append(term)
                 self.max_groups_per_word = max(self.max_groups_per_word, i64(len(groups)))
 
+    def common_bytes(self) -> i64:
+        """How many leading bytes the keys of all documents share."""
+        if not self.prefixes:
+            return 0
+        low, high = min(self.prefixes), max(self.prefixes)
+        count: i64 = 0
+        while count < len(low) and low[count] == high[count]:
+            count += 1
+        return count
+
     def covers(self, key: bytes) -> bool:
         return any(key.startswith(prefix) for prefix in self.prefixes)

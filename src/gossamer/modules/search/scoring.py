@@ -6,6 +6,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.modules.search.documents import Documents, Hits
+from gossamer.modules.search.statistics import Statistics
 
 UNSCORED: Final = 0
 TFIDF: Final = 1
@@ -36,23 +37,26 @@ _K1_PLUS_ONE: Final = 2.200000047683716
 
 @final
 class Scorer:
-    def __init__(self, kind: i64, documents: Documents, b: float) -> None:
+    def __init__(self, kind: i64, documents: Documents, b: float, totals: Statistics | None) -> None:
         self.kind: i64 = kind
         self.documents: Documents = documents
         self.is_standard: bool = BM25STD <= kind <= BM25STD_NORM
         self.uses_distance: bool = TFIDF <= kind <= BM25
-        average = documents.total_length / float(documents.count) if documents.count else 0.0
+        self.count: i64 = documents.count if totals is None else totals.count
+        self.best: float = 0.0 if totals is None else totals.best
+        length = documents.total_length if totals is None else totals.length
+        average = length / float(self.count) if self.count else 0.0
         # BM25's term frequency factor is f / (f + base + slope * length).
         self.base: float = _K1 * (0.5 + 0.5 * average) if kind == BM25 else _K1 * (1.0 - b)
         self.slope: float = _K1 * b / average if self.is_standard and average > 0.0 else 0.0
 
     def idf(self, matches: i64) -> float:
-        total = float(self.documents.count)
+        total = float(self.count)
         if self.is_standard:
             return math.log(1.0 + (total - float(matches) + 0.5) / (float(matches) + 0.5))
         if not self.uses_distance:
             return 1.0
-        ratio: i64 = 1 + (self.documents.count + 1) // matches
+        ratio: i64 = 1 + (self.count + 1) // matches
         logarithm = 0.0
         while ratio > 1:
             ratio >>= 1
@@ -91,6 +95,8 @@ class Scorer:
             scores[at] = score
             if score > best:
                 best = score
+        if self.best > 0.0:
+            best = self.best
         if kind == BM25STD_NORM and best > 0.0:
             for at in range(hits.count):
                 scores[at] = scores[at] / best

@@ -29,10 +29,19 @@ def search(session: Session, argv: list[bytes]) -> None:
         return
     request = parse_request(session, argv)
     index = open_index(session, argv)
+    check_request(index, request)
+    Page(
+        session, index, request, run_query(session, index, argv[2], request.options, is_scored(request))
+    ).write()
+
+
+def check_request(index: Index, request: Request) -> None:
     if request.highlighter is not None and b"NOHL" in index.schema.flags:
         raise CommandError(b"Cannot use highlight/summarize because the index has NOOFFSETS or NOHL")
-    scored = request.count > 0 and (request.with_scores or request.sort_by is None)
-    Page(session, index, request, run_query(session, index, argv[2], request.options, scored)).write()
+
+
+def is_scored(request: Request) -> bool:
+    return request.count > 0 and (request.with_scores or request.sort_by is None)
 
 
 def parse_request(session: Session, argv: list[bytes]) -> Request:

@@ -1,13 +1,15 @@
 """FT.SPELLCHECK: suggests similar indexed words for each word of a query that is not in the index."""
 
+from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
 from gossamer.modules.api import CommandError, Session, module_state
 from gossamer.modules.search.arguments import Arguments
 from gossamer.modules.search.casing import displayed
-from gossamer.modules.search.catalog import catalog_of, open_index, waits_for_index
+from gossamer.modules.search.catalog import Catalog, catalog_of, open_index, waits_for_index
 from gossamer.modules.search.dictionaries import Dictionaries
+from gossamer.modules.search.index import Index
 from gossamer.modules.search.operators import Scope
 from gossamer.modules.search.planner import Planner
 from gossamer.modules.search.query import QueryOptions, parse_query
@@ -20,6 +22,8 @@ from gossamer.resp.writer import ReplyWriter
 STEPS_PER_WORD: Final = 200
 
 Corrections = dict[bytes, list[tuple[bytes, float]]]
+# The number of documents, and each word of a query with the documents of its suggestions; None if it is correct.
+Spellings = tuple[int, list[tuple[bytes, dict[bytes, int] | None]]]
 
 
 def _parse(session: Session, args: Arguments, options: QueryOptions) -> tuple[int, set[bytes], set[bytes]]:
@@ -55,15 +59,19 @@ def _words(planner: Planner, node: QueryNode, scope: Scope) -> Iterator[tuple[by
 
 
 def _frequency(planner: Planner, word: bytes, scope: Scope) -> int:
-    text = planner.index.text
-    return planner.term(text, text.terms.get(word), scope, 1.0).run(None).count
+    hits = planner.term(planner.index.text, word, False, scope, 1.0).run(None)
+    documents = planner.index.documents
+    return hits.count - documents.count_hidden(hits) if documents.hidden_count else hits.count
 
 
 def spellcheck(session: Session, argv: list[bytes]) -> None:
-    if waits_for_index(session, argv, argv[2:]):
-        return
-    index = open_index(session, argv)
-    options = QueryOptions(catalog_of(session))
+    if not waits_for_index(session, argv, argv[2:]):
+        index = open_index(session, argv)
+        write_corrections(session.reply, [count_spellings(session, catalog_of(session), index, argv)])
+
+
+def count_spellings(session: Session, catalog: Catalog, index: Index, argv: list[bytes]) -> Spellings:
+    options = QueryOptions(catalog)
     distance, included, excluded = _parse(session, Arguments(argv, 3), options)
     planner = Planner(index, options, UNSCORED)
     budget = planner.budget
@@ -73,17 +81,32 @@ def spellcheck(session: Session, argv: list[bytes]) -> None:
     extra = Vocabulary()
     for word in spellings:
         extra.add(word)
-    corrections: Corrections = {}
+    found: list[tuple[bytes, dict[bytes, int] | None]] = []
     for word, scope in _words(planner, parse_query(index, argv[2], options), planner.whole_scope()):
-        if word in accepted or displayed(word) in corrections or _frequency(planner, word, scope):
+        if word in accepted or _frequency(planner, word, scope):
+            found.append((displayed(word), None))
             continue
-        scores = {spellings[each]: 0.0 for each in extra.similar(word, distance, budget)}
+        counts = {spellings[each]: 0 for each in extra.similar(word, distance, budget)}
         for each in index.text.vocabulary.similar(word, distance, budget):
             if frequency := _frequency(planner, each, scope):
-                scores[displayed(each)] = frequency / int(index.documents.count)
-        budget.spend(len(scores) * STEPS_PER_WORD)
-        corrections[displayed(word)] = sorted(scores.items(), key=lambda pair: (-pair[1], pair[0]))
-    (_write_map if session.reply.protocol == 3 else _write_array)(session.reply, corrections)
+                counts[displayed(each)] = frequency
+        budget.spend(len(counts) * STEPS_PER_WORD)
+        found.append((displayed(word), counts))
+    return index.documents.count - index.documents.hidden_count, found
+
+
+def write_corrections(reply: ReplyWriter, parts: list[Spellings]) -> None:
+    """`parts` has the counts of each shard."""
+    documents = max(1, sum(count for count, _ in parts))
+    corrections: Corrections = {}
+    for answers in zip(*(found for _, found in parts), strict=True):
+        if all(counts is not None for _, counts in answers):
+            total: Counter[bytes] = Counter()
+            for _, counts in answers:
+                total.update(counts)
+            scores = [(word, count / documents) for word, count in total.items()]
+            corrections.setdefault(answers[0][0], sorted(scores, key=lambda pair: (-pair[1], pair[0])))
+    (_write_map if reply.protocol == 3 else _write_array)(reply, corrections)
 
 
 def _write_array(reply: ReplyWriter, corrections: Corrections) -> None:

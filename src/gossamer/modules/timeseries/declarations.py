@@ -78,13 +78,14 @@ MODULE: Final = Module(
     commands=tuple(
         command(
             f"ts.{name}",
-            f"{file}:{_HANDLERS.get(name, name)}",
+            f"{file}:{_HANDLERS.get(name, name) if keys else 'query_labels'}",
             arity,
             flags,
             "timeseries",
             keys,
             syntax,
             summary,
+            in_cluster="" if keys else "shards:query_labels",
         )
         for file, rows in _GROUPS.items()
         for name, arity, (flags, keys), syntax, summary in rows

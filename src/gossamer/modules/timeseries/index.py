@@ -15,7 +15,6 @@ from gossamer.modules.api import (
     is_live,
     may_read_key,
     module_state,
-    require_all_slots,
     store_again,
     stored,
 )
@@ -179,21 +178,21 @@ def _matching(index: DatabaseIndex, expressions: list[bytes]) -> list[bytes]:
     return keys
 
 
-def select(
-    session: Session, argv: list[bytes], expressions: list[bytes] | None, strict: bool
-) -> dict[bytes, bytes]:
-    """The labels of the series that match (None: all with labels), in order of their keys.
+def select(session: Session, expressions: list[bytes] | None) -> dict[bytes, bytes]:
+    """The labels of this server's series that match (None: all with labels), in order of their keys."""
+    db = session.db
+    index = module_state(session, LabelIndex).complete(db)
+    keys = sorted(list(index.labels) if expressions is None else _matching(index, expressions))
+    return {
+        key: index.labels[key] for key in keys if is_live(db, key) and db.found_type_name(key) == SERIES.name
+    }
 
-    A series that the user may not read is left out, or is an error if `strict`.
-    """
-    require_all_slots(session, argv[0].upper())
-    index = module_state(session, LabelIndex).complete(session.db)
-    found: dict[bytes, bytes] = {}
-    for key in sorted(list(index.labels) if expressions is None else _matching(index, expressions)):
-        if not is_live(session.db, key) or session.db.found_type_name(key) != SERIES.name:
-            continue
-        if may_read_key(session, argv, key):
-            found[key] = index.labels[key]
-        elif strict:
-            raise CommandError(b"NOPERM TSDB: the filter matches a key that this user may not read")
-    return found
+
+def readable(
+    session: Session, argv: list[bytes], found: dict[bytes, bytes], strict: bool
+) -> dict[bytes, bytes]:
+    """Leave out the series that the user may not read. With `strict`, such a series is an error."""
+    allowed = {key: labels for key, labels in found.items() if may_read_key(session, argv, key)}
+    if strict and len(allowed) < len(found):
+        raise CommandError(b"NOPERM TSDB: the filter matches a key that this user may not read")
+    return allowed

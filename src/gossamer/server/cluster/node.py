@@ -22,7 +22,7 @@ from gossamer.cluster.machine import TICKS_A_SECOND, Cluster
 from gossamer.cluster.nodes import Link, Node, State, new_myself
 from gossamer.cluster.nodes_file import file_text, open_slots_text, read_open_slots
 from gossamer.cluster.routing import Router
-from gossamer.cluster.wire import Message
+from gossamer.cluster.wire import NO_DEFINITIONS, Message
 from gossamer.config.config import Config
 from gossamer.engine.clients.pausing import BY_FAILOVER
 from gossamer.engine.engine import Engine
@@ -34,6 +34,7 @@ from gossamer.engine.observation.info_values import (
     INFO_STATS,
     InfoFields,
 )
+from gossamer.modules.shards.service import Shards
 from gossamer.replication.primary_link import PrimaryLink
 from gossamer.replication.quorum.service import QuorumService
 from gossamer.server.cluster.bus import Bus, BusConnection
@@ -41,6 +42,7 @@ from gossamer.server.cluster.durability import ServerShardGroup
 from gossamer.server.cluster.file import NodesFile
 from gossamer.server.cluster.node_request import NodeRequest
 from gossamer.server.cluster.settings import CONFIG_NAMES, apply_settings, bus_port
+from gossamer.server.cluster.shard_network import SystemShardNetwork
 from gossamer.server.cluster.slot_export import FLUSHING, SystemExportLinks
 from gossamer.server.host import Host
 from gossamer.server.log import Log
@@ -261,6 +263,13 @@ class ClusterNode:
         self.stream_watch = left_keys.StreamWatch(self.machine.core, engine.effects)
         self.router.slot_jobs.links = self.export_links
         self.bus = Bus(engine, loop, log, self.machine, self.router)
+        self.shard_network = SystemShardNetwork(loop, config, self.router, self.file.name + ".definitions")
+        self.shards: Shards | None = None
+        if engine.limits.builtin_modules:
+            self.shards = Shards(engine, self.shard_network, self.shard_network.load_definitions())
+        else:
+            self.state.myself.definitions = NO_DEFINITIONS
+        engine.backends.shards = self.shards
         engine.backends.cluster = self.router
         engine.mode = b"cluster"
         engine.keyspace.keep_by_slot()
@@ -424,6 +433,9 @@ class ClusterNode:
         self.machine.tick(self.now_ms())
         self.group.tick()
         self.router.slot_jobs.tick()
+        if self.shards is not None:
+            self.shard_network.tick()
+            self.shards.tick()
         self.stream_watch.switch(bool(self.machine.core.left_slots))
         if self.file.is_behind and self.machine.ticks % TICKS_A_SECOND == 0:
             self.sync_file()
@@ -473,6 +485,7 @@ class ClusterNode:
         self.listeners = []
         for connection in list(self.bus.connections.values()):
             connection.close()
+        self.shard_network.close()
         self.file.unlock()
 
     # -- links --------------------------------------------------------------------------------------------

@@ -10,8 +10,9 @@ from gossamer.modules.search.aggregate.table import Table
 from gossamer.modules.search.aggregate.values import MISSING, Budget
 from gossamer.modules.search.arguments import Arguments
 from gossamer.modules.search.catalog import catalog_of, open_index, waits_for_index
+from gossamer.modules.search.index import Index
 from gossamer.modules.search.matched_words import matched_terms
-from gossamer.modules.search.query import QueryOptions, run_query
+from gossamer.modules.search.query import QueryOptions, Result, run_query
 from gossamer.modules.search.valkey_clients import expects_valkey
 from gossamer.modules.search.valkey_queries import with_dialect
 
@@ -24,7 +25,17 @@ def aggregate(session: Session, argv: list[bytes]) -> None:
         argv = with_dialect(catalog_of(session), argv)
     options = QueryOptions(catalog_of(session))
     plan = Plan(argv, options, session.rng.below)
-    result = run_query(session, index, argv[2], options, plan.adds_scores)
+    table = matching_table(index, plan, run_query(session, index, argv[2], options, plan.adds_scores))
+    for step in plan.steps:
+        table = step.run(session, table)
+    answer(
+        session,
+        Cursor(table, options.dialect, plan.page_rows or table.count, plan.idle_ms),
+        plan.page_rows > 0,
+    )
+
+
+def matching_table(index: Index, plan: Plan, result: Result) -> Table:
     docs, scores = result.in_order()
     table = Table(index, len(docs), Budget(len(docs)))
     table.docs = docs
@@ -39,16 +50,11 @@ def aggregate(session: Session, argv: list[bytes]) -> None:
             )
             for doc in docs
         ]
-    for step in plan.steps:
-        table = step.run(session, table)
-    answer(
-        session,
-        Cursor(table, options.dialect, plan.page_rows or table.count, plan.idle_ms),
-        plan.page_rows > 0,
-    )
+    return table
 
 
-def cursor(session: Session, argv: list[bytes]) -> None:
+def parse_cursor_command(argv: list[bytes]) -> tuple[bytes, int, int]:
+    """The subcommand, the cursor's number, and its COUNT or 0."""
     action = argv[1].upper()
     if action not in (b"READ", b"DEL", b"GC"):
         raise CommandError(b"Unknown subcommand")
@@ -59,6 +65,11 @@ def cursor(session: Session, argv: list[bytes]) -> None:
     page_rows = positive(args, b"COUNT") if action == b"READ" and args.accept(b"COUNT") else 0
     if args.more():
         raise CommandError(b"Unknown argument `%b`" % argv[args.at][:64])
+    return action, int(number), page_rows
+
+
+def cursor(session: Session, argv: list[bytes]) -> None:
+    action, number, page_rows = parse_cursor_command(argv)
     if waits_for_index(session, argv, at=2):
         return
     index = open_index(session, argv, at=2)
@@ -78,7 +89,7 @@ def cursor(session: Session, argv: list[bytes]) -> None:
         rows = found.next_page(session)
         if found.is_finished():
             del cursors.open[number]
-        _write_page(session, found.table.total, rows, 0 if found.is_finished() else number)
+        write_page(session, found.table.total, rows, [], 0 if found.is_finished() else number)
 
 
 def answer(session: Session, cursor: Cursor, is_paged: bool) -> None:
@@ -86,16 +97,16 @@ def answer(session: Session, cursor: Cursor, is_paged: bool) -> None:
     rows = cursor.next_page(session)
     if is_paged:
         number = 0 if cursor.is_finished() else module_state(session, Cursors).add(session, cursor)
-        _write_page(session, cursor.table.total, rows, number)
+        write_page(session, cursor.table.total, rows, [], number)
     else:
-        _write_rows(session, cursor.table.total, rows)
+        write_result(session, cursor.table.total, rows, [])
 
 
-def _write_page(session: Session, total: int, rows: list[Row], number: int) -> None:
+def write_page(session: Session, total: int, rows: list[Row], warnings: list[bytes], number: int) -> None:
     session.reply.array(2)
-    _write_rows(session, total, rows)
+    write_result(session, total, rows, warnings)
     session.reply.integer(number)
 
 
-def _write_rows(session: Session, total: int, rows: list[Row]) -> None:
-    (write_rows_as_arrays if expects_valkey(session) else write_rows)(session.reply, total, rows, [])
+def write_result(session: Session, total: int, rows: list[Row], warnings: list[bytes]) -> None:
+    (write_rows_as_arrays if expects_valkey(session) else write_rows)(session.reply, total, rows, warnings)

@@ -54,15 +54,24 @@ class SortAndLimit:
     offset: int = 0
     limit: int | None = None
 
-    def run(self, session: Session, table: Table) -> Table:
+    def end(self) -> int:
+        return self.offset + (SORTED_ROWS if self.limit is None else self.limit)
+
+    def require(self, session: Session, table: Table) -> None:
         table.require(session, [name for name, _ in self.keys], b"Property `%b` not loaded nor in schema")
-        table.budget.spend(table.count * len(self.keys) * 2)
-        rows: Sequence[int] = range(table.count)
+
+    def chosen(self, columns: dict[bytes, list[Value]], count: int) -> Sequence[int]:
+        rows: Sequence[int] = range(count)
         if self.keys and self.keys[-1][1]:
             rows = rows[::-1]  # ties follow the direction of the last key
         for name, descending in reversed(self.keys):
-            rows = _sorted(rows, table.columns[name], descending)
-        table.keep(rows[self.offset :][: SORTED_ROWS if self.limit is None else self.limit])
+            rows = _sorted(rows, columns[name], descending)
+        return rows[self.offset : self.end()]
+
+    def run(self, session: Session, table: Table) -> Table:
+        self.require(session, table)
+        table.budget.spend(table.count * len(self.keys) * 2)
+        table.keep(self.chosen(table.columns, table.count))
         return table
 
 
@@ -81,10 +90,15 @@ class Group:
     names: list[bytes]
     reducers: dict[bytes, Reducer]
 
-    def run(self, session: Session, table: Table) -> Table:
+    def require(self, session: Session, table: Table) -> list[bytes]:
+        """Load the properties that this step reads, and return their names."""
         table.require(session, self.names, b"No such property `%b`")
         reduced = [name for reducer in self.reducers.values() for name in reducer.names]
         table.require(session, reduced, b"Property `%b` not present in document or pipeline")
+        return self.names + reduced
+
+    def run(self, session: Session, table: Table) -> Table:
+        self.require(session, table)
         groups = self.groups(table)
         result = Table(table.index, len(groups), table.budget)
         for at, name in enumerate(self.names):

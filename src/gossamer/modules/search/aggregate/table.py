@@ -50,11 +50,12 @@ class Table:
         self.columns: dict[bytes, list[Value]] = {}
         self.sources: dict[bytes, bytes] = {}  # property -> the attribute, hash field or path to load
         self.docs: list[int] | None = None  # None once rows are groups; valid during one command only
+        self.remote_keys: list[bytes] = []  # instead of `docs`, for rows that other shards have sent
         self.loads_all = False
 
     def keys(self) -> list[bytes]:
         keys = self.index.documents.keys
-        return [keys[doc] for doc in self.docs or ()]
+        return self.remote_keys if self.docs is None else [keys[doc] for doc in self.docs]
 
     def put(self, name: bytes, column: list[Value]) -> None:
         self.budget.spend(self.count)

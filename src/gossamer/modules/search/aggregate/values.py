@@ -5,10 +5,11 @@ from typing import Any, Final, TypeAlias
 
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import NotANumber, parse_double
+from gossamer.modules.shards import encoding
 
 Value: TypeAlias = Any
 
-MISSING: Final = object()
+MISSING: Final = encoding.MISSING
 WORK_LIMIT: Final = 4_000_000
 WORK_PER_DOCUMENT: Final = 100
 BYTES_PER_WORK: Final = 32

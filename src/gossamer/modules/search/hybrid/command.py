@@ -30,10 +30,7 @@ def hybrid(session: Caller, argv: list[bytes]) -> None:
     matches, neighbours = (ranked(session, index, each) for each in (request.text_argv, request.vector_argv))
 
     def cursor_of(matches: Ranked, neighbours: Ranked) -> Cursor:
-        fused = fuse(request.method, metric, matches, neighbours)
-        table = Table(index, len(fused.keys), Budget(len(fused.keys)))
-        table.docs = [index.documents.ids[key] for key in fused.keys]
-        put_columns(request, fused, table)
+        table = fused_table(index, request, fuse(request.method, metric, matches, neighbours))
         for step in request.plan.steps:
             table = step.run(session, table)
         return Cursor(
@@ -71,8 +68,10 @@ def ranked(session: Session, index: Index, argv: list[bytes]) -> Ranked:
     return [(index.documents.keys[result.hits.docs[at]], page.ranking.numbers[at]) for at in page.order()]
 
 
-def put_columns(request: HybridRequest, fused: Fused, table: Table) -> None:
-    """Give a table with the rows `fused.keys` its scores. Steps can use `__score` even if it is not returned."""
+def fused_table(index: Index, request: HybridRequest, fused: Fused) -> Table:
+    """The rows with their scores. Steps can always use `__score`, even if it is not returned."""
+    table = Table(index, len(fused.keys), Budget(len(fused.keys)))
+    table.docs = [index.documents.ids[key] for key in fused.keys]
     table.columns[b"__score"] = table.columns[b"__combined_score"] = [
         fused.combined[key] for key in fused.keys
     ]
@@ -87,14 +86,15 @@ def put_columns(request: HybridRequest, fused: Fused, table: Table) -> None:
     ):
         if name is not None:
             table.put(name, [scores.get(key, MISSING) for key in fused.keys])
+    return table
 
 
-def open_cursors(session: Session, text: Cursor, vector: Cursor) -> None:
+def open_cursors(session: Session, text: Cursor, vector: Cursor, mark: int = 0) -> None:
     """As in Redis 8.4, WITHCURSOR returns no rows, but a cursor for each subquery."""
     cursors = module_state(session, Cursors)
-    first = cursors.add(session, text)
+    first = cursors.add(session, text, mark)
     try:
-        second = cursors.add(session, vector)
+        second = cursors.add(session, vector, mark)
     except CommandError:
         del cursors.open[first]
         raise

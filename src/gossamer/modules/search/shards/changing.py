@@ -1,0 +1,191 @@
+"""The commands that change indexes, aliases, synonyms and dictionaries, in a cluster.
+
+The node that gets such a command takes a lock, fetches the newest definitions, runs the command as one server would,
+and sends the changed entries to all nodes. A node that misses them gets them later (modules/shards/service.py).
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from gossamer.commands.table import Handler
+from gossamer.engine.engine import Caller
+from gossamer.modules.api import CommandError, follows_others, require_all_slots
+from gossamer.modules.search import dictionaries, management
+from gossamer.modules.search.catalog import catalog_of, drop_command, find_index
+from gossamer.modules.search.index import Index
+from gossamer.modules.search.shards.applying import (
+    applied_of,
+    apply,
+    dictionary_contents,
+    index_contents,
+    record,
+)
+from gossamer.modules.search.shards.serving import Context, built_index, index_of, open_everywhere
+from gossamer.modules.shards.coverage import Share
+from gossamer.modules.shards.definitions import Entries
+from gossamer.modules.shards.interfaces import FAILED, OK, UNAVAILABLE, Answer, Retry
+from gossamer.modules.shards.query import Query, retried
+from gossamer.modules.shards.service import Shards
+from gossamer.modules.shards.tasks import Steps
+
+LOCK_PAUSE_MAX_MS: Final = 20
+NO_MAJORITY: Final = b"CLUSTERDOWN Fewer than half of the shards answer: "
+KEYS_PER_COMMAND: Final = 1000
+EXPIRY_RETRY_MS: Final = 10_000
+
+
+def define(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) -> None:
+    if follows_others(client):
+        applied_of(shards).compared = None
+        handler(client, argv)
+    elif shards.is_sharded() and not client.deny_blocking:
+        shards.tasks.start(client, argv, _locked(shards, partial(_define, shards, client, argv, handler)))
+    else:
+        if handler is management.create and shards.network.has_foreign_node():
+            require_all_slots(client, argv[0].upper())
+        _change(shards, client, argv, handler)
+
+
+def _change(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) -> Entries:
+    """Run a command on this node, and record what it has changed."""
+    if len(shards.network.primaries()) > 1:
+        apply(shards, False)
+        is_dictionary = handler in (dictionaries.dictadd, dictionaries.dictdel)
+        contents = partial(dictionary_contents, names=argv[1:2]) if is_dictionary else index_contents
+        before = contents(client)
+        handler(client, argv)
+        after = contents(client)
+        changed = {
+            name: after.get(name, b"") for name in before | after if before.get(name) != after.get(name)
+        }
+        record(shards, changed)
+        return {name: shards.definitions.entries[name] for name in changed}
+    handler(client, argv)
+    applied_of(shards).compared = None
+    return {}
+
+
+def _locked(shards: Shards, steps: Callable[[], Steps[None]]) -> Steps[None]:
+    """Run steps while holding the lock of the first slot owner that answers, with the newest definitions."""
+    network = shards.network
+    number = shards.new_number()
+    asked: list[bytes] = []
+    try:
+        for node in sorted(network.slot_owners()):
+            asked.append(node)
+            while (answer := (yield {node: (b"lock", (number,))})[node]) == (OK, False):
+                yield 1 + int(shards.engine.state.rng.below(LOCK_PAUSE_MAX_MS))
+            if answer[0] == OK:
+                break
+        _check(shards, (yield from shards.exchange(network.nodes())), b"nothing was changed")
+        yield from steps()
+    finally:
+        shards.tasks.notify(asked, (b"unlock", (number,)))
+
+
+def _check(shards: Shards, answers: dict[bytes, Answer], outcome: bytes) -> None:
+    for status, value in answers.values():
+        if status == FAILED:
+            raise CommandError(b"%b; %b" % (value, outcome))
+        if status == OK and value[2] is not None:
+            raise CommandError(b"ERR A shard cannot apply the change (%b); %b" % (value[2], outcome))
+    owners = shards.network.slot_owners()
+    if 2 * sum(answers[node][0] != OK for node in owners if node in answers) > len(owners):
+        raise CommandError(NO_MAJORITY + outcome)
+
+
+def _define(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) -> Steps[None]:
+    if handler is management.drop and catalog_of(client).find(argv[1]) is not None:
+        index = find_index(client, argv, management.UNKNOWN_INDEX, for_write=True)
+        if management.deletes_documents(
+            index, argv
+        ):  # first, so that the command can be repeated after a failure
+            yield from retried(shards, 0, partial(_delete_everywhere, client, argv))
+            argv = [*argv[:2], b"_FORCEKEEPDOCS"]
+    refusal = shards.network.refusal(True)
+    if refusal is not None:
+        raise CommandError(refusal)
+    out = client.reply.out
+    start = len(out)
+    entries = _change(shards, client, argv, handler)
+    reply = out.getvalue()[start:]
+    out.truncate(start)
+    options = argv[2 : next((at for at, word in enumerate(argv) if word.upper() == b"SCHEMA"), 4)]
+    skips_scan = b"SKIPINITIALSCAN" in [word.upper() for word in options]
+    others = [node for node in shards.network.nodes() if node != shards.network.own_id()]
+    if entries:
+        answers = yield from shards.offer(others, entries, skips_scan)
+        _check(shards, answers, b"the change stands, and reaches the other shards when it can")
+    client.reply.raw(reply)
+
+
+def _delete_everywhere(client: Caller, argv: list[bytes], query: Query) -> Steps[None]:
+    _, context = yield from open_everywhere(query, client, argv, 1, management.UNKNOWN_INDEX, [])
+    yield from query.gather(b"delete", (context,))
+
+
+def delete_documents(shards: Shards, share: Share, context: Context) -> None:
+    shards.check_available(True)
+    if shards.network.served_slots(True) != shards.network.served_slots(False):
+        raise Retry(UNAVAILABLE, b"TRYAGAIN Slot handover in progress")
+    with_copies = Share(share.slots, [])
+    keys = [key for key in built_index(shards, context, None).documents.ids if with_copies.covers(key)]
+    for at in range(0, len(keys), KEYS_PER_COMMAND):
+        shards.execute([b"DEL", *keys[at : at + KEYS_PER_COMMAND]])
+
+
+# -- TEMPORARY indexes --------------------------------------------------------------------------------------
+
+
+def _idle_ms(shards: Shards, index: Index) -> int:
+    return int(shards.engine.state.now_ms - index.used_ms)
+
+
+def idle_time(shards: Shards, share: Share, context: Context) -> int:
+    return _idle_ms(shards, index_of(shards, context))
+
+
+def maintain(shards: Shards) -> None:
+    """Ten times a second: apply the definitions, and drop the TEMPORARY indexes that are idle on every shard."""
+    catalog = catalog_of(shards.client)
+    catalog.is_shared = shards.is_sharded()
+    if not catalog.is_shared:
+        return
+    apply(shards, False)
+    applied = applied_of(shards)
+    now_ms = shards.now_ms()
+    applied.next_checks_ms = {name: at_ms for name, at_ms in applied.next_checks_ms.items() if at_ms > now_ms}
+    for name, index in list(catalog.indexes.items()):
+        if (
+            0 < index.schema.temporary_s * 1000 <= _idle_ms(shards, index)
+            and name not in applied.next_checks_ms
+        ):
+            applied.next_checks_ms[name] = now_ms + EXPIRY_RETRY_MS
+            if shards.network.refusal(True) is None:
+                shards.tasks.start_in_background(_locked(shards, partial(_expire, shards, index)))
+
+
+def _expire(shards: Shards, index: Index) -> Steps[None]:
+    client = shards.client
+    argv = drop_command(index)
+    idle: list[int] = []
+
+    def ask(query: Query) -> Steps[None]:
+        used_ms = index.used_ms
+        _, context = yield from open_everywhere(query, client, argv, 1, management.UNKNOWN_INDEX, [])
+        index.used_ms = used_ms  # this is no use of the index
+        idle[:] = yield from query.gather(b"idle", (context,))
+
+    if index.dropped:
+        return
+    yield from retried(shards, 0, ask)
+    left_ms = int(index.schema.temporary_s) * 1000 - min(idle)
+    if left_ms > 0:
+        applied_of(shards).next_checks_ms[index.schema.name] = shards.now_ms() + left_ms
+        return
+    yield from retried(shards, 0, partial(_delete_everywhere, client, argv))
+    entries = _change(shards, client, argv, lambda _, words: shards.execute(words))
+    yield from shards.offer(
+        [each for each in shards.network.nodes() if each != shards.network.own_id()], entries, False
+    )

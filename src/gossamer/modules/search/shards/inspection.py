@@ -1,0 +1,162 @@
+"""FT.INFO, FT.TAGVALS, FT.GET, FT.SPELLCHECK and FT.PROFILE across shards."""
+
+from functools import partial
+from typing import Any, Final
+
+from gossamer.commands.table import Handler
+from gossamer.engine.engine import Caller
+from gossamer.modules.search import inspection, profiling, spellcheck
+from gossamer.modules.search.catalog import Catalog, catalog_of
+from gossamer.modules.search.index import Index
+from gossamer.modules.search.management import UNKNOWN_INDEX
+from gossamer.modules.search.query import run_query
+from gossamer.modules.search.shards.aggregating import aggregate_steps
+from gossamer.modules.search.shards.applying import DICTIONARY
+from gossamer.modules.search.shards.searching import options_of, search_steps
+from gossamer.modules.search.shards.serving import (
+    Context,
+    Writer,
+    coordinate,
+    index_of,
+    on_share,
+    open_everywhere,
+    open_for_query,
+)
+from gossamer.modules.search.valkey_clients import expects_valkey
+from gossamer.modules.search.valkey_queries import with_dialect
+from gossamer.modules.shards.coverage import Share
+from gossamer.modules.shards.query import Query
+from gossamer.modules.shards.service import Shards
+from gossamer.modules.shards.tasks import Steps
+
+_DEFINING: Final = ("index_name", "index_options", "index_definition", "attributes", "stopwords_list")
+_EITHER: Final = (
+    "indexing",
+    "cleaning",
+    "dialect_1",
+    "dialect_2",
+    "dialect_3",
+    "dialect_4",
+    "index_capacity",
+)
+
+
+def _summed(name: str, values: list[Any]) -> Any:
+    """One entry of FT.INFO, from those of the shards."""
+    first = values[0]
+    if name in _DEFINING:
+        return first
+    if isinstance(first, dict):
+        if "indexing failures" in first:  # the last error of one shard, with its key
+            values = sorted(values, key=lambda each: not each["indexing failures"])
+        return {part: _summed(part, [each[part] for each in values]) for part in first}
+    if isinstance(first, list):
+        return [_summed(name, list(items)) for items in zip(*values, strict=True)]
+    if not isinstance(first, int | float):
+        return first
+    if name in _EITHER:
+        return max(values)
+    if name == "percent_indexed" or "avg" in name or "average" in name:
+        known = [value for value in values if value == value] or values  # an empty shard has no averages
+        return sum(known) / len(known)
+    return sum(values)
+
+
+def _info_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Writer]:
+    scope = inspection.info_scope(client, argv)
+    index, context = yield from open_everywhere(query, client, argv, 1, UNKNOWN_INDEX, [])
+    entries = _summed("", (yield from query.gather(b"info", (context,))))
+    return partial(inspection.write_info, client, index.schema, entries, scope)
+
+
+def info(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) -> None:
+    if [word.upper() for word in argv[2:3]] == [b"LOCAL"]:
+        handler(client, argv)
+    else:
+        coordinate(_info_steps, shards, client, argv, handler)
+
+
+def describe_index(shards: Shards, share: Share, context: Context) -> dict[str, Any]:
+    index = index_of(shards, context)
+    index.used_ms = shards.client.state.now_ms
+    documents = index.documents
+    documents.hide_others(share.slots, share.copies)
+    count = documents.count - documents.hidden_count
+    documents.show_all()
+    return inspection.info_entries(shards.client, index) | {"num_docs": count}
+
+
+def _tags_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Writer]:
+    _, context = yield from open_everywhere(query, client, argv, 1, b"Unknown Index name", [])
+    parts = yield from query.gather(b"tags", (context, [*argv[:2], b"", argv[2]]))
+    return partial(inspection.write_tags, client.reply, sorted({tag for part in parts for tag in part}))
+
+
+def _tags(client: Caller, catalog: Catalog, index: Index, argv: list[bytes]) -> list[bytes]:
+    return inspection.tags_of(index, argv[3])
+
+
+def _documents_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Writer]:
+    _, context = yield from open_for_query(query, client, argv, 1, [])
+    parts = yield from query.gather(b"documents", (context, argv[:2], argv[2:]))
+    found = [
+        next((fields for fields in each if fields is not None), None) for each in zip(*parts, strict=True)
+    ]
+    return partial(inspection.write_documents, client.reply, argv, found)
+
+
+def _documents(client: Caller, catalog: Catalog, index: Index, argv: list[bytes], keys: list[bytes]) -> Any:
+    return [inspection.indexed_document(client, index, key) for key in keys]
+
+
+def _spellcheck_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Writer]:
+    dictionaries = [
+        DICTIONARY + argv[at + 2] for at in range(3, len(argv) - 2) if argv[at].upper() == b"TERMS"
+    ]
+    _, context = yield from open_for_query(query, client, argv, 1, dictionaries)
+    parts = yield from query.gather(b"spellings", (context, argv))
+    return partial(spellcheck.write_corrections, client.reply, parts)
+
+
+def _profile_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Writer]:
+    limited, inner = profiling.parse(argv)
+    is_search = inner[0] == b"FT.SEARCH"
+    clock = client.engine.loop_state.clock
+    _, context = yield from open_for_query(query, client, argv, 1, [])
+    words = with_dialect(catalog_of(client), inner) if expects_valkey(client) else inner
+    style = profiling.Style(client)
+    counted = yield from query.gather(b"profile", (context, words, is_search, limited, style.is_flat))
+    started_us = clock.now_us()
+    write = yield from (search_steps if is_search else aggregate_steps)(query, client, inner)
+    return partial(_write_profile, client, style, write, counted, (clock.now_us() - started_us) / 1000)
+
+
+def _write_profile(
+    client: Caller, style: profiling.Style, write: Writer, counted: list[Any], elapsed_ms: float
+) -> None:
+    start = style.begin(client.reply)
+    write()
+    style.finish(client.reply, start, counted, elapsed_ms)
+
+
+def _operators(
+    client: Caller,
+    catalog: Catalog,
+    index: Index,
+    argv: list[bytes],
+    is_search: bool,
+    limited: bool,
+    is_flat: bool,
+) -> profiling.Counted:
+    result = run_query(client, index, argv[2], options_of(client, catalog, argv, is_search), False)
+    return profiling.counted(result, limited, is_flat)
+
+
+tag_values = partial(coordinate, _tags_steps)
+get_documents = partial(coordinate, _documents_steps)
+spellings = partial(coordinate, _spellcheck_steps)
+profile = partial(coordinate, _profile_steps)
+list_tags = partial(on_share, _tags)
+load_documents = partial(on_share, _documents)
+count_spellings = partial(on_share, spellcheck.count_spellings)
+count_operators = partial(on_share, _operators)

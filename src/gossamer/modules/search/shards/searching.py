@@ -1,0 +1,214 @@
+"""FT.SEARCH across shards: sum the statistics, then merge the best hits of each shard.
+
+Shards usually send their hits as finished rows of the reply. If most of those would be discarded, or the scores depend
+on the best one, the coordinator chooses the keys first and then asks for their rows.
+"""
+
+import math
+from functools import partial
+from operator import itemgetter
+from typing import Any, Final, TypeAlias, final
+
+from gossamer.engine.engine import Caller
+from gossamer.modules.search import query as queries
+from gossamer.modules.search.aggregate.plan import Plan
+from gossamer.modules.search.catalog import Catalog, catalog_of
+from gossamer.modules.search.index import Index
+from gossamer.modules.search.options import QueryOptions
+from gossamer.modules.search.query import Result, run_query
+from gossamer.modules.search.request import Request
+from gossamer.modules.search.searching import Page, check_request, is_scored, write_head, write_tail
+from gossamer.modules.search.shards.serving import Context, Writer, coordinate, on_share, open_for_query
+from gossamer.modules.search.statistics import Statistics
+from gossamer.modules.search.valkey_clients import expects_valkey
+from gossamer.modules.search.valkey_queries import with_search_defaults
+from gossamer.modules.shards.query import Query
+from gossamer.modules.shards.tasks import Steps
+
+Totals: TypeAlias = tuple[int, float, dict[bytes, int], float]  # as in Statistics
+# The number and text to sort by, the key, the distance and score in a KNN query, and the row of the reply.
+Hit: TypeAlias = tuple[float, bytes, bytes, float, float, bytes]
+
+SPARE_ROWS_MAX: Final = 100  # that a shard sends beyond the size of a page
+NORMALIZED: Final = b"BM25STD.NORM"
+_BY_ORDER: Final = itemgetter(0, 1, 2)
+_BY_KEY: Final = itemgetter(2)
+_BY_DISTANCE: Final = itemgetter(3, 2)
+
+
+@final
+class Ranked:
+    """The merged hits of a query."""
+
+    def __init__(self, totals: Totals | None) -> None:
+        self.totals: Totals | None = totals
+        self.count: int = 0
+        self.hits: list[Hit] = []
+
+
+# -- on the coordinator -------------------------------------------------------------------------------------
+
+
+def sum_statistics(query: Query, context: Context, argv: list[bytes], is_search: bool) -> Steps[Totals]:
+    count, length = 0, 0.0
+    sizes: dict[bytes, int] = {}
+    parts = yield from query.gather(b"statistics", (context, argv, is_search))
+    for part in parts:
+        count += part[0]
+        length += part[1]
+        own: dict[bytes, int] = part[2]
+        for name, size in own.items():
+            sizes[name] = sizes.get(name, 0) + size
+    return count, length, sizes, 1.0
+
+
+def merged(parts: list[Any], totals: Totals | None, options: QueryOptions) -> Ranked:
+    """Those of a KNN query are nearest first. For BM25STD.NORM, the best score is added to the totals."""
+    ranked = Ranked(totals)
+    best = 0.0
+    neighbours: int = parts[0][1]
+    for part in parts:
+        ranked.count += part[0]
+        best = max(best, part[2])
+        ranked.hits += part[3]
+    if neighbours >= 0:
+        ranked.count = min(ranked.count, neighbours)
+        ranked.hits = sorted(ranked.hits, key=_BY_DISTANCE)[:neighbours]
+        best = max([hit[4] for hit in ranked.hits], default=0.0)
+    if totals is not None and options.scorer == NORMALIZED and best > 0.0:
+        ranked.totals = (totals[0], totals[1], totals[2], best)
+    return ranked
+
+
+def rank(
+    query: Query, context: Context, argv: list[bytes], request: Request, wants_rows: bool
+) -> Steps[Ranked]:
+    """The hits of the requested page, in order."""
+    totals: Totals | None = None
+    if is_scored(request):
+        totals = yield from sum_statistics(query, context, argv, True)
+    parts = yield from query.gather(b"hits", (context, argv, totals, request.as_arrays, wants_rows, None))
+    ranked = merged(parts, totals, request.options)
+    hits = ranked.hits
+    present = [hit for hit in hits if not math.isnan(hit[0])]
+    absent = [hit for hit in hits if math.isnan(hit[0])]
+    descending = request.sort_by is not None and request.descending
+    if request.sort_by is None:
+        summed = ranked.totals
+        if summed is not None and summed[3] != 1.0:
+            present = [(hit[0] / summed[3], hit[1], hit[2], hit[3], hit[4], hit[5]) for hit in present]
+        present.sort(key=_BY_KEY)
+        present.sort(key=itemgetter(0), reverse=True)
+    else:
+        present.sort(key=_BY_ORDER, reverse=descending)
+    absent.sort(key=_BY_KEY, reverse=descending)
+    ranked.hits = (present + absent)[int(request.offset) : int(request.offset + request.count)]
+    return ranked
+
+
+def search_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Writer]:
+    catalog = catalog_of(client)
+    request = Request(catalog)
+    request.as_arrays = expects_valkey(client)
+    if request.as_arrays:
+        argv = with_search_defaults(catalog, argv)
+    request.parse(argv)
+    opened = yield from open_for_query(query, client, argv, 1, [])
+    context = opened[1]
+    check_request(opened[0], request)
+    query.allow_partial(request.options.allows_partial, client.reply.protocol == 3 and not request.as_arrays)
+    ranked = yield from rank(query, context, argv, request, True)
+    rows = [hit[5] for hit in ranked.hits]
+    if b"" in rows:
+        keys = [hit[2] for hit in ranked.hits]
+        parts = yield from query.gather(
+            b"hits", (context, argv, ranked.totals, request.as_arrays, True, keys)
+        )
+        found = {hit[2]: hit[5] for part in parts for hit in part[3]}
+        rows = [found[key] for key in keys if key in found]  # the others have changed meanwhile
+    return partial(_write, client, request, ranked.count, rows, query.warnings())
+
+
+def _write(client: Caller, request: Request, count: int, rows: list[bytes], warnings: list[bytes]) -> None:
+    write_head(client.reply, request, count, len(rows))
+    for row in rows:
+        client.reply.raw(row)
+    write_tail(client.reply, request, warnings)
+
+
+# -- on each shard ------------------------------------------------------------------------------------------
+
+
+def options_of(client: Caller, catalog: Catalog, argv: list[bytes], is_search: bool) -> QueryOptions:
+    """The options of FT.SEARCH or FT.AGGREGATE."""
+    request = Request(catalog)
+    if is_search:
+        request.parse(argv)
+    else:
+        Plan(argv, request.options, client.rng.below)
+    return request.options
+
+
+def use_totals(options: QueryOptions, totals: Totals | None) -> None:
+    if totals is not None:
+        options.statistics = Statistics(totals[0], totals[1], totals[2], totals[3], False)
+
+
+def _statistics(client: Caller, catalog: Catalog, index: Index, argv: list[bytes], is_search: bool) -> Totals:
+    own = queries.collect_statistics(index, argv[2], options_of(client, catalog, argv, is_search))
+    return int(own.count), own.length, own.sizes, 0.0
+
+
+def summary(result: Result, hits: list[Hit]) -> tuple[int, int, float, list[Hit]]:
+    """A shard's part for merged(): its count, K or -1, its best score before BM25STD.NORM divides, and its hits."""
+    best = 0.0
+    if result.planner.options.scorer == NORMALIZED:
+        for at in range(result.hits.count):
+            best = max(best, result.hits.scores[at])
+    return int(result.count), int(result.neighbours), best, hits
+
+
+def _hits(
+    client: Caller,
+    catalog: Catalog,
+    index: Index,
+    argv: list[bytes],
+    totals: Totals | None,
+    as_arrays: bool,
+    wants_rows: bool,
+    keys: list[bytes] | None,
+) -> tuple[int, int, float, list[Hit]]:
+    request = Request(catalog)
+    request.as_arrays = as_arrays
+    request.parse(argv)
+    use_totals(request.options, totals)
+    request.options.chosen_keys = keys
+    result = run_query(client, index, argv[2], request.options, totals is not None)
+    page_rows = request.count
+    if page_rows:
+        request.count = result.neighbours if result.is_knn else request.offset + page_rows
+    request.offset = 0
+    if keys is None:
+        is_final = totals is None or request.options.scorer != NORMALIZED
+        wants_rows = wants_rows and is_final and request.count - page_rows <= SPARE_ROWS_MAX
+    page = Page(client, index, request, result)
+    order = page.order()
+    result.planner.budget.spend(len(order) * len(request.returned) * 10 if wants_rows else 0)
+    hits: list[Hit] = []
+    out = client.reply.out
+    for at in order:
+        doc = result.hits.docs[at]
+        out.truncate(0)
+        if wants_rows:
+            page.write_row(at)
+        text = page.ranking.texts[at] if page.ranking.texts else b""
+        distance = result.planner.nearest[doc] if result.is_knn else 0.0
+        key = index.documents.keys[doc]
+        hits.append((page.ranking.numbers[at], text, key, distance, result.hits.scores[at], out.getvalue()))
+    client.reply.renew()
+    return summary(result, hits)
+
+
+search: Final = partial(coordinate, search_steps)
+collect_statistics: Final = partial(on_share, _statistics)
+find_hits: Final = partial(on_share, _hits)

@@ -1,0 +1,125 @@
+"""What all search commands that span shards share: opening the index, on the coordinator and on each shard.
+
+The coordinator is the node that the client has asked. It checks the client's rights, and sends every shard a Context.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, TypeAlias
+
+from gossamer.base.errors import CommandError
+from gossamer.commands.table import Handler
+from gossamer.engine.engine import Caller
+from gossamer.modules.search.catalog import COMMAND_WORK, Catalog, catalog_of, find_index, needs_scan
+from gossamer.modules.search.index import Index
+from gossamer.modules.search.options import QueryOptions
+from gossamer.modules.search.shards.applying import ALIAS, INDEX, applied_of, apply
+from gossamer.modules.shards.coverage import Share
+from gossamer.modules.shards.interfaces import BUILDING, STALE, Retry
+from gossamer.modules.shards.query import Query, retried
+from gossamer.modules.shards.service import Shards
+from gossamer.modules.shards.tasks import Steps
+
+# The index's name; the names of the definitions that matter, and their digest; the coordinator's FT.CONFIG settings
+# and default scorer; the client's protocol.
+Context: TypeAlias = tuple[bytes, list[bytes], bytes, dict[bytes, int], bytes, int]
+Writer: TypeAlias = Callable[[], None]  # writes a complete reply
+Coordinator: TypeAlias = Callable[[Query, Caller, list[bytes]], Steps[Writer]]
+
+OTHER_DEFINITION: Final = b"TRYAGAIN The definition of the index has not reached every node yet"
+
+
+def coordinate(
+    steps: Coordinator, shards: Shards, client: Caller, argv: list[bytes], handler: Handler
+) -> None:
+    """Run a query across the shards, or else as on one server, which refuses if that would miss keys."""
+    if shards.coordinates(client):
+        shards.tasks.start(client, argv, retried(shards, 0, partial(attempt, steps, client, argv)))
+    else:
+        handler(client, argv)
+
+
+def attempt(steps: Coordinator, client: Caller, argv: list[bytes], query: Query) -> Steps[None]:
+    write = yield from steps(query, client, argv)
+    write()
+
+
+def _digest(shards: Shards, names: list[bytes]) -> bytes:
+    """The digest of these definitions. Raises unless this node has applied them."""
+    problems = apply(shards, False)
+    applied = applied_of(shards)
+    for name in names:
+        if name in problems:
+            raise CommandError(b"ERR A shard cannot apply the %b: %b" % (name, problems[name]))
+        if name in applied.behind:
+            raise Retry(STALE, OTHER_DEFINITION)
+    return applied.digest(shards.definitions, tuple(names))
+
+
+def open_everywhere(
+    query: Query, client: Caller, argv: list[bytes], at: int, unknown: bytes, others: list[bytes]
+) -> Steps[tuple[Index, Context]]:
+    """On the coordinator: find the index that argv[at] names. `others` are further definitions that matter."""
+    shards = query.shards
+    name = argv[at]
+    catalog = catalog_of(client)
+    if catalog.find(name) is None:  # this node may have been down
+        yield from shards.exchange(shards.network.primaries())
+        catalog = catalog_of(client)
+    names = [INDEX + name, ALIAS + name, *others]
+    if name in catalog.aliases:
+        names.append(INDEX + catalog.aliases[name])
+    digest = _digest(shards, names)
+    index = find_index(client, argv, unknown, at)
+    scorer = QueryOptions(catalog).scorer
+    return index, (index.schema.name, names, digest, catalog.settings, scorer, int(client.reply.protocol))
+
+
+def open_for_query(
+    query: Query, client: Caller, argv: list[bytes], at: int, others: list[bytes]
+) -> Steps[tuple[Index, Context]]:
+    if client.db.index != 0:
+        raise CommandError(b"Cannot query an index on db != 0")
+    return (yield from open_everywhere(query, client, argv, at, argv[at] + b": no such index", others))
+
+
+def index_of(shards: Shards, context: Context) -> Index:
+    """On a shard: the index, if it is the coordinator's."""
+    is_same = _digest(shards, context[1]) == context[2]
+    index = catalog_of(shards.client).indexes.get(context[0])
+    if index is None or not is_same:
+        raise Retry(STALE, OTHER_DEFINITION)
+    shards.client.reply.protocol = context[5]
+    return index
+
+
+def built_index(shards: Shards, context: Context, words: list[bytes] | None) -> Index:
+    """On a shard: the index, if it has all that a query with these words needs."""
+    index = index_of(shards, context)
+    index.used_ms = shards.client.state.now_ms
+    if index.building and index.scanned == 0:
+        index.build(shards.client.db, COMMAND_WORK)
+    if needs_scan(index, words):
+        raise Retry(BUILDING, b"TRYAGAIN The index is still being built")
+    return index
+
+
+def on_share(
+    function: Callable[..., Any],
+    shards: Shards,
+    share: Share,
+    context: Context,
+    argv: list[bytes],
+    *more: Any,
+) -> Any:
+    """On a shard: call `function` for a query, with the coordinator's settings and only the share's documents."""
+    index = built_index(shards, context, argv[2:])
+    catalog: Catalog = catalog_of(shards.client)
+    settings, scorer = catalog.settings, catalog.default_scorer
+    catalog.settings, catalog.default_scorer = context[3], context[4]
+    try:
+        index.documents.hide_others(share.slots, share.copies)
+        return function(shards.client, catalog, index, argv, *more)
+    finally:
+        index.documents.show_all()
+        catalog.settings, catalog.default_scorer = settings, scorer

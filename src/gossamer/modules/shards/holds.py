@@ -1,0 +1,62 @@
+"""Delays MIGRATE while a query reads keys that are moving, so that a reshard cannot make the query retry forever.
+
+A hold only serves progress: a query detects every move by `Keyspace.departures`. A MIGRATE waits for the holds that
+were there before it, so queries cannot stop a reshard either.
+"""
+
+from collections.abc import Callable
+from typing import Final, final
+
+from gossamer.engine.client import Client
+from gossamer.engine.engine import Engine
+
+LEASE_MS: Final = 2000  # since the query's last request
+POLL_MS: Final = 100
+
+
+@final
+class MigrationHolds:
+    def __init__(self, engine: Engine, add_timer: Callable[[int, Callable[[], int]], None]) -> None:
+        self.engine: Engine = engine
+        self.add_timer: Callable[[int, Callable[[], int]], None] = add_timer
+        self.leases: dict[int, int] = {}  # query -> when its hold ends
+        self.waiting: dict[Client, set[int]] = {}  # the queries that each MIGRATE waits for
+        self.released: set[Client] = set()
+        self.open_cycle: int = (
+            -1
+        )  # the loop iteration that runs released commands, with those pipelined behind them
+
+    def now_ms(self) -> int:
+        return int(self.engine.loop_state.now_us) // 1000
+
+    def take(self, query: int) -> None:
+        if not self.leases:
+            self.add_timer(POLL_MS, self.expire)
+        self.leases[query] = self.now_ms() + LEASE_MS
+
+    def release(self, query: int) -> None:
+        self.leases.pop(query, None)
+        for client, queries in list(self.waiting.items()):
+            queries.discard(query)
+            if not queries:
+                del self.waiting[client]
+                self.released = {each for each in self.released if not each.closed} | {client}
+                self.engine.pausing.retry_requests()
+
+    def expire(self) -> int:
+        for query in [query for query, until_ms in self.leases.items() if until_ms <= self.now_ms()]:
+            self.release(query)
+        return POLL_MS if self.leases else -1
+
+    def delays(self, client: Client, argv: list[bytes]) -> bool:
+        """From MIGRATE: hold the request if necessary. It must then return without effect."""
+        cycle = int(self.engine.statistics.loop_cycles)
+        if client in self.released:
+            self.released.remove(client)
+            self.open_cycle = cycle
+        command = client.last_command
+        if not self.leases or cycle == self.open_cycle or command is None or client.deny_blocking:
+            return False
+        self.waiting.setdefault(client, set(self.leases))
+        self.engine.pausing.hold(client, command, argv)
+        return True

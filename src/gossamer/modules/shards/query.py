@@ -1,0 +1,174 @@
+"""Asks all shards, so that the answers cover every key exactly once; otherwise the command begins again or fails.
+
+Usually one round of requests is enough: each node names the slots that it has answered for. While slots move key by
+key, the nodes first report their layouts and are assigned their shares (coverage.py). A node that has lost a key since
+its report refuses to answer.
+"""
+
+from collections.abc import Callable
+from typing import Any, Final, final
+
+from gossamer.base.crc16 import SLOT_COUNT
+from gossamer.base.errors import CommandError
+from gossamer.modules.shards.coverage import (
+    ALL_SLOTS,
+    Assignment,
+    Layout,
+    bitmap_of,
+    bits_of,
+    first_slot,
+    union_of,
+)
+from gossamer.modules.shards.interfaces import (
+    BUILDING,
+    FAILED,
+    MOVING,
+    OK,
+    STALE,
+    UNAVAILABLE,
+    Answer,
+    Request,
+    Retry,
+)
+from gossamer.modules.shards.service import Shards
+from gossamer.modules.shards.tasks import Steps
+
+RETRY_MS: Final = 2000
+ATTEMPTS_MIN: Final = 10  # so that a slow query is retried too
+PAUSE_MAX_MS: Final = 100
+
+
+def value_of(answer: Answer) -> Any:
+    """Raises CommandError or Retry unless the node has answered."""
+    if answer[0] == OK:
+        return answer[1]
+    if answer[0] == FAILED:
+        raise CommandError(answer[1])
+    raise Retry(answer[0], answer[1])
+
+
+def retried(shards: Shards, db_index: int, attempt: Callable[["Query"], Steps[None]]) -> Steps[None]:
+    """Run a command's steps until they succeed. They must have no effect that they could not repeat."""
+    query = Query(shards, db_index)
+    attempts = 0
+    deadline_ms = 0
+    try:
+        while True:
+            try:
+                yield from attempt(query)
+                return
+            except Retry as retry:
+                status, message = retry.status, retry.message
+            query.shares = None
+            attempts += 1
+            if attempts == 1 or status == BUILDING:
+                deadline_ms = shards.now_ms() + RETRY_MS
+            elif attempts > ATTEMPTS_MIN and shards.now_ms() >= deadline_ms:
+                raise CommandError(message + query.hint)
+            if status == STALE:
+                yield from shards.exchange(shards.network.primaries())
+            if status == MOVING or status == UNAVAILABLE:
+                query.assigns_shares = True
+            if status != MOVING and attempts > 2:
+                query.release()
+                yield min(PAUSE_MAX_MS, attempts * attempts // 4)
+    finally:
+        query.release()
+
+
+@final
+class Query:
+    def __init__(self, shards: Shards, db_index: int) -> None:
+        self.shards: Shards = shards
+        self.db_index: int = db_index
+        self.allows_partial: bool = False
+        self.hint: bytes = b""  # added to the error for a missing shard
+        self.missing_slots: int = 0  # with `allows_partial`: how many slots the answers lack
+        self.assigns_shares: bool = shards.network.has_open_slots()
+        self.shares: dict[bytes, Request] | None = None
+        self.number: int = 0  # names this query's holds (holds.py)
+        self.holding: list[bytes] = []
+
+    def allow_partial(self, is_requested: bool, has_warnings: bool) -> None:
+        """Partial results must be marked, so the reply needs a place for warnings."""
+        self.allows_partial = is_requested and has_warnings
+        if is_requested and not has_warnings:
+            self.hint = b" (SOMESHARDS needs a reply with warnings, as in RESP3)"
+
+    def warnings(self) -> list[bytes]:
+        if not self.missing_slots:
+            return []
+        return [b"Partial results: %d of %d slots could not be searched" % (self.missing_slots, SLOT_COUNT)]
+
+    def ask(self, node: bytes, operation: bytes, arguments: Request) -> Steps[Any]:
+        """The answer of one node, to an operation that does not depend on slots."""
+        answers = yield {node: (operation, arguments)}
+        return value_of(answers[node])
+
+    def gather(self, operation: bytes, arguments: Request) -> Steps[list[Any]]:
+        """The answer of each shard."""
+        if self.assigns_shares:
+            return (yield from self.gather_shares(operation, arguments))
+        shards = self.shards
+        request = (b"read", (self.db_index, None, operation, arguments))
+        answers = yield {node: request for node in shards.network.slot_owners()}
+        parts = [value_of(answers[node]) for node in sorted(answers)]
+        bitmaps = [part[0] for part in parts]
+        if bitmaps != shards.complete_bitmaps:
+            if union_of([bits_of(bitmap) for bitmap in bitmaps]) != ALL_SLOTS:
+                raise Retry(MOVING, b"TRYAGAIN Slots are changing their owner")
+            shards.complete_bitmaps = bitmaps
+        return [part[1] for part in parts]
+
+    def gather_shares(self, operation: bytes, arguments: Request) -> Steps[list[Any]]:
+        shares = self.shares
+        if shares is None:
+            shares = yield from self.assign()
+            self.shares = shares
+        answers = yield {
+            node: (b"read", (self.db_index, share, operation, arguments)) for node, share in shares.items()
+        }
+        return [value_of(answers[node])[1] for node in sorted(answers)]
+
+    def assign(self) -> Steps[dict[bytes, Request]]:
+        self.number = self.number or self.shards.new_number()
+        self.holding = self.shards.network.primaries()
+        request = (b"hold", (self.number,))
+        answers = yield {node: request for node in self.holding}
+        layouts: dict[bytes, Layout] = {
+            node: answer[1] for node, answer in answers.items() if answer[0] == OK
+        }
+        assignment = Assignment(layouts)
+        self.check(assignment, answers)
+        shared = {node: bits & assignment.shared for node, bits in assignment.owned.items()}
+        answers = yield {
+            node: (b"keys", (self.db_index, bitmap_of(bits))) for node, bits in shared.items() if bits
+        }
+        kept = [key for answer in answers.values() for key in value_of(answer)]
+        shares: dict[bytes, Request] = {}
+        for node, owned in assignment.owned.items():
+            imported = assignment.imported[node]
+            if owned or imported:
+                own = frozenset(answers[node][1]) if node in answers else frozenset()
+                copies = [key for key in kept if key not in own] if imported else []
+                shares[node] = (self.number, layouts[node][3], bitmap_of(owned | imported), copies)
+        return shares
+
+    def check(self, assignment: Assignment, answers: dict[bytes, Answer]) -> None:
+        """Raise Retry if slots are missing, unless that is allowed and a shard is down."""
+        self.missing_slots = assignment.missing.bit_count()
+        if not assignment.missing:
+            return
+        silent = [
+            answers[node] for node in self.shards.network.slot_owners() if answers.get(node, (OK,))[0] != OK
+        ]
+        if silent and self.allows_partial and assignment.missing != ALL_SLOTS:
+            return
+        if silent:
+            value_of(silent[0])
+        raise Retry(UNAVAILABLE, b"CLUSTERDOWN No shard answers for slot %d" % first_slot(assignment.missing))
+
+    def release(self) -> None:
+        nodes = self.holding
+        self.holding = []
+        self.shards.tasks.notify(nodes, (b"release", (self.number,)))

@@ -1,0 +1,312 @@
+"""One node's part in commands that span shards: it answers other nodes, and keeps its copy of the definitions.
+
+    REPLCONF SHARD node-id request        the reply is the answer; both are encoded by encoding.py
+
+Invariant: no request blocks, so one connection between two nodes carries all their requests.
+"""
+
+from collections.abc import Callable
+from typing import Any, Final, final
+
+from gossamer.base.crc16 import SLOT_COUNT
+from gossamer.base.errors import CommandError, MissingExtra, ProtocolError
+from gossamer.base.lazy import Lazy
+from gossamer.engine.client import CLIENT_NO_DATA_ACCESS, Client
+from gossamer.engine.engine import Caller, Engine
+from gossamer.engine.interfaces import ShardBackend
+from gossamer.engine.server_flags import SERVER_LOADING
+from gossamer.modules.shards.coverage import Layout, Share
+from gossamer.modules.shards.definitions import Definitions, Entries
+from gossamer.modules.shards.encoding import decode, encode
+from gossamer.modules.shards.holds import MigrationHolds
+from gossamer.modules.shards.interfaces import (
+    FAILED,
+    MOVING,
+    OK,
+    UNAVAILABLE,
+    Answer,
+    Request,
+    Retry,
+    ShardNetwork,
+)
+from gossamer.modules.shards.tasks import Steps, Tasks
+
+ANSWER_MAX_BYTES: Final = 256 << 20
+TOO_LARGE: Final = b"ERR One shard's part of the result exceeds 256 MiB: narrow the query"
+MOVING_KEYS_MAX: Final = 1_000_000
+KEYS_MOVING: Final = b"TRYAGAIN Keys are moving between shards"
+LOCK_LEASE_MS: Final = 30_000
+EXCHANGE_PERIOD_MS: Final = 1000
+
+
+def _of_search(path: str) -> Lazy:
+    function = Lazy("search.shards." + path)
+    function.extra = "search"
+    return function
+
+
+# The operations of modules. Those in ON_SHARES take the node, its Share and the request's arguments.
+ON_SHARES: Final = {
+    b"statistics": _of_search("searching:collect_statistics"),
+    b"hits": _of_search("searching:find_hits"),
+    b"rows": _of_search("aggregating:find_rows"),
+    b"fused": _of_search("aggregating:find_fused_rows"),
+    b"fields": _of_search("cursors:load_rows"),
+    b"profile": _of_search("inspection:count_operators"),
+    b"info": _of_search("inspection:describe_index"),
+    b"tags": _of_search("inspection:list_tags"),
+    b"documents": _of_search("inspection:load_documents"),
+    b"spellings": _of_search("inspection:count_spellings"),
+    b"idle": _of_search("changing:idle_time"),
+    b"delete": _of_search("changing:delete_documents"),
+    b"series": Lazy("timeseries.shards:find_series"),
+}
+ON_NODES: Final = {
+    b"page": _of_search("cursors:read_page"),
+    b"advance": _of_search("cursors:advance"),
+}
+APPLY: Final = _of_search("applying:apply")
+MAINTAIN: Final = _of_search("changing:maintain")
+
+
+@final
+class Shards(ShardBackend):
+    def __init__(self, engine: Engine, network: ShardNetwork, entries: Entries) -> None:
+        self.engine: Engine = engine
+        self.network: ShardNetwork = network
+        self.client: Caller = engine.new_hidden_client()  # runs the operations
+        self.tasks: Tasks = Tasks(engine, network, self.answer)
+        self.holds: MigrationHolds = MigrationHolds(engine, network.add_timer)
+        self.complete_bitmaps: list[bytes] | None = None  # the last that were found to cover each slot once
+        self.definitions: Definitions = Definitions(entries)
+        self.lock_number: int = 0  # of the command that is changing the definitions
+        self.lock_peer: Client | None = None
+        self.lock_until_ms: int = 0
+        self.peer: Client | None = None  # whose request is being answered
+        self.next_exchange_ms: int | None = 0  # None during one
+        self.has_warned: bool = False
+        self.operations: dict[bytes, Callable[..., Any]] = {
+            b"read": self.read,
+            b"hold": self.hold,
+            b"release": self.holds.release,
+            b"keys": self.list_keys,
+            b"lock": self.lock,
+            b"unlock": self.unlock,
+            b"merge": self.merge,
+        }
+        network.announce(self.definitions.digest)
+
+    def now_ms(self) -> int:
+        return int(self.engine.loop_state.now_us) // 1000
+
+    def new_number(self) -> int:
+        return 1 + int(self.engine.state.rng.below(2**61))
+
+    def is_sharded(self) -> bool:
+        """Whether there are other primaries to share definitions and queries with."""
+        return len(self.network.primaries()) > 1 and not self.network.has_foreign_node()
+
+    def coordinates(self, client: Caller) -> bool:
+        """Whether a query of this client must ask the shards, and can."""
+        cluster = self.engine.backends.cluster
+        assert cluster is not None
+        return not (client.deny_blocking or cluster.holds_all_slots() or self.network.has_foreign_node())
+
+    def execute(self, argv: list[bytes]) -> None:
+        """Run and propagate a write. Raises CommandError."""
+        client = self.client
+        command = self.engine.commands.find(argv)
+        if command is None:
+            raise CommandError(b"ERR %b has been renamed on a shard" % argv[0])
+        client.db = self.engine.keyspace.databases[0]
+        client.reply.renew()
+        self.engine.calls.call(client, command, argv)
+        reply = client.reply.out.getvalue()
+        if reply.startswith(b"-"):
+            raise CommandError(reply[1:-2])
+
+    # -- ShardBackend -------------------------------------------------------------------------------------
+
+    def is_own(self, client: Client) -> bool:
+        return client is self.client
+
+    def resume(self, client: Client, argv: list[bytes]) -> bool:
+        return self.tasks.resume(client, argv)
+
+    def delays_migration(self, client: Client, argv: list[bytes]) -> bool:
+        return self.holds.delays(client, argv)
+
+    def serve(self, client: Client, node: bytes, request: bytes) -> None:
+        if node != self.network.own_id():
+            raise CommandError(b"ERR This address belongs to another node now")
+        try:
+            decoded = decode(request)
+        except ProtocolError:
+            decoded = None
+        if not isinstance(decoded, tuple) or len(decoded) != 2:
+            raise CommandError(b"ERR Malformed request")
+        client.propagate_nothing()
+        client.set_flag(
+            CLIENT_NO_DATA_ACCESS, False
+        )  # with `durability quorum`, the answer waits for a commit
+        self.peer = client
+        try:
+            answer = encode(self.answer(decoded))
+        finally:
+            self.peer = None
+        client.reply.bulk(answer if len(answer) <= ANSWER_MAX_BYTES else encode((FAILED, TOO_LARGE)))
+
+    # -- operations ---------------------------------------------------------------------------------------
+
+    def answer(self, request: Request) -> Answer:
+        name, arguments = request
+        try:
+            if name in self.operations:
+                return OK, self.operations[name](*arguments)
+            if name in ON_NODES:
+                return OK, ON_NODES[name].get()(self, *arguments)
+            return FAILED, b"ERR A node does not know this operation: it runs an older release"
+        except Retry as retry:
+            return retry.status, retry.message
+        except CommandError as error:
+            return FAILED, error.message
+
+    def check_available(self, for_write: bool) -> None:
+        refusal = self.network.refusal(for_write)
+        if refusal is not None:
+            raise Retry(UNAVAILABLE, refusal)
+
+    def read(self, db_index: int, assigned: Request | None, operation: bytes, arguments: Request) -> Request:
+        """Run an operation on the assigned share, or else on the served slots. Returns the slots and the result."""
+        self.check_available(False)
+        keyspace = self.engine.keyspace
+        if assigned is None:
+            if self.network.has_open_slots():
+                raise Retry(MOVING, KEYS_MOVING)
+            share = Share(self.network.served_slots(False), [])
+        else:
+            number, departures, slots, copies = assigned
+            self.holds.take(number)
+            if departures != keyspace.departures:
+                raise Retry(MOVING, KEYS_MOVING)
+            share = Share(slots, copies)
+        if db_index >= len(keyspace.databases):
+            raise CommandError(b"ERR DB index is out of range on another shard")
+        self.client.db = keyspace.databases[db_index]
+        return share.slots, ON_SHARES[operation].get()(self, share, *arguments)
+
+    def hold(self, number: int) -> Layout:
+        self.check_available(False)
+        self.holds.take(number)
+        migrating, importing = self.network.open_slots()
+        return self.network.served_slots(False), migrating, importing, int(self.engine.keyspace.departures)
+
+    def list_keys(self, db_index: int, bitmap: bytes) -> list[bytes]:
+        databases = self.engine.keyspace.databases[db_index : db_index + 1]
+        used = [at for at, byte in enumerate(bitmap[: SLOT_COUNT // 8]) if byte]
+        slots = [8 * at + bit for at in used for bit in range(8) if bitmap[at] >> bit & 1]
+        if sum([db.count_in_slot(slot) for db in databases for slot in slots]) > MOVING_KEYS_MAX:
+            raise Retry(UNAVAILABLE, b"TRYAGAIN Over a million keys are in slots that are moving key by key")
+        return [key for db in databases for slot in slots for key in db.keys_in_slot(slot, -1)]
+
+    def lock(self, number: int) -> bool:
+        """Let one command at a time change the definitions."""
+        peer = self.lock_peer
+        if self.now_ms() < self.lock_until_ms and not (peer is not None and peer.closed):
+            return False
+        self.lock_number, self.lock_peer, self.lock_until_ms = (
+            number,
+            self.peer,
+            self.now_ms() + LOCK_LEASE_MS,
+        )
+        return True
+
+    def unlock(self, number: int) -> None:
+        if number == self.lock_number:
+            self.lock_peer, self.lock_until_ms = None, 0
+
+    # -- definitions --------------------------------------------------------------------------------------
+
+    def merge(self, digest: bytes, entries: Entries, skips_scan: bool) -> Request:
+        """Take another node's entries, and apply them.
+
+        Returns this node's digest, its entries if the digest is not the given one, and why it cannot apply one of the
+        given entries.
+        """
+        self.store(entries)
+        problems = self.apply(skips_scan)
+        own = self.definitions
+        problem = next((problems[name] for name in entries if name in problems), None)
+        return own.digest, {} if own.digest == digest else own.entries, problem
+
+    def store(self, entries: Entries) -> None:
+        """Merge entries into this node's copy. Raises CommandError if that cannot be saved."""
+        if len(self.network.primaries()) > 1:
+            self.replace(self.definitions.merged(entries, int(self.engine.state.now_ms)))
+
+    def replace(self, definitions: Definitions) -> None:
+        if definitions is self.definitions:
+            return
+        self.definitions = definitions
+        self.network.announce(definitions.digest)
+        try:
+            self.network.store_definitions(definitions.file_content())
+        except OSError as error:
+            message = f"The cluster's definitions are in use, but a node cannot save them: {error.strerror}"
+            self.engine.backends.log.warning(message)
+            raise CommandError(b"ERR " + message.encode()) from None
+
+    def has_search_data(self) -> bool:
+        """Checked first, so that a cluster without indexes does not import the search module."""
+        if self.engine.server_flags.bits & SERVER_LOADING:
+            return False
+        return bool(self.definitions.entries or self.engine.keyspace.modules.aux_types())
+
+    def apply(self, skips_scan: bool) -> dict[bytes, bytes]:
+        """Make the local indexes match the definitions. Returns the errors by entry."""
+        problems: dict[bytes, bytes] = APPLY.get()(self, skips_scan) if self.has_search_data() else {}
+        return problems
+
+    def exchange(self, nodes: list[bytes]) -> Steps[dict[bytes, Answer]]:
+        """Leave this node with the newest definitions of these nodes, and send them to those that lack them."""
+        others = [node for node in nodes if node != self.network.own_id()]
+        answers = yield from self.offer(others, {}, False)
+        digest = self.definitions.digest
+        behind = [node for node, answer in answers.items() if answer[0] == OK and answer[1][0] != digest]
+        return answers | (yield from self.offer(behind, self.definitions.entries, False))
+
+    def offer(self, nodes: list[bytes], entries: Entries, skips_scan: bool) -> Steps[dict[bytes, Answer]]:
+        request = (b"merge", (self.definitions.digest, entries, skips_scan))
+        answers = yield {node: request for node in nodes}
+        for node, (status, value) in answers.items():
+            if status == OK:
+                self.network.record_digest(node, value[0])
+                if value[1]:
+                    self.store(value[1])
+        self.apply(False)
+        return answers
+
+    def tick(self) -> None:
+        """Ten times a second: follow changes of role and membership, and update nodes that have missed a change."""
+        if not self.has_search_data() or self.engine.loop_state.runs_command():
+            return
+        try:
+            if self.definitions.entries and len(self.network.primaries()) <= 1:
+                self.replace(Definitions({}))  # replication alone serves a single shard
+            MAINTAIN.get()(self)
+        except (MissingExtra, CommandError) as error:
+            if not self.has_warned:
+                self.engine.backends.log.warning("Search indexes: " + error.message.decode(errors="replace"))
+            self.has_warned = True
+        due_ms = self.next_exchange_ms
+        if self.definitions.entries and due_ms is not None and self.now_ms() >= due_ms:
+            nodes = self.network.nodes_without(self.definitions.digest)
+            if nodes:
+                self.next_exchange_ms = None
+                self.tasks.start_in_background(self.exchange_in_background(nodes))
+
+    def exchange_in_background(self, nodes: list[bytes]) -> Steps[None]:
+        try:
+            yield from self.exchange(nodes)
+        finally:
+            self.next_exchange_ms = self.now_ms() + EXCHANGE_PERIOD_MS

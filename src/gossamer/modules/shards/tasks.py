@@ -1,0 +1,151 @@
+"""Runs commands that wait for other nodes, while the server goes on serving.
+
+Such a command is a generator. It yields requests by node ID and receives the answers by node ID, or it yields a number
+of milliseconds to sleep. Meanwhile its client is blocked.
+
+Invariant: a client's generator runs only inside that client's command, so it can reply and raise CommandError.
+"""
+
+from collections.abc import Callable, Generator
+from typing import Any, Final, TypeAlias, TypeVar, final
+
+from gossamer.base.errors import CommandError
+from gossamer.engine.client import Client
+from gossamer.engine.engine import Engine
+from gossamer.modules.shards.encoding import encode
+from gossamer.modules.shards.interfaces import Answer, Request, ShardNetwork
+
+T = TypeVar("T")
+Steps: TypeAlias = Generator[dict[bytes, Request] | int, dict[bytes, Answer], T]
+
+BUSY_POLL_MS: Final = 10
+
+
+def ignore(node: bytes, answer: Answer) -> None:
+    """For requests that only end a lease early."""
+
+
+@final
+class Tasks:
+    """The waiting commands of one node. `answer_locally` runs the requests that the node sends to itself."""
+
+    def __init__(
+        self, engine: Engine, network: ShardNetwork, answer_locally: Callable[[Request], Answer]
+    ) -> None:
+        self.engine: Engine = engine
+        self.network: ShardNetwork = network
+        self.answer_locally: Callable[[Request], Answer] = answer_locally
+        self.by_client: dict[Client, Task] = {}
+
+    def start(self, client: Client, argv: list[bytes], steps: Steps[None]) -> None:
+        """Called by a command, which must then return."""
+        task = Task(self, steps, client, argv)
+        self.by_client[client] = task
+        task.advance()
+
+    def start_in_background(self, steps: Steps[None]) -> None:
+        Task(self, steps, None, []).wake()
+
+    def resume(self, client: Client, argv: list[bytes]) -> bool:
+        """Continue the command, if this call repeats one that has been waiting."""
+        task = self.by_client.get(client)
+        if task is None or task.argv is not argv:
+            return False
+        task.advance()
+        return True
+
+    def notify(self, nodes: list[bytes], request: Request) -> None:
+        """Send a request without waiting for the answers."""
+        for node in nodes:
+            if node == self.network.own_id():
+                self.answer_locally(request)
+            else:
+                self.network.send(node, encode(request), ignore)
+
+
+@final
+class Task:
+    def __init__(self, tasks: Tasks, steps: Steps[None], client: Client | None, argv: list[bytes]) -> None:
+        self.tasks: Tasks = tasks
+        self.steps: Steps[None] = steps
+        self.client: Client | None = client
+        self.argv: list[bytes] = argv
+        self.answers: Any = None  # a generator must be started with None
+        self.awaited: int = 0
+        self.is_waiting: bool = False
+
+    def advance(self) -> None:
+        """Run the steps until they must wait, or end."""
+        client = self.client
+        if client is not None:
+            client.propagate_nothing()  # writes are propagated by the commands that the steps run
+        self.is_waiting = False
+        try:
+            while self.awaited == 0:
+                self.begin(self.steps.send(self.answers))
+            self.is_waiting = True
+        except StopIteration:
+            return
+        finally:
+            if not self.is_waiting:
+                self.end()
+        if client is not None:
+            client.block([], 0)
+
+    def begin(self, step: dict[bytes, Request] | int) -> None:
+        network = self.tasks.network
+        self.answers = {}
+        if isinstance(step, int):
+            self.awaited = 1
+            network.add_timer(step, self.on_slept)
+            return
+        self.awaited = len(step)
+        own_id = network.own_id()
+        last: Request | None = None
+        encoded = b""
+        for node, request in step.items():
+            if node != own_id:
+                if request is not last:
+                    last = request
+                    encoded = encode(request)
+                network.send(node, encoded, self.on_answer)
+        if own_id in step:  # last, so that the other nodes work meanwhile
+            self.on_answer(own_id, self.tasks.answer_locally(step[own_id]))
+
+    def on_answer(self, node: bytes, answer: Answer) -> None:
+        self.answers[node] = answer
+        self.awaited -= 1
+        if self.awaited == 0 and self.is_waiting and self.wake() >= 0:
+            self.tasks.network.add_timer(BUSY_POLL_MS, self.wake)
+
+    def on_slept(self) -> int:
+        self.awaited = 0
+        return self.wake()
+
+    def wake(self) -> int:
+        """Continue the task. Returns -1, or the time after which to try again because a slow script is running."""
+        engine = self.tasks.engine
+        if engine.loop_state.runs_command():
+            return BUSY_POLL_MS
+        client = self.client
+        if client is None:
+            try:
+                self.advance()
+            except CommandError as error:
+                engine.backends.log.warning("Between shards: " + error.message.decode(errors="replace"))
+            return -1
+        if self.blocks(client):
+            engine.blocking.run_again(client)
+        if not self.blocks(client):  # also after a disconnection, CLIENT UNBLOCK or a change of rights
+            self.end()
+        return -1
+
+    def blocks(self, client: Client) -> bool:
+        return client.blocked_argv is self.argv
+
+    def end(self) -> None:
+        self.is_waiting = False
+        client = self.client
+        if client is not None and self.tasks.by_client.get(client) is self:
+            del self.tasks.by_client[client]
+        self.steps.close()

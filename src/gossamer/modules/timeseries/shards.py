@@ -1,0 +1,48 @@
+"""The commands that select series by their labels, in a cluster. The node that the client asks checks its rights."""
+
+from functools import partial
+from typing import Any
+
+from gossamer.commands.table import Handler
+from gossamer.engine.engine import Caller
+from gossamer.modules.api import CommandError
+from gossamer.modules.shards.coverage import Share
+from gossamer.modules.shards.query import Query, retried
+from gossamer.modules.shards.service import ANSWER_MAX_BYTES, TOO_LARGE, Shards
+from gossamer.modules.shards.tasks import Steps
+from gossamer.modules.timeseries.index import readable, select
+from gossamer.modules.timeseries.label_queries import by_own_name, parse
+
+
+def query_labels(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) -> None:
+    if shards.coordinates(client):
+        shards.tasks.start(
+            client, argv, retried(shards, int(client.db.index), partial(_gather, client, argv))
+        )
+    else:
+        handler(client, argv)
+
+
+def _gather(client: Caller, argv: list[bytes], query: Query) -> Steps[None]:
+    argv = by_own_name(client, argv)
+    request = parse(client, argv)
+    found: dict[bytes, Any] = {}
+    for part in (yield from query.gather(b"series", (argv,))):
+        found |= part
+    selected = readable(client, argv, {key: found[key][0] for key in sorted(found)}, request.is_strict)
+    request.reply(client.reply, selected, lambda key: found[key][1])
+
+
+def find_series(shards: Shards, share: Share, argv: list[bytes]) -> dict[bytes, tuple[bytes, list[bytes]]]:
+    """The labels and samples of this node's matching series."""
+    request = parse(shards.client, argv)
+    found: dict[bytes, tuple[bytes, list[bytes]]] = {}
+    size = 0
+    for key, labels in select(shards.client, request.filters).items():
+        if share.covers(key):
+            samples = request.samples(key) if request.needs_samples(labels) else []
+            found[key] = labels, samples
+            size += sum(map(len, samples))
+            if size > ANSWER_MAX_BYTES:
+                raise CommandError(TOO_LARGE)
+    return found
