@@ -366,7 +366,12 @@ class Server(Startable):
                 raise ConnectionRefusedError(errno.ECONNREFUSED, "the server has ended: restart() it")
             before = instance.server.engine.backends.replication.offset()
             try:
-                reply = instance.run(lambda: instance.execute(argv))
+                client = instance.run(lambda: instance.begin_command(argv))
+                if instance.waits_for_shards(client):
+                    self.runtime.wait_for(
+                        lambda: not instance.waits_for_shards(client), WAIT_S, "the other shards"
+                    )
+                reply = instance.run(lambda: instance.take_reply(client))
             finally:
                 self.runtime.iterate()
             self.wait_for_commit(instance, before)

@@ -12,7 +12,7 @@ from gossamer.modules.shards.interfaces import UNAVAILABLE, Retry
 # A node's slots, its migrating slots with their targets, its importing slots, and `Keyspace.departures`.
 Layout: TypeAlias = tuple[bytes, dict[int, bytes], list[int], int]
 
-ALL_SLOTS: Final = 2**SLOT_COUNT - 1
+ALL_SLOTS: Final = int.from_bytes(b"\xff" * (SLOT_COUNT // 8), "little")
 
 
 def bits_of(bitmap: bytes) -> int:

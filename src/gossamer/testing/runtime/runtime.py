@@ -23,6 +23,7 @@ from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.errors import CommandError
 from gossamer.config.file import FileError
 from gossamer.config.file import start as read_configuration
+from gossamer.engine.client import Client
 from gossamer.resp.reply_reader import ErrorReply, ReplyReader
 from gossamer.server.clock import monotonic_s
 from gossamer.server.host import Host
@@ -111,6 +112,9 @@ class Instance:
 
     def execute(self, argv: list[bytes]) -> Any:
         """Run a command with all permissions. Raises CommandError."""
+        return self.take_reply(self.begin_command(argv))
+
+    def begin_command(self, argv: list[bytes]) -> Client:
         engine = self.server.engine
         is_alone = not self.runs_script()  # otherwise another thread is inside an iteration
         client = engine.new_client()
@@ -129,12 +133,21 @@ class Instance:
                 raise ConnectionResetError(
                     errno.ECONNRESET, "the member holds this command back: it has not run"
                 )
-            reader = ReplyReader()
-            reader.feed(client.reply.out.getvalue())
-            reply = reader.next()
-        finally:
+        except BaseException:
             engine.free_client(client)
-        if is_alone and self.server.loop.stopped:
+            raise
+        return client
+
+    def waits_for_shards(self, client: Client) -> bool:
+        cluster = self.server.cluster
+        return cluster is not None and cluster.shards is not None and client in cluster.shards.tasks.by_client
+
+    def take_reply(self, client: Client) -> Any:
+        self.server.engine.free_client(client)
+        reader = ReplyReader()
+        reader.feed(client.reply.out.getvalue())
+        reply = reader.next()
+        if not self.runs_script() and self.server.loop.stopped:
             self.end()
         if isinstance(reply, ErrorReply):
             raise CommandError(reply.message)

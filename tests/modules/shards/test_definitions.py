@@ -1,0 +1,241 @@
+"""Indexes, aliases, synonyms and dictionaries belong to the whole cluster."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from gossamer.base.errors import ProtocolError
+from gossamer.modules.shards.definitions import DELETIONS_KEPT_MS, Definitions, read_file
+from support.shards import (
+    CREATE,
+    DOCUMENTS,
+    add_node,
+    call,
+    cluster_of,
+    count,
+    error_of,
+    fields,
+    fill,
+    indexes,
+    migrate,
+    open_slot,
+    raw_client,
+)
+
+CHANGES = (
+    "FT.ALTER i SCHEMA ADD weight TAG",
+    "FT.SYNUPDATE i g cat kitten",
+    "FT.ALIASADD a i",
+    "FT.DICTADD words one two three",
+    "FT.DICTDEL words two",
+)
+
+
+def has_changes(node):
+    return (
+        fields(node, "a") == [b"t", b"n", b"weight"]
+        and call(node, "FT.SYNDUMP i") == [b"cat", [b"g"], b"kitten", [b"g"]]
+        and call(node, "FT.DICTDUMP words") == [b"one", b"three"]
+    )
+
+
+def file_of(node):
+    return Path(node.directory, "nodes.conf.definitions")
+
+
+@pytest.mark.parametrize("options", [{"replicas": 1}, {"replicas": 2, "durability": "quorum"}])
+def test_a_change_is_on_every_node_before_the_reply(options):
+    with cluster_of(**options) as cluster:
+        call(cluster.nodes[0], CREATE)
+        for number, change in enumerate(CHANGES):
+            call(cluster.nodes[number % 3], change)
+        assert all(map(has_changes, cluster.nodes))
+        assert "already exists" in error_of(cluster.nodes[1], CREATE)
+        fill(cluster)
+        assert {count(node, "a", "kitten") for node in cluster.nodes} == {45}
+        call(cluster.nodes[2], "FT.DROPINDEX a")
+        assert [indexes(node) for node in cluster.nodes] == [[]] * len(cluster.nodes)
+        assert sum(call(node, "DBSIZE") for node in cluster.primaries) == DOCUMENTS
+
+
+def test_a_shard_that_was_down_gets_what_it_missed():
+    with cluster_of(appendonly=True) as cluster:
+        first, second, down = cluster.nodes
+        fill(cluster)
+        call(first, CREATE)
+        call(first, "FT.CREATE dropped SCHEMA t TEXT")
+        call(first, "FT.CREATE replaced SCHEMA t TEXT")
+        down.kill()
+        cluster.clock.shift(5)
+        for change in (
+            *CHANGES,
+            "FT.DROPINDEX dropped",
+            "FT.DROPINDEX replaced",
+            "FT.CREATE replaced SCHEMA n NUMERIC",
+        ):
+            call(second, change)
+        down.restart()
+        cluster.wait_until_ok()
+        assert count(down, "a", "kitten") == 45 and count(first, "replaced", "@n:[0 9]") == 10
+        assert has_changes(down)
+        assert [indexes(node) for node in cluster.nodes] == [[b"i", b"replaced"]] * 3
+
+
+@pytest.mark.parametrize("keeps_file", [True, False])
+def test_a_node_that_restarts_empty_gets_the_definitions_and_takes_none_away(keeps_file):
+    with cluster_of() as cluster:
+        call(cluster.nodes[0], CREATE)
+        for node in cluster.nodes if keeps_file else cluster.nodes[:2]:
+            node.kill()
+            if not keeps_file:
+                file_of(node).unlink()
+            node.restart()
+        cluster.clock.shift(4)
+        assert [indexes(node) for node in cluster.nodes] == [[b"i"]] * 3
+
+
+def test_a_new_shard_is_searched_from_its_first_key():
+    with cluster_of(2) as cluster:
+        fill(cluster)
+        call(cluster.nodes[0], CREATE)
+        new = add_node(cluster)
+        source = cluster.get_node_from_key("d:1")
+        open_slot(source, new, "d:1")
+        migrate(source, new, "d:1")
+        assert [count(node) for node in cluster.nodes] == [DOCUMENTS] * 3 and indexes(new) == [b"i"]
+
+
+def test_the_index_of_a_single_shard_becomes_the_clusters_and_a_newcomer_cannot_replace_it():
+    with cluster_of(1) as cluster:
+        only = cluster.nodes[0]
+        for change in (CREATE, *CHANGES):
+            call(only, change)
+        cluster.clock.shift(1)
+        assert not file_of(only).exists()
+        new = add_node(
+            cluster, lambda node: call(node, "FT.CREATE i SCHEMA zzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzz TEXT")
+        )
+        assert has_changes(new) and has_changes(only) and file_of(only).exists()
+        new.execute("CLUSTER", "REPLICATE", only.node_id)
+        cluster.clock.shift(3)
+        assert has_changes(new) and not file_of(only).exists() and not file_of(new).exists()
+
+
+def test_a_failover_that_loses_the_write_keeps_the_index():
+    with cluster_of(replicas=1) as cluster:
+        fill(cluster)
+        primary, replica = cluster.nodes[0], cluster.nodes[3]
+        cluster.partition(replica)
+        call(primary, CREATE)
+        primary.kill()
+        cluster.heal()
+        cluster.wait_for_failover()
+        assert replica.is_primary and count(replica) == DOCUMENTS
+
+
+def test_a_minority_changes_nothing():
+    with cluster_of() as cluster:
+        cluster.partition(cluster.nodes[0])
+        assert "nothing was changed" in error_of(cluster.nodes[0], CREATE)
+        cluster.heal()
+        cluster.clock.shift(5)
+        assert [indexes(node) for node in cluster.nodes] == [[]] * 3
+
+
+def test_changes_on_several_nodes_at_once_are_all_kept():
+    with cluster_of() as cluster:
+        call(cluster.nodes[0], CREATE)
+        connections = [
+            raw_client(cluster.nodes[number % 3]).connection_pool.get_connection() for number in range(9)
+        ]
+        cluster.nodes[0].pause()
+        for number, connection in enumerate(connections):
+            connection.send_command("FT.ALTER", "i", "SCHEMA", "ADD", f"f{number}", "TAG")
+        cluster.nodes[0].resume()
+        assert [connection.read_response() for connection in connections] == [b"OK"] * 9
+        assert len(fields(cluster.nodes[0])) == 11
+        assert fields(cluster.nodes[0]) == fields(cluster.nodes[1]) == fields(cluster.nodes[2])
+
+
+def test_a_change_in_a_transaction_reaches_the_others():
+    with cluster_of() as cluster:
+        fill(cluster)
+        with raw_client(cluster.nodes[0]).pipeline() as transaction:
+            transaction.execute_command(*CREATE.split()).execute_command("FT.SEARCH", "i", "*")
+            created, refused = transaction.execute(raise_on_error=False)
+        assert created == b"OK" and "not supported in a transaction or script" in str(refused)
+        assert count(cluster.nodes[1]) == DOCUMENTS
+
+
+def test_flushing_drops_the_indexes_unless_the_node_has_no_slots():
+    with cluster_of(2) as cluster:
+        call(cluster.nodes[0], CREATE)
+        call(add_node(cluster), "FLUSHALL")
+        cluster.clock.shift(2)
+        assert [indexes(node) for node in cluster.nodes] == [[b"i"]] * 3
+        call(cluster.nodes[1], "FLUSHALL")
+        assert "no such index" in error_of(cluster.nodes[0], "FT.SEARCH i *")
+        cluster.clock.shift(2)
+        assert [indexes(node) for node in cluster.nodes] == [[]] * 3
+        assert call(cluster.nodes[0], CREATE) == b"OK"
+
+
+def test_documents_are_deleted_everywhere_or_the_index_stays():
+    with cluster_of(appendonly=True, cluster_require_full_coverage=False) as cluster:
+        first, _, down = cluster.nodes
+        fill(cluster)
+        call(cluster.get_node_from_key("other"), "HSET other t red")
+        call(first, CREATE)
+        down.kill()
+        assert "does not answer" in error_of(first, "FT.DROPINDEX i DD")
+        down.restart()
+        cluster.wait_until_ok()
+        assert indexes(first) == [b"i"] and count(first) > 0
+        assert call(first, "FT.DROPINDEX i DD") == b"OK"
+        for node in cluster.nodes:
+            node.restart()
+        assert [key for node in cluster.nodes for key in node.execute("KEYS", "*")] == [b"other"]
+
+
+def test_a_temporary_index_lasts_while_any_shard_uses_it():
+    with cluster_of() as cluster:
+        call(cluster.nodes[0], "FT.CREATE i PREFIX 1 d: TEMPORARY 5 SCHEMA t TEXT")
+        fill(cluster)
+        for number in range(8):
+            cluster.clock.shift(2)
+            call(cluster.get_node_from_key("d:1"), "HSET d:1 t", f"word{number}")
+        assert sum(call(node, "DBSIZE") for node in cluster.nodes) == DOCUMENTS
+        cluster.clock.shift(7)
+        assert [(indexes(node), call(node, "DBSIZE")) for node in cluster.nodes] == [([], 0)] * 3
+
+
+def test_skipinitialscan_applies_to_every_shard():
+    with cluster_of() as cluster:
+        fill(cluster)
+        call(cluster.nodes[0], "FT.CREATE i SKIPINITIALSCAN SCHEMA t TEXT")
+        assert count(cluster.nodes[1]) == 0
+
+
+def test_a_damaged_file_stops_the_start_with_advice():
+    with cluster_of() as cluster:
+        node = cluster.nodes[0]
+        call(node, CREATE)
+        node.kill()
+        os.truncate(file_of(node), 40)
+        with pytest.raises(Exception, match="definitions is damaged. Remove it"):
+            node.restart()
+
+
+def test_entries_merge_alike_in_any_order_and_old_deletions_are_forgotten():
+    one, other = {b"a": (5, b"x"), b"b": (7, b"")}, {b"a": (5, b"y"), b"b": (6, b"z"), b"c": (1, b"w")}
+    merged = Definitions(one).merged(other, 10)
+    assert merged.entries == {b"a": (5, b"y"), b"b": (7, b""), b"c": (1, b"w")}
+    assert merged.digest == Definitions(other).merged(one, 10).digest
+    assert merged.successors({b"a": b"", b"d": b"v"}, 3) == {b"a": (6, b""), b"d": (3, b"v")}
+    assert list(merged.merged({}, DELETIONS_KEPT_MS + 8).entries) == [b"a", b"c"]
+    content = merged.file_content()
+    assert read_file(content) == merged.entries
+    for at in range(len(content)):
+        with pytest.raises(ProtocolError):
+            read_file(content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :])

@@ -1,0 +1,216 @@
+"""Queries across shards: complete or an error, with the caller's rights."""
+
+import gc
+import random
+
+import pytest
+
+from gossamer.base.errors import ProtocolError
+from gossamer.modules.shards.encoding import MISSING, decode, encode
+from support.shards import (
+    CREATE,
+    DOCUMENTS,
+    add_node,
+    call,
+    cluster_of,
+    count,
+    error_of,
+    fill,
+    migrate,
+    open_slot,
+    raw_client,
+)
+
+QUERIES = (
+    "FT.SEARCH i cat WITHSCORES",
+    "FT.AGGREGATE i * GROUPBY 1 @t REDUCE COUNT 0",
+    "FT.INFO i",
+    "FT.SPELLCHECK i cot",
+    "TS.MGET FILTER a=b",
+)
+
+
+def prepared(cluster, **options):
+    call(cluster.nodes[0], CREATE, **options)
+    fill(cluster, **options)
+    return cluster.nodes
+
+
+def send(node, line):
+    connection = raw_client(node).connection_pool.get_connection()
+    connection.send_command(*line.split())
+    return connection
+
+
+def test_a_missing_shard_is_an_error_or_on_request_a_warning():
+    with cluster_of(cluster_require_full_coverage=False) as cluster:
+        first, _, last = prepared(cluster)
+        lost = call(last, "DBSIZE")
+        assert call(first, "FT.SEARCH i * SOMESHARDS", protocol=3)[b"warning"] == []
+        last.kill()
+        for query in QUERIES:
+            assert f"127.0.0.1:{last.port} does not answer" in error_of(first, query)
+        for query in ("FT.SEARCH i * SOMESHARDS", "FT.AGGREGATE i * LOAD 1 @n SOMESHARDS"):
+            reply = call(first, query, protocol=3)
+            assert reply[b"total_results"] == DOCUMENTS - lost
+            assert reply[b"warning"] == [b"Partial results: 5462 of 16384 slots could not be searched"]
+            assert "needs a reply with warnings" in error_of(first, query)
+
+
+def test_other_clients_are_served_while_a_query_waits_and_a_closed_client_leaves_nothing():
+    with cluster_of() as cluster:
+        first, second, _ = prepared(cluster)
+        second.pause()
+        waiting, leaving = send(first, "FT.SEARCH i * LIMIT 0 0"), send(first, "FT.SEARCH i *")
+        waiting.send_command("PING")
+        assert call(first, "PING") == b"PONG"
+        leaving.disconnect()
+        second.resume()
+        assert (waiting.read_response(), waiting.read_response()) == ([DOCUMENTS], b"PONG")
+        assert first.running().server.cluster.shards.tasks.by_client == {}
+
+
+def test_the_callers_rights_on_the_asked_node_apply():
+    with cluster_of() as cluster:
+        first = prepared(cluster)[0]
+        for name in ("mine:1", "mine:2", "mine:3", "theirs"):
+            call(cluster.get_node_from_key(name), "TS.ADD", name, 1, 1, "LABELS", "a", "b", "own", name[0])
+        first.execute("ACL", "SETUSER", "reader", "on", ">p", "+@all", "%R~d:*", "~mine:*")
+        first.execute("ACL", "SETUSER", "other", "on", ">p", "+@all", "~mine:*")
+        reader, other = ({"username": name, "password": "p"} for name in ("reader", "other"))
+        assert count(first, **reader) == DOCUMENTS
+        for line in ("FT.DROPINDEX i DD", "FT.ALTER i SCHEMA ADD x TAG"):
+            assert "permissions" in error_of(first, line, **reader)
+        for line in (*QUERIES[:4], "FT.TAGVALS i t", "FT.GET i d:1", "FT.PROFILE i SEARCH QUERY *"):
+            assert "permissions" in error_of(first, line, **other)
+        assert call(first, "TS.QUERYINDEX a=b", **other) == [b"mine:1", b"mine:2", b"mine:3"]
+        assert len(call(first, "TS.MGET FILTER own=m", **other)) == 3
+        assert "may not read" in error_of(first, "TS.MRANGE - + FILTER a=b", **other)
+        request = ("REPLCONF SHARD", first.node_id, encode((b"keys", (0, b"\xff" * 2048))))
+        assert "masteruser" in error_of(first, *request, **other)
+        assert count(first) == DOCUMENTS
+
+
+def test_nodes_log_in_as_the_replication_user():
+    with cluster_of(requirepass="secret") as cluster:
+        login = {"password": "secret"}
+        for node in cluster.nodes:
+            node.execute("CONFIG", "SET", "masterauth", "")
+        for line in (CREATE, "TS.QUERYINDEX a=b"):
+            message = error_of(cluster.nodes[0], line, **login)
+            assert "set masterauth" in message and "secret" not in message
+        for node in cluster.nodes:
+            node.execute("ACL", "SETUSER", "replica", "on", ">r", "+psync", "+replconf", "+ping")
+            node.execute("CONFIG", "SET", "masteruser", "replica", "masterauth", "r")
+        assert count(prepared(cluster, **login)[1], **login) == DOCUMENTS
+
+
+def test_no_password_goes_to_a_node_outside_allowed_peers():
+    with cluster_of() as cluster:
+        cluster.nodes[0].execute("CONFIG", "SET", "allowed-peers", "10.0.0.0/8")
+        assert "allowed-peers" in error_of(cluster.nodes[0], "TS.QUERYINDEX a=b")
+
+
+def test_a_node_that_cannot_take_part_turns_queries_off_until_it_is_forgotten():
+    with cluster_of(2) as cluster:
+        first, second = prepared(cluster)
+        foreign = add_node(cluster, builtin_modules=False)
+        for line in ("FT.SEARCH i *", "TS.QUERYINDEX a=b", "FT.CREATE j SCHEMA t TEXT"):
+            assert "serves all slots" in error_of(first, line)
+        foreign.kill()
+        for node in (first, second):
+            node.execute("CLUSTER", "FORGET", foreign.node_id)
+        assert count(first) == DOCUMENTS
+
+
+def test_a_key_on_both_sides_of_a_migration_counts_where_clients_read_it():
+    with cluster_of() as cluster:
+        prepared(cluster)
+        source = cluster.get_node_from_key("d:1")
+        target = next(node for node in cluster.nodes if node is not source)
+        open_slot(source, target, "d:1")
+        migrate(source, target, "d:1", "COPY")
+        call(source, "HSET d:1 t dog")
+        assert [count(target, query=query) for query in ("*", "dog", "red")] == [DOCUMENTS, 1, DOCUMENTS - 1]
+
+
+def test_a_stalled_query_delays_migrate_only_for_a_while_and_stays_complete():
+    with cluster_of(cluster_node_timeout=60_000) as cluster:
+        prepared(cluster)
+        source = cluster.get_node_from_key("d:1")
+        target, stalled = (node for node in cluster.nodes if node is not source)
+        open_slot(source, target, "d:1")
+        stalled.pause()
+        query = send(target, "FT.SEARCH i * LIMIT 0 0")
+        moving = send(source, f"MIGRATE 127.0.0.1 {target.port} d:1 0 1000")
+        assert call(target, "DBSIZE") == (before := call(target, "DBSIZE")) and not moving.can_read()
+        cluster.clock.shift(3)
+        assert moving.read_response() == b"OK" and call(target, "DBSIZE") == before + 1
+        stalled.resume()
+        assert query.read_response() == [DOCUMENTS]
+
+
+def test_an_error_while_reading_a_cursor_skips_no_row():
+    with cluster_of(appendonly=True) as cluster:
+        first, second, last = prepared(cluster)
+        rows, number = call(first, "FT.AGGREGATE i * LOAD 1 @n WITHCURSOR COUNT 25")
+        assert 2**31 < number < 2**53
+        last.kill()
+        error_of(second, "FT.CURSOR READ i", number)
+        last.restart()
+        cluster.wait_until_ok()
+        for node in (second, last):
+            page, number = call(node, "FT.CURSOR READ i", number)
+            rows += page[1:]
+        assert number == 0 and sorted(int(row[1]) for row in rows[1:]) == list(range(DOCUMENTS))
+        number = call(first, "FT.AGGREGATE i * WITHCURSOR COUNT 25")[1]
+        assert call(last, "FT.CURSOR DEL i", number) == b"OK"
+        assert "not found" in error_of(first, "FT.CURSOR READ i", number)
+
+
+def test_the_test_kits_execute_spans_shards():
+    with cluster_of() as cluster:
+        cluster.nodes[0].execute(*CREATE.split())
+        fill(cluster)
+        assert cluster.nodes[1].execute("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [DOCUMENTS]
+
+
+def test_queries_leave_no_reference_cycles():
+    with cluster_of() as cluster:
+        client = raw_client(prepared(cluster)[0])
+        lines = [*QUERIES, "FT.SEARCH i ((", "FT.SEARCH j *", "FT.DICTADD d x", "FT.AGGREGATE i * LOAD *"]
+
+        def garbage(rounds):
+            gc.collect()
+            with client.pipeline(transaction=False) as pipeline:
+                for line in lines * rounds:
+                    pipeline.execute_command(*line.split())
+                gc.disable()
+                try:
+                    replies = pipeline.execute(raise_on_error=False)
+                    return gc.collect(), replies
+                finally:
+                    gc.enable()
+
+        garbage(1)
+        assert garbage(20)[0] <= garbage(1)[0] + 19
+
+
+def test_values_survive_encoding_and_damage_is_an_error():
+    value = (b"\0a", [1, -(2**63), 0.1, float("inf"), True, False, None, MISSING], {"é": {(b"k", 1): ()}})
+    data = encode(value)
+    assert decode(data) == value and decode(data)[1][4] is True
+    chance = random.Random(1)
+    for end in range(len(data)):
+        with pytest.raises(ProtocolError):
+            decode(data[:end])
+    outcomes = set()
+    for _ in range(3000):
+        at = chance.randrange(len(data))
+        try:
+            outcomes.add(type(decode(data[:at] + chance.randbytes(1) + data[at + 1 :])))
+        except ProtocolError:
+            outcomes.add(ProtocolError)
+    assert outcomes >= {tuple, ProtocolError}
+    with pytest.raises(ProtocolError):
+        decode(b"\x08\x01\0\0\0" * 5000 + b"\0")
