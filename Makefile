@@ -260,7 +260,7 @@ bench: setup $(STAMPS)/test-tools ## speed, memory and recovery times beside Red
 bench-browse: setup $(STAMPS)/test-tools ## gossamer browse on five million keys: time to the first rows, slowest command, memory; ARGS="--keys 200000"
 	@PYTHONPATH=tests $(BIN)/python -m bench.browse $(ARGS)
 
-bench-modules: setup $(STAMPS)/test-tools ## the built-in modules beside Redis Stack (GOSSAMER_STACK_MODULES), about 6 minutes; ARGS="json --sizes 20000"
+bench-modules: setup $(STAMPS)/test-tools ## the built-in modules beside Redis Stack (GOSSAMER_STACK_MODULES), and on three shards, about 8 minutes; ARGS="shards --sizes 20000"
 	@PYTHONPATH=tests $(BIN)/python -m bench.modules $(ARGS)
 
 kit: setup $(STAMPS)/test-tools ## measure the test kit beside fakeredis and redis-server; ARGS="--failovers 100"

@@ -22,9 +22,11 @@ def main():
     options = parser.parse_args()
     print(f"Gossamer ({mode()}) on {machine_description()}")
     for name in options.modules:
-        print(f"\n| {name} | Gossamer | Redis | Ratio | Target |\n|---|---|---|---|---|")
+        part = importlib.import_module(f"bench.modules.{name}")
+        heading = getattr(part, "HEADING", "Gossamer | Redis | Ratio | Target")
+        print(f"\n| {name} | {heading} |\n|---|---|---|---|---|")
         try:
-            importlib.import_module(f"bench.modules.{name}").run(Bench(options.sizes))
+            part.run(Bench(options.sizes))
         except (ServerAbsent, pytest.skip.Exception) as reason:
             print(f"skipped: {reason}")
 
