@@ -39,6 +39,7 @@ nav:
       - Suggestions, highlighting and geoshapes: search-aids.md
       - Vector search: vector-search.md
       - Hybrid search: hybrid-search.md
+      - Search in a cluster: cluster-search.md
       - Vector sets: vector-sets.md
       - Probabilistic types: probabilistic.md
       - Time series: time-series.md

@@ -210,6 +210,15 @@ def test_a_temporary_index_lasts_while_any_shard_uses_it():
         assert [(indexes(node), call(node, "DBSIZE")) for node in cluster.nodes] == [([], 0)] * 3
 
 
+def test_a_newcomers_temporary_index_deletes_no_key_of_the_cluster():
+    with cluster_of(2) as cluster:
+        fill(cluster)
+        add_node(cluster, lambda node: call(node, "FT.CREATE left TEMPORARY 10 SCHEMA t TEXT"))
+        cluster.clock.shift(20)
+        assert [indexes(node) for node in cluster.nodes] == [[]] * 3
+        assert sum(call(node, "DBSIZE") for node in cluster.nodes) == DOCUMENTS
+
+
 def test_skipinitialscan_applies_to_every_shard():
     with cluster_of() as cluster:
         fill(cluster)

@@ -124,11 +124,7 @@ def info(session: Session, argv: list[bytes]) -> None:
 
 
 def info_scope(session: Session, argv: list[bytes]) -> bytes:
-    if (
-        len(argv) > 2
-        and not session.limits.compat.search_of_valkey
-        and [*map(bytes.upper, argv[2:])] != [b"LOCAL"]
-    ):
+    if len(argv) > 2 and not (session.limits.compat.search_of_valkey or session.keyspace.is_by_slot()):
         raise arity_error(argv)
     return parse_scope(argv[2:])
 

@@ -122,8 +122,7 @@ def apply(shards: Shards, skips_scan: bool) -> dict[bytes, bytes]:
     unknown, wanted = _differences(shards)
     applied.problems = {}
     if unknown and may_write and network.refusal(False) is None:  # not a primary that is about to be demoted
-        version = 2 if network.own_id() in network.slot_owners() else 1  # below that of any command
-        shards.store({name: (version, content) for name, content in unknown.items()})
+        _adopt(shards, unknown)
         unknown = {}
     if wanted and may_write:
         problems = _change(shards, wanted, skips_scan)
@@ -137,6 +136,20 @@ def apply(shards: Shards, skips_scan: bool) -> dict[bytes, bytes]:
     applied.compared = shards.definitions
     applied.digests = {}
     return applied.problems
+
+
+def _adopt(shards: Shards, contents: dict[bytes, bytes]) -> None:
+    """Make local contents the cluster's, with versions below that of any command. A slot owner's take precedence."""
+    has_slots = shards.network.own_id() in shards.network.slot_owners()
+    for name, index in list(catalog_of(shards.client).indexes.items()):
+        if index.schema.temporary_s and not has_slots and INDEX + name in contents:
+            shards.engine.backends.log.warning(
+                f"Dropping the TEMPORARY index {name!r}: its expiry would delete the other shards' keys."
+            )
+            for each in (INDEX + name, *(ALIAS + alias for alias in index.schema.aliases)):
+                contents.pop(each, None)
+            shards.execute(drop_command(index))
+    shards.store({name: (2 if has_slots else 1, content) for name, content in contents.items()})
 
 
 def _change(shards: Shards, wanted: dict[bytes, bytes], skips_scan: bool) -> dict[bytes, bytes]:
