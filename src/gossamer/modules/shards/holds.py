@@ -21,6 +21,7 @@ class MigrationHolds:
         self.add_timer: Callable[[int, Callable[[], int]], None] = add_timer
         self.leases: dict[int, int] = {}  # query -> when its hold ends
         self.waiting: dict[Client, set[int]] = {}  # the queries that each MIGRATE waits for
+        self.has_timer: bool = False
         self.released: set[Client] = set()
         self.open_cycle: int = (
             -1
@@ -30,7 +31,8 @@ class MigrationHolds:
         return int(self.engine.loop_state.now_us) // 1000
 
     def take(self, query: int) -> None:
-        if not self.leases:
+        if not self.has_timer:
+            self.has_timer = True
             self.add_timer(POLL_MS, self.expire)
         self.leases[query] = self.now_ms() + LEASE_MS
 
@@ -46,7 +48,8 @@ class MigrationHolds:
     def expire(self) -> int:
         for query in [query for query, until_ms in self.leases.items() if until_ms <= self.now_ms()]:
             self.release(query)
-        return POLL_MS if self.leases else -1
+        self.has_timer = len(self.leases) > 0
+        return POLL_MS if self.has_timer else -1
 
     def delays(self, client: Client, argv: list[bytes]) -> bool:
         """From MIGRATE: hold the request if necessary. It must then return without effect."""

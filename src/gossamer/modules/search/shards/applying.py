@@ -6,6 +6,7 @@ cluster has never heard of, as after an upgrade or from a snapshot, becomes a de
 Invariant: no key is deleted here.
 """
 
+from contextlib import suppress
 from typing import Any, Final
 
 from gossamer.modules.api import CommandError, Keyspace, ModuleState, Session, module_state
@@ -49,7 +50,10 @@ class Applied(ModuleState):
         if db_index == 0 and running.last_command.name in (b"flushall", b"flushdb"):
             if shards.network.own_id() in shards.network.slot_owners():
                 entries = shards.definitions.entries
-                record(shards, {name: b"" for name, (_, content) in entries.items() if content})
+                with suppress(
+                    CommandError
+                ):  # that the file cannot be saved is logged, and must not stop the flush
+                    record(shards, {name: b"" for name, (_, content) in entries.items() if content})
 
     def digest(self, definitions: Definitions, names: tuple[bytes, ...]) -> bytes:
         """A digest of the contents of these entries."""
