@@ -23,7 +23,7 @@ from gossamer.modules.search.operators import (
     Union,
 )
 from gossamer.modules.search.options import QueryOptions
-from gossamer.modules.search.postings import InvertedIndex, count_visible
+from gossamer.modules.search.postings import InvertedIndex, Postings, count_visible
 from gossamer.modules.search.schema import load_part
 from gossamer.modules.search.scoring import Scorer
 from gossamer.modules.search.statistics import Statistics
@@ -184,6 +184,11 @@ class Planner:
             if postings is not None and statistics.is_collecting:
                 size = count_visible(postings, self.index.documents)
             size = statistics.size_of(self.name_in(inverted, b"+" if is_derived else b"", word), size)
+        return self.term_of_size(inverted, postings, size, scope, weight)
+
+    def term_of_size(
+        self, inverted: InvertedIndex, postings: Postings | None, size: i64, scope: Scope, weight: float
+    ) -> Operator:
         if postings is None or size == 0:
             absent = self.nothing()
             absent.size = size
@@ -309,20 +314,37 @@ class Planner:
         if scope.bits == 0:
             return self.nothing()
         text = texts[0]
-        words = self.matching_words(node, text, inverted)
-        if len(texts) > 1:
-            words = sorted(set(words + self.matching_words(node, texts[1], inverted)))
-        limit = self.options.settings[b"MAXEXPANSIONS"]
-        if len(words) > limit:
-            raise CommandError(b"`%b` expands to more than %d terms (MAXEXPANSIONS)" % (text[:64], limit))
-        terms = [self.term(inverted, word, False, scope, weight) for word in words]
-        union = Union(self.scorer, self.budget, terms, PATTERN_NAMES[node.kind] + b" - " + text)
+        label = PATTERN_NAMES[node.kind] + b" - " + text
         statistics = self.statistics
-        if statistics is not None:  # other shards have other terms
-            union.size = statistics.size_of(
-                self.name_in(inverted, b"*%d" % node.count, union.label), union.size
-            )
-        return union
+        if statistics is None:
+            words = self.expanded(node, texts, inverted)
+            self.check_expansions(text, len(words))
+            terms = [self.term(inverted, word, False, scope, weight) for word in words]
+            return Union(self.scorer, self.budget, terms, label)
+        name = self.name_in(inverted, b"*%d" % node.count, label)
+        if statistics.is_collecting:
+            words = self.expanded(node, texts, inverted)
+            statistics.patterns[name] = {
+                word: count_visible(inverted.terms[word], self.index.documents) for word in words
+            }
+        sizes = statistics.patterns.get(name, {})
+        self.check_expansions(text, len(sizes))
+        if statistics.is_collecting:
+            return self.nothing()
+        terms = [
+            self.term_of_size(inverted, inverted.terms.get(word), sizes[word], scope, weight)
+            for word in sorted(sizes)
+        ]
+        return Union(self.scorer, self.budget, terms, label)
+
+    def expanded(self, node: QueryNode, texts: list[bytes], inverted: InvertedIndex) -> list[bytes]:
+        words = self.matching_words(node, texts[0], inverted)
+        return sorted(set(words + self.matching_words(node, texts[1], inverted))) if len(texts) > 1 else words
+
+    def check_expansions(self, text: bytes, count: i64) -> None:
+        limit = self.options.settings[b"MAXEXPANSIONS"]
+        if count > limit:
+            raise CommandError(b"`%b` expands to more than %d terms (MAXEXPANSIONS)" % (text[:64], limit))
 
     def tags(self, node: QueryNode, weight: float) -> Operator:
         part = self.part(node.text, schema.TAG)

@@ -15,11 +15,18 @@ from gossamer.modules.search.options import QueryOptions
 from gossamer.modules.search.parser import Parser
 from gossamer.modules.search.planner import Planner
 from gossamer.modules.search.schema import VECTOR
-from gossamer.modules.search.scoring import HAMMING, SCORERS, UNSCORED, hamming
-from gossamer.modules.search.statistics import Statistics
+from gossamer.modules.search.scoring import BM25, BM25STD_NORM, HAMMING, SCORERS, UNSCORED, hamming
+from gossamer.modules.search.statistics import Statistics, Totals
 from gossamer.modules.search.syntax import QueryNode
 
-__all__: Final = ["QueryOptions", "Result", "collect_statistics", "parse_query", "run_query"]
+__all__: Final = [
+    "QueryOptions",
+    "Result",
+    "collect_statistics",
+    "needs_statistics",
+    "parse_query",
+    "run_query",
+]
 
 
 @final
@@ -133,15 +140,25 @@ def _nearest(planner: Planner, node: QueryNode, root: Operator, now_ms: i64) -> 
     return hits if candidates is None else documents.intersect(candidates, hits)
 
 
-def collect_statistics(index: Index, text: bytes, options: QueryOptions) -> Statistics:
+def needs_statistics(node: QueryNode, options: QueryOptions) -> bool:
+    """Whether a document's score can depend on the other documents. Not if one filter decides the matches."""
+    kind = SCORERS[options.scorer]
+    if options.filters or options.in_keys is not None or kind == BM25 or kind == BM25STD_NORM:
+        return True
+    if node.kind == syntax.KNN and node.children[0].kind == syntax.ALL:
+        return False
+    leaf = node.children[0] if node.kind == syntax.KNN else node
+    return leaf.kind != syntax.RANGE and leaf.kind != syntax.CIRCLE
+
+
+def collect_statistics(index: Index, node: QueryNode, options: QueryOptions) -> Totals:
     """What the visible documents add to the statistics that a query's scores depend on."""
     documents = index.documents
-    count: i64 = documents.count - documents.hidden_count
-    statistics = Statistics(count, documents.total_length - documents.hidden_length, {}, 0.0, True)
-    options.statistics = statistics
-    node = parse_query(index, text, options)
+    count = int(documents.count - documents.hidden_count)
+    totals: Totals = (count, documents.total_length - documents.hidden_length, {}, {}, 0.0)
+    options.statistics = Statistics(totals, True)
     _plan(Planner(index, options, UNSCORED), node.children[0] if node.kind == syntax.KNN else node)
-    return statistics
+    return totals
 
 
 def run_query(session: Session, index: Index, text: bytes, options: QueryOptions, scored: bool) -> Result:

@@ -1,21 +1,25 @@
 """The numbers that scores depend on, summed over the shards of a cluster."""
 
-from typing import final
+from typing import TypeAlias, final
 
 from mypy_extensions import i64
+
+# Statistics as a value: `count`, `length`, `sizes`, `patterns` and `best`.
+Totals: TypeAlias = tuple[int, float, dict[bytes, int], dict[bytes, dict[bytes, int]], float]
 
 
 @final
 class Statistics:
     """While `is_collecting`, planning a query records one shard's sizes. Otherwise the plan takes the sums."""
 
-    def __init__(
-        self, count: i64, length: float, sizes: dict[bytes, int], best: float, is_collecting: bool
-    ) -> None:
-        self.count: i64 = count  # of documents
-        self.length: float = length  # of all documents
-        self.sizes: dict[bytes, int] = sizes  # the estimated matches of each term, pattern and filter
-        self.best: float = best  # what BM25STD.NORM divides by; 0: the best score among the hits
+    def __init__(self, totals: Totals, is_collecting: bool) -> None:
+        self.count: i64 = totals[0]  # of documents
+        self.length: float = totals[1]  # of all documents
+        self.sizes: dict[bytes, int] = totals[2]  # the estimated matches of each term and filter
+        self.patterns: dict[bytes, dict[bytes, int]] = totals[
+            3
+        ]  # the terms of each pattern, with their sizes
+        self.best: float = totals[4]  # what BM25STD.NORM divides by
         self.is_collecting: bool = is_collecting
 
     def size_of(self, name: bytes, own_size: i64) -> i64:
@@ -24,3 +28,21 @@ class Statistics:
         if own_size:
             self.sizes[name] = own_size
         return own_size
+
+
+def _add(sums: dict[bytes, int], sizes: dict[bytes, int]) -> None:
+    for name, size in sizes.items():
+        sums[name] = sums.get(name, 0) + size
+
+
+def summed(parts: list[Totals]) -> Totals:
+    count, length = 0, 0.0
+    sizes: dict[bytes, int] = {}
+    patterns: dict[bytes, dict[bytes, int]] = {}
+    for part in parts:
+        count += part[0]
+        length += part[1]
+        _add(sizes, part[2])
+        for name, terms in part[3].items():
+            _add(patterns.setdefault(name, {}), terms)
+    return count, length, sizes, patterns, 1.0

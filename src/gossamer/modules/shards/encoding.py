@@ -10,7 +10,7 @@ from librt.strings import BytesWriter, read_f64_le, read_i32_le, read_i64_le, wr
 from mypy_extensions import i64
 
 from gossamer.base.errors import ProtocolError
-from gossamer.base.intrinsics import cut, write_number
+from gossamer.base.intrinsics import cut, write_number, write_span
 
 MISSING: Final = object()  # no value, as distinct from None
 _CONSTANTS: Final[list[object]] = [None, False, True, MISSING]
@@ -38,7 +38,7 @@ def _write_head(out: BytesWriter, kind: i64, length: i64) -> None:
 def _write(out: BytesWriter, value: object) -> None:
     if isinstance(value, bytes):
         _write_head(out, _BYTES, len(value))
-        out.write(value)
+        write_span(out, value, 0, len(value))
     elif isinstance(value, float):
         write_number(out, 1, _FLOAT)
         write_f64_le(out, value)

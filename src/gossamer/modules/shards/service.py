@@ -47,7 +47,6 @@ def _of_search(path: str) -> Lazy:
 
 # The operations of modules. Those in ON_SHARES take the node, its Share and the request's arguments.
 ON_SHARES: Final = {
-    b"statistics": _of_search("searching:collect_statistics"),
     b"hits": _of_search("searching:find_hits"),
     b"rows": _of_search("aggregating:find_rows"),
     b"fused": _of_search("aggregating:find_fused_rows"),

@@ -139,8 +139,8 @@ class Instance:
         return client
 
     def waits_for_shards(self, client: Client) -> bool:
-        cluster = self.server.cluster
-        return cluster is not None and cluster.shards is not None and client in cluster.shards.tasks.by_client
+        shards = self.server.engine.backends.shards
+        return shards is not None and shards.is_waiting(client)
 
     def take_reply(self, client: Client) -> Any:
         self.server.engine.free_client(client)

@@ -26,14 +26,14 @@ from gossamer.modules.search.request import Request
 from gossamer.modules.search.shards.cursors import answer, first_rows, owner_mark
 from gossamer.modules.search.shards.searching import (
     NORMALIZED,
-    Totals,
+    gather_scored,
     merged,
+    own_statistics,
     rank,
-    sum_statistics,
     summary,
-    use_totals,
 )
 from gossamer.modules.search.shards.serving import Context, Writer, coordinate, on_share, open_for_query
+from gossamer.modules.search.statistics import Totals
 from gossamer.modules.search.valkey_clients import expects_valkey
 from gossamer.modules.search.valkey_queries import with_dialect
 from gossamer.modules.shards.interfaces import Request as Arguments
@@ -119,7 +119,8 @@ def _rows(
     """A Part. But if `decided` is -1, a query whose matches or scores depend on other shards gives its hits."""
     options = QueryOptions(catalog)
     plan = Plan(argv, options, client.rng.below)
-    use_totals(options, totals)
+    if plan.adds_scores and (statistics := own_statistics(index, argv[2], options, totals)) is not None:
+        return statistics
     options.chosen_keys = keys
     result = run_query(client, index, argv[2], options, plan.adds_scores)
     if decided < 0 and (result.is_knn or (plan.adds_scores and options.scorer == NORMALIZED)):
@@ -212,9 +213,9 @@ def aggregate_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Wr
     options = QueryOptions(catalog_of(client))
     plan = Plan(argv, options, client.rng.below)
     query.allow_partial(options.allows_partial, client.reply.protocol == 3 and not expects_valkey(client))
-    totals = (yield from sum_statistics(query, context, argv, False)) if plan.adds_scores else None
     keys = None
-    answers: list[Any] | None = yield from query.gather(b"rows", (context, argv, totals, None, -1))
+    answers: list[Any] | None
+    totals, answers = yield from gather_scored(query, b"rows", context, argv, (None, -1))
     if answers and len(answers[0]) != len(Part._fields):
         ranked = merged(answers, totals, options)
         keys = [hit[2] for hit in ranked.hits] if answers[0][1] >= 0 else None

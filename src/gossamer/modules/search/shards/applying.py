@@ -7,12 +7,13 @@ Invariant: no key is deleted here.
 """
 
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, final
 
 from gossamer.modules.api import CommandError, Keyspace, ModuleState, Session, module_state
 from gossamer.modules.search.catalog import catalog_of, drop_command
 from gossamer.modules.search.definition import create_command, field_arguments, with_fields
 from gossamer.modules.search.dictionaries import WORDS_PER_COMMAND, Dictionaries
+from gossamer.modules.search.index import Index
 from gossamer.modules.search.schema import Schema
 from gossamer.modules.shards.definitions import Definitions, digest_of
 from gossamer.modules.shards.encoding import decode, encode
@@ -25,6 +26,18 @@ DICTIONARY: Final = b"dictionary "
 Commands = list[list[bytes]]
 
 
+@final
+class Opened:
+    """An index that has the definition that a coordinator asked for, with that coordinator's settings."""
+
+    def __init__(self, index: Index, settings: dict[bytes, int], scorer: bytes, protocol: int) -> None:
+        self.index: Index = index
+        self.settings: dict[bytes, int] = settings
+        self.scorer: bytes = scorer
+        self.protocol: int = protocol
+
+
+@final
 class Applied(ModuleState):
     """The result of the last comparison of the local state with the definitions."""
 
@@ -35,14 +48,19 @@ class Applied(ModuleState):
         self.behind: set[bytes] = set()  # the names of the entries that differ
         self.problems: dict[bytes, bytes] = {}  # why some of those cannot be applied
         self.digests: dict[tuple[bytes, ...], bytes] = {}
+        self.contexts: dict[bytes, Opened] = {}  # see serving.py
         self.next_checks_ms: dict[bytes, int] = {}  # of TEMPORARY indexes that are idle here
 
     def reloaded(self, db_index: int) -> None:
+        self.forget()
+
+    def forget(self) -> None:
         self.compared = None
+        self.contexts = {}  # they would keep a dropped index in memory
 
     def flushed(self, db_index: int) -> None:
         """As on one server, flushing database 0 drops everything. Emptying a node without slots does not."""
-        self.compared = None
+        self.forget()
         shards = self.shards
         running = None if shards is None else shards.engine.loop_state.running
         if shards is None or running is None or running.last_command is None or running.is_replay_source:
@@ -139,6 +157,7 @@ def apply(shards: Shards, skips_scan: bool) -> dict[bytes, bytes]:
     applied.behind = {*unknown, *wanted}
     applied.compared = shards.definitions
     applied.digests = {}
+    applied.contexts = {}
     return applied.problems
 
 

@@ -21,7 +21,7 @@ from gossamer.modules.search.shards.applying import (
     index_contents,
     record,
 )
-from gossamer.modules.search.shards.serving import Context, built_index, index_of, open_everywhere
+from gossamer.modules.search.shards.serving import Context, index_of, open_everywhere, require_built
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.definitions import Entries
 from gossamer.modules.shards.interfaces import FAILED, OK, UNAVAILABLE, Answer, Retry
@@ -37,7 +37,7 @@ EXPIRY_RETRY_MS: Final = 10_000
 
 def define(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) -> None:
     if follows_others(client):
-        applied_of(shards).compared = None
+        applied_of(shards).forget()
         handler(client, argv)
     elif shards.is_sharded() and not client.deny_blocking:
         shards.tasks.start(client, argv, _locked(shards, partial(_define, shards, client, argv, handler)))
@@ -62,7 +62,7 @@ def _change(shards: Shards, client: Caller, argv: list[bytes], handler: Handler)
         record(shards, changed)
         return {name: shards.definitions.entries[name] for name in changed}
     handler(client, argv)
-    applied_of(shards).compared = None
+    applied_of(shards).forget()
     return {}
 
 
@@ -130,7 +130,9 @@ def delete_documents(shards: Shards, share: Share, context: Context) -> None:
     if shards.network.served_slots(True) != shards.network.served_slots(False):
         raise Retry(UNAVAILABLE, b"TRYAGAIN Slot handover in progress")
     with_copies = Share(share.slots, [])
-    keys = [key for key in built_index(shards, context, None).documents.ids if with_copies.covers(key)]
+    index = index_of(shards, context)
+    require_built(shards, index, None)
+    keys = [key for key in index.documents.ids if with_copies.covers(key)]
     for at in range(0, len(keys), KEYS_PER_COMMAND):
         shards.execute([b"DEL", *keys[at : at + KEYS_PER_COMMAND]])
 

@@ -6,13 +6,15 @@ from typing import Any, Final
 from gossamer.commands.table import Handler
 from gossamer.engine.engine import Caller
 from gossamer.modules.search import inspection, profiling, spellcheck
+from gossamer.modules.search.aggregate.plan import Plan
 from gossamer.modules.search.catalog import Catalog, catalog_of
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.management import UNKNOWN_INDEX
 from gossamer.modules.search.query import run_query
+from gossamer.modules.search.request import Request
 from gossamer.modules.search.shards.aggregating import aggregate_steps
 from gossamer.modules.search.shards.applying import DICTIONARY
-from gossamer.modules.search.shards.searching import options_of, search_steps
+from gossamer.modules.search.shards.searching import search_steps
 from gossamer.modules.search.shards.serving import (
     Context,
     Writer,
@@ -148,7 +150,12 @@ def _operators(
     limited: bool,
     is_flat: bool,
 ) -> profiling.Counted:
-    result = run_query(client, index, argv[2], options_of(client, catalog, argv, is_search), False)
+    request = Request(catalog)
+    if is_search:
+        request.parse(argv)
+    else:
+        Plan(argv, request.options, client.rng.below)
+    result = run_query(client, index, argv[2], request.options, False)
     return profiling.counted(result, limited, is_flat)
 
 

@@ -10,22 +10,20 @@ from operator import itemgetter
 from typing import Any, Final, TypeAlias, final
 
 from gossamer.engine.engine import Caller
-from gossamer.modules.search import query as queries
-from gossamer.modules.search.aggregate.plan import Plan
 from gossamer.modules.search.catalog import Catalog, catalog_of
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.options import QueryOptions
-from gossamer.modules.search.query import Result, run_query
+from gossamer.modules.search.query import Result, collect_statistics, needs_statistics, parse_query, run_query
 from gossamer.modules.search.request import Request
 from gossamer.modules.search.searching import Page, check_request, is_scored, write_head, write_tail
 from gossamer.modules.search.shards.serving import Context, Writer, coordinate, on_share, open_for_query
-from gossamer.modules.search.statistics import Statistics
+from gossamer.modules.search.statistics import Statistics, Totals, summed
 from gossamer.modules.search.valkey_clients import expects_valkey
 from gossamer.modules.search.valkey_queries import with_search_defaults
+from gossamer.modules.shards.interfaces import MOVING, Retry
 from gossamer.modules.shards.query import Query
 from gossamer.modules.shards.tasks import Steps
 
-Totals: TypeAlias = tuple[int, float, dict[bytes, int], float]  # as in Statistics
 # The number and text to sort by, the key, the distance and score in a KNN query, and the row of the reply.
 Hit: TypeAlias = tuple[float, bytes, bytes, float, float, bytes]
 
@@ -49,17 +47,15 @@ class Ranked:
 # -- on the coordinator -------------------------------------------------------------------------------------
 
 
-def sum_statistics(query: Query, context: Context, argv: list[bytes], is_search: bool) -> Steps[Totals]:
-    count, length = 0, 0.0
-    sizes: dict[bytes, int] = {}
-    parts = yield from query.gather(b"statistics", (context, argv, is_search))
-    for part in parts:
-        count += part[0]
-        length += part[1]
-        own: dict[bytes, int] = part[2]
-        for name, size in own.items():
-            sizes[name] = sizes.get(name, 0) + size
-    return count, length, sizes, 1.0
+def gather_scored(
+    query: Query, operation: bytes, context: Context, argv: list[bytes], options: tuple[Any, ...]
+) -> Steps[tuple[Totals | None, list[Any]]]:
+    """The shards' answers to a query. If its scores need statistics, they first answer with those."""
+    parts = yield from query.gather(operation, (context, argv, None) + options)
+    if not isinstance(parts[0], list):
+        return None, parts
+    totals = summed([part[0] for part in parts])
+    return totals, (yield from query.gather(operation, (context, argv, totals) + options))
 
 
 def merged(parts: list[Any], totals: Totals | None, options: QueryOptions) -> Ranked:
@@ -76,7 +72,7 @@ def merged(parts: list[Any], totals: Totals | None, options: QueryOptions) -> Ra
         ranked.hits = sorted(ranked.hits, key=_BY_DISTANCE)[:neighbours]
         best = max([hit[4] for hit in ranked.hits], default=0.0)
     if totals is not None and options.scorer == NORMALIZED and best > 0.0:
-        ranked.totals = (totals[0], totals[1], totals[2], best)
+        ranked.totals = (totals[0], totals[1], totals[2], totals[3], best)
     return ranked
 
 
@@ -84,19 +80,16 @@ def rank(
     query: Query, context: Context, argv: list[bytes], request: Request, wants_rows: bool
 ) -> Steps[Ranked]:
     """The hits of the requested page, in order."""
-    totals: Totals | None = None
-    if is_scored(request):
-        totals = yield from sum_statistics(query, context, argv, True)
-    parts = yield from query.gather(b"hits", (context, argv, totals, request.as_arrays, wants_rows, None))
-    ranked = merged(parts, totals, request.options)
+    answered = yield from gather_scored(query, b"hits", context, argv, (request.as_arrays, wants_rows, None))
+    ranked = merged(answered[1], answered[0], request.options)
     hits = ranked.hits
     present = [hit for hit in hits if not math.isnan(hit[0])]
     absent = [hit for hit in hits if math.isnan(hit[0])]
     descending = request.sort_by is not None and request.descending
     if request.sort_by is None:
-        summed = ranked.totals
-        if summed is not None and summed[3] != 1.0:
-            present = [(hit[0] / summed[3], hit[1], hit[2], hit[3], hit[4], hit[5]) for hit in present]
+        totals = ranked.totals
+        if totals is not None and totals[4] != 1.0:
+            present = [(hit[0] / totals[4], hit[1], hit[2], hit[3], hit[4], hit[5]) for hit in present]
         present.sort(key=_BY_KEY)
         present.sort(key=itemgetter(0), reverse=True)
     else:
@@ -125,7 +118,9 @@ def search_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Write
             b"hits", (context, argv, ranked.totals, request.as_arrays, True, keys)
         )
         found = {hit[2]: hit[5] for part in parts for hit in part[3]}
-        rows = [found[key] for key in keys if key in found]  # the others have changed meanwhile
+        if len(found) < len(keys):
+            raise Retry(MOVING, b"TRYAGAIN The documents of this page keep changing")
+        rows = [found[key] for key in keys]
     return partial(_write, client, request, ranked.count, rows, query.warnings())
 
 
@@ -139,24 +134,15 @@ def _write(client: Caller, request: Request, count: int, rows: list[bytes], warn
 # -- on each shard ------------------------------------------------------------------------------------------
 
 
-def options_of(client: Caller, catalog: Catalog, argv: list[bytes], is_search: bool) -> QueryOptions:
-    """The options of FT.SEARCH or FT.AGGREGATE."""
-    request = Request(catalog)
-    if is_search:
-        request.parse(argv)
-    else:
-        Plan(argv, request.options, client.rng.below)
-    return request.options
-
-
-def use_totals(options: QueryOptions, totals: Totals | None) -> None:
+def own_statistics(
+    index: Index, text: bytes, options: QueryOptions, totals: Totals | None
+) -> list[Totals] | None:
+    """Prepare a scored query. Returns the answer for gather_scored() if the statistics must be summed first."""
     if totals is not None:
-        options.statistics = Statistics(totals[0], totals[1], totals[2], totals[3], False)
-
-
-def _statistics(client: Caller, catalog: Catalog, index: Index, argv: list[bytes], is_search: bool) -> Totals:
-    own = queries.collect_statistics(index, argv[2], options_of(client, catalog, argv, is_search))
-    return int(own.count), own.length, own.sizes, 0.0
+        options.statistics = Statistics(totals, False)
+        return None
+    node = parse_query(index, text, options)
+    return [collect_statistics(index, node, options)] if needs_statistics(node, options) else None
 
 
 def summary(result: Result, hits: list[Hit]) -> tuple[int, int, float, list[Hit]]:
@@ -177,13 +163,16 @@ def _hits(
     as_arrays: bool,
     wants_rows: bool,
     keys: list[bytes] | None,
-) -> tuple[int, int, float, list[Hit]]:
+) -> object:
     request = Request(catalog)
     request.as_arrays = as_arrays
     request.parse(argv)
-    use_totals(request.options, totals)
+    scored = is_scored(request)
+    statistics = own_statistics(index, argv[2], request.options, totals) if scored else None
+    if statistics is not None:
+        return statistics
     request.options.chosen_keys = keys
-    result = run_query(client, index, argv[2], request.options, totals is not None)
+    result = run_query(client, index, argv[2], request.options, scored)
     page_rows = request.count
     if page_rows:
         request.count = result.neighbours if result.is_knn else request.offset + page_rows
@@ -210,5 +199,4 @@ def _hits(
 
 
 search: Final = partial(coordinate, search_steps)
-collect_statistics: Final = partial(on_share, _statistics)
 find_hits: Final = partial(on_share, _hits)

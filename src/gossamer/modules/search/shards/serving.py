@@ -10,22 +10,24 @@ from typing import Any, Final, TypeAlias
 from gossamer.base.errors import CommandError
 from gossamer.commands.table import Handler
 from gossamer.engine.engine import Caller
-from gossamer.modules.search.catalog import COMMAND_WORK, Catalog, catalog_of, find_index, needs_scan
+from gossamer.modules.search.catalog import COMMAND_WORK, catalog_of, find_index, needs_scan
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.options import QueryOptions
-from gossamer.modules.search.shards.applying import ALIAS, INDEX, applied_of, apply
+from gossamer.modules.search.shards.applying import ALIAS, INDEX, Opened, applied_of, apply
 from gossamer.modules.shards.coverage import Share
+from gossamer.modules.shards.encoding import decode, encode
 from gossamer.modules.shards.interfaces import BUILDING, STALE, Retry
 from gossamer.modules.shards.query import Query, retried
 from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import Steps
 
-# The index's name; the names of the definitions that matter, and their digest; the coordinator's FT.CONFIG settings
-# and default scorer; the client's protocol.
-Context: TypeAlias = tuple[bytes, list[bytes], bytes, dict[bytes, int], bytes, int]
+# Encoded, so that a shard recognizes it: the index's name; the names of the definitions that matter, and their digest;
+# the coordinator's FT.CONFIG settings and default scorer; the client's protocol.
+Context: TypeAlias = bytes
 Writer: TypeAlias = Callable[[], None]  # writes a complete reply
 Coordinator: TypeAlias = Callable[[Query, Caller, list[bytes]], Steps[Writer]]
 
+CONTEXTS_MAX: Final = 1000
 OTHER_DEFINITION: Final = b"TRYAGAIN The definition of the index has not reached every node yet"
 
 
@@ -72,7 +74,8 @@ def open_everywhere(
     digest = _digest(shards, names)
     index = find_index(client, argv, unknown, at)
     scorer = QueryOptions(catalog).scorer
-    return index, (index.schema.name, names, digest, catalog.settings, scorer, int(client.reply.protocol))
+    protocol = int(client.reply.protocol)
+    return index, encode((index.schema.name, names, digest, catalog.settings, scorer, protocol))
 
 
 def open_for_query(
@@ -83,25 +86,35 @@ def open_for_query(
     return (yield from open_everywhere(query, client, argv, at, argv[at] + b": no such index", others))
 
 
-def index_of(shards: Shards, context: Context) -> Index:
+def _opened(shards: Shards, context: Context) -> Opened:
     """On a shard: the index, if it is the coordinator's."""
-    is_same = _digest(shards, context[1]) == context[2]
-    index = catalog_of(shards.client).indexes.get(context[0])
-    if index is None or not is_same:
-        raise Retry(STALE, OTHER_DEFINITION)
-    shards.client.reply.protocol = context[5]
-    return index
+    applied = applied_of(shards)
+    opened = applied.contexts.get(context) if applied.compared is shards.definitions else None
+    if opened is None or opened.index.dropped:
+        name, names, digest, settings, scorer, protocol = decode(context)
+        is_same = _digest(shards, names) == digest
+        index = catalog_of(shards.client).indexes.get(name)
+        if index is None or not is_same:
+            raise Retry(STALE, OTHER_DEFINITION)
+        opened = Opened(index, settings, scorer, protocol)
+        if len(applied.contexts) >= CONTEXTS_MAX:
+            applied.contexts = {}
+        applied.contexts[context] = opened
+    shards.client.reply.protocol = opened.protocol
+    return opened
 
 
-def built_index(shards: Shards, context: Context, words: list[bytes] | None) -> Index:
-    """On a shard: the index, if it has all that a query with these words needs."""
-    index = index_of(shards, context)
+def index_of(shards: Shards, context: Context) -> Index:
+    return _opened(shards, context).index
+
+
+def require_built(shards: Shards, index: Index, words: list[bytes] | None) -> None:
+    """Raise Retry unless the index has all that a query with these words needs."""
     index.used_ms = shards.client.state.now_ms
     if index.building and index.scanned == 0:
         index.build(shards.client.db, COMMAND_WORK)
     if needs_scan(index, words):
         raise Retry(BUILDING, b"TRYAGAIN The index is still being built")
-    return index
 
 
 def on_share(
@@ -113,10 +126,12 @@ def on_share(
     *more: Any,
 ) -> Any:
     """On a shard: call `function` for a query, with the coordinator's settings and only the share's documents."""
-    index = built_index(shards, context, argv[2:])
-    catalog: Catalog = catalog_of(shards.client)
+    catalog = catalog_of(shards.client)
+    opened = _opened(shards, context)
+    index = opened.index
+    require_built(shards, index, argv[2:])
     settings, scorer = catalog.settings, catalog.default_scorer
-    catalog.settings, catalog.default_scorer = context[3], context[4]
+    catalog.settings, catalog.default_scorer = opened.settings, opened.scorer
     try:
         index.documents.hide_others(share.slots, share.copies)
         return function(shards.client, catalog, index, argv, *more)
