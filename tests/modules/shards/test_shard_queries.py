@@ -134,6 +134,17 @@ def test_a_key_on_both_sides_of_a_migration_counts_where_clients_read_it():
         assert [count(target, query=query) for query in ("*", "dog", "red")] == [DOCUMENTS, 1, DOCUMENTS - 1]
 
 
+def test_fields_are_loaded_from_the_side_of_a_migration_that_has_the_key():
+    with cluster_of() as cluster:
+        nodes = prepared(cluster)
+        expected = call(nodes[0], "FT.AGGREGATE i * LOAD 1 @t")
+        for key, source in [(f"d:{number}", cluster.get_node_from_key(f"d:{number}")) for number in range(8)]:
+            target = nodes[nodes.index(source) - 1]
+            open_slot(source, target, key)
+            migrate(source, target, key)
+        assert call(nodes[0], "FT.AGGREGATE i * LOAD 1 @t") == expected
+
+
 def test_a_stalled_query_delays_migrate_only_for_a_while_and_stays_complete():
     with cluster_of(cluster_node_timeout=60_000) as cluster:
         prepared(cluster)

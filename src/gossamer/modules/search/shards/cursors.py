@@ -86,14 +86,12 @@ def load_rows(
     sources: list[bytes],
     loads_all: bool,
     dialect: int,
-) -> dict[bytes, Fields | None]:
+) -> dict[bytes, Fields]:
+    """Leaves out the keys that this node lacks: in a moving slot, the other node may have them."""
     index = index_of(shards, context)
     index.used_ms = shards.client.state.now_ms
-    return {
-        key: load_row(shards.client, index, sources, loads_all, dialect, key)
-        for key in keys
-        if share.covers(key)
-    }
+    load = partial(load_row, shards.client, index, sources, loads_all, dialect)
+    return {key: fields for key in keys if share.covers(key) and (fields := load(key)) is not None}
 
 
 def first_rows(query: Query, context: Context, cursor: Cursor) -> Steps[list[Row]]:
