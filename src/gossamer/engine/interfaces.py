@@ -221,6 +221,10 @@ class ShardBackend:
         """Continue a command that was waiting for other nodes. False if the request is a new one."""
         return False
 
+    def is_waiting(self, client: Client) -> bool:
+        """Whether the client is blocked until other nodes have answered."""
+        return False
+
     def serve(self, client: Client, node: bytes, request: bytes) -> None:
         """Answer another node's REPLCONF SHARD."""
 

@@ -145,6 +145,17 @@ def test_fields_are_loaded_from_the_side_of_a_migration_that_has_the_key():
         assert call(nodes[0], "FT.AGGREGATE i * LOAD 1 @t") == expected
 
 
+def test_a_query_survives_the_demotion_of_its_coordinator():
+    with cluster_of(replicas=1, cluster_node_timeout=60_000) as cluster:
+        first, stalled, _, successor, *_ = prepared(cluster)
+        stalled.pause()
+        query = send(first, "FT.SEARCH i cat LIMIT 0 1 NOCONTENT")
+        successor.execute("CLUSTER", "FAILOVER", "TAKEOVER")
+        cluster.wait_for(lambda: not first.is_primary)
+        stalled.resume()
+        assert query.read_response() == call(successor, "FT.SEARCH i cat LIMIT 0 1 NOCONTENT")
+
+
 def test_a_stalled_query_delays_migrate_only_for_a_while_and_stays_complete():
     with cluster_of(cluster_node_timeout=60_000) as cluster:
         prepared(cluster)

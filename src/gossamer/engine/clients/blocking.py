@@ -441,8 +441,12 @@ class Blocking:
         If `primary` is given, READONLY readers stay blocked, and clients with CLIENT CAPA redirect get -REDIRECT.
         """
         is_in_group: bool = self.calls.server_flags.bits & SERVER_FORWARDING != 0
+        shards = self.calls.backends.shards
         for client in list(self.blocked_keys.clients.values()):
             command = client.blocked_command
+            if command is not None and not command.flags & WRITE:
+                if shards is not None and shards.is_waiting(client):
+                    continue  # a replica can finish a query across shards too
             if command is not None and command.name == b"shutdown" and is_in_group:
                 continue  # it has caused the change
             if primary is not None and command is not None and len(command.keys) > 0:
