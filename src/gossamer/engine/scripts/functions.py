@@ -141,10 +141,14 @@ class Functions:
         self.codes: list[bytes] = []
         self.registrar: LibraryRegistrar = LibraryRegistrar()
         self.sandbox_if_created: LuaSandbox | None = None  # the Lua runtime, once sandbox() has created it
+        self.spare_sandbox: LuaSandbox | None = None  # as in Scripts
 
     def sandbox(self) -> LuaSandbox:
         """The functions' Lua runtime, created on first use."""
         sandbox = self.sandbox_if_created
+        if sandbox is None:
+            sandbox = self.sandbox_if_created = self.spare_sandbox
+            self.spare_sandbox = None
         if sandbox is None:
             host = EngineLuaHost(self.scripts, self.registrar)
             sandbox = LuaSandbox(host, lua_constants(self.scripts.limits.compat), True)

@@ -274,6 +274,9 @@ class Scripts:
         self.running: ScriptRun | None = None
         self.sandbox_if_created: LuaSandbox | None = None  # the Lua runtime, once sandbox() has created it
         self.parser: SyntaxChecker | None = None
+        # The test kit's reset() leaves the runtimes here; they count as absent until their next use.
+        self.spare_sandbox: LuaSandbox | None = None
+        self.spare_parser: SyntaxChecker | None = None
         self.debugger: LuaDebugger | None = None  # while a client debugs
         self.load_until_us: i64 = 0  # deadline for the library being loaded
         self.client: Client = client  # runs the scripts' commands
@@ -283,6 +286,9 @@ class Scripts:
     def sandbox(self) -> LuaSandbox:
         """The runtime, created on first use."""
         sandbox = self.sandbox_if_created
+        if sandbox is None:
+            sandbox = self.sandbox_if_created = self.spare_sandbox
+            self.spare_sandbox = None
         if sandbox is None:
             host = EngineLuaHost(self, Registrar())
             sandbox = LuaSandbox(host, lua_constants(self.limits.compat))
@@ -294,7 +300,7 @@ class Scripts:
         """The Lua 5.1 syntax checker, shared by scripts and functions."""
         checker = self.parser
         if checker is None:
-            checker = SyntaxChecker(MEMORY_MAX_BYTES)
+            checker = self.spare_parser or SyntaxChecker(MEMORY_MAX_BYTES)
             self.parser = checker
         return checker
 
