@@ -21,6 +21,7 @@ import redis
 
 import gossamer
 import gossamer.fakeredis
+from bench import fixture_times
 from gossamer.base import build
 from gossamer.system.resources import resident_bytes
 from support.servers import start_peer
@@ -122,6 +123,18 @@ def measure_fakes() -> None:
 
         return lambda: runner.run(calls())
 
+    def read(command, *arguments, **options):
+        def make_call(module):
+            client = module.FakeRedis()
+            client.hset("hash", mapping={f"field:{i}": f"value:{i}" for i in range(20)})
+            client.zadd("zset", {f"member:{i}": i for i in range(100)})
+            return lambda: getattr(client, command)(*arguments, **options)
+
+        return make_call
+
+    def with_new_client(body):
+        return lambda module: lambda: body(module.FakeRedis())
+
     def keep(module):
         kept = []
         return lambda: kept.append(module.FakeRedis()) or kept[-1].set("key", "value")
@@ -133,8 +146,18 @@ def measure_fakes() -> None:
     compare("GET", 0.7, get)
     with asyncio.Runner() as runner:
         compare("GET with asyncio", 1, get_async, 1)
+    compare("HGETALL of 20", 1.2, read("hgetall", "hash"), 50)
+    compare("ZRANGE of 100", 1.2, read("zrange", "zset", 0, -1), 50)
+    compare("ZRANGE of 100 with scores", 1.2, read("zrange", "zset", 0, -1, withscores=True), 50)
+    compare("new FakeRedis() and a lock", 1.2, with_new_client(fixture_times.take_lock), 20)
+    compare("new FakeRedis() and a script", 1.2, with_new_client(fixture_times.run_script), 20)
     compare("new FakeRedis() and SET", 1, lambda module: lambda: module.FakeRedis().set("key", "value"), 20)
     compare("the same while all clients are kept", None, keep, 5)
+
+
+def measure_fixtures() -> None:
+    for body, measured in fixture_times.measure().items():
+        row(f"redis_client and {body}, beside fakeredis", measured, 1.2)
 
 
 def measure_calls() -> None:
@@ -174,6 +197,7 @@ def main() -> None:
     print(f"{build.mode()}\n{'':58} {'measured':>12}   bound")
     measure_starts()
     measure_fakes()
+    measure_fixtures()
     measure_calls()
     measure_failovers(options.failovers)
     if missed:

@@ -109,6 +109,10 @@ class TestClock(Clock):
             if self.was_stepped:
                 self.start_stepping()
 
+    def is_untouched(self) -> bool:
+        """Whether it runs, and has never been moved."""
+        return self.stopped_at_us is None and not (self.shifted_us or self.skipped_us)
+
     def reset(self) -> None:
         """Undo all changes to the clock. Only for servers that are restarting, because the clock may go back."""
         self.system = SystemClock()

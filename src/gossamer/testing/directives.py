@@ -70,6 +70,11 @@ class Options:
             self.check_replicas(replicas)
             self.allow_replication()
 
+    def is_plain(self) -> bool:
+        """Whether they differ from the defaults in nothing but `compat`, `seed` and `port`."""
+        others = (self.data, self.dir, self.tls, self.users, self.replicas)
+        return self.directives == DEFAULTS and not any(others)
+
     def has_quorum(self) -> bool:
         return self.text("durability").lower() == "quorum"
 

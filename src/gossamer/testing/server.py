@@ -24,6 +24,7 @@ from gossamer.testing.directives import NEED_A_PROCESS, OF_ONE_SERVER, Options, 
 from gossamer.testing.faults import Fault, commands_named
 from gossamer.testing.process.server import InChildProcess
 from gossamer.testing.runtime import handover
+from gossamer.testing.runtime.baseline import Baseline
 from gossamer.testing.runtime.forks import watch_forks
 from gossamer.testing.runtime.history import History, busy_clients
 from gossamer.testing.runtime.host import Directory
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
     import redis.asyncio
 
 WAIT_S = 120.0  # in the servers' time
+BUSY_AFTER_S = 0.25  # then reset() aborts another thread's command, such as an endless script
 
 watch_forks()
 
@@ -75,6 +77,7 @@ class Server(Startable):
         self.runtime = Runtime(TestClock(), seed)
         self.own_seed = self.runtime.seed
         self.instance: DataInstance | None = None
+        self.baseline: Baseline | None = None  # lets reset() keep the instance
         self.has_ended = False
         self.owner: object = None  # kept alive, because freeing it would stop this server
         self.keeps_connections = False  # idle TCP connections survive reset()
@@ -101,6 +104,8 @@ class Server(Startable):
     def begin(self) -> None:
         if self.instance is None:
             self.add_instance(self.options.new_directory())
+            if self.options.is_plain() and not isinstance(self, Node):
+                self.baseline = Baseline(self.running())
             del self.replicas[self.options.replicas :]
             if self.options.replicas:
                 self.add_replicas()
@@ -175,7 +180,7 @@ class Server(Startable):
             atexit.unregister(self.stop)
         for server in (self, *self.replicas):
             server.end_faults()
-            instance, server.instance = server.instance, None
+            instance, server.instance, server.baseline = server.instance, None, None
             if instance is not None:
                 server.has_ended = True
                 instance.directory.remove()
@@ -226,7 +231,28 @@ class Server(Startable):
         self.check(wanted)
         self.start_fresh(wanted)
 
+    def restore_baseline(self) -> bool:
+        """Reset the instance, unless the test has done what only a new one undoes. Returns whether it did."""
+        runtime, baseline = self.runtime, self.baseline
+        if baseline is None or not runtime.lock.acquire(timeout=BUSY_AFTER_S):
+            return False
+        try:
+            if self.faults or not (runtime.clock.is_untouched() and baseline.is_restorable()):
+                return False
+            idle = handover.detach_idle(baseline.instance) if self.keeps_connections else []
+            try:
+                baseline.restore()
+            finally:
+                handover.attach(baseline.instance, idle)
+            if self.history is not None:
+                self.history.clear()
+            return True
+        finally:
+            runtime.lock.release()
+
     def start_fresh(self, options: Options) -> None:
+        if options is self.options and self.restore_baseline():
+            return
         runtime, instance, idle = self.runtime, self.instance, []
         runtime.stop_thread()
         with runtime.lock:
@@ -430,7 +456,11 @@ class Server(Startable):
     def record(self) -> None:
         """Keep the last commands for describe()."""
         with self.runtime.lock:
-            self.history = History(self.running().server.engine)
+            engine = self.running().server.engine
+            if self.history is not None and self.history.engine is engine:
+                self.history.clear()
+            else:
+                self.history = History(engine)
 
     def busy_clients(self) -> list[str]:
         """Clients that are blocked, subscribed or in a transaction, as CLIENT LIST shows them."""

@@ -19,9 +19,14 @@ class History(ClientTransport):
 
     def __init__(self, engine: Engine) -> None:
         self.lines: deque[str] = deque(maxlen=COMMANDS_KEPT)
+        self.engine = engine
         self.client = engine.new_hidden_client()
         self.client.transport = self
         engine.calls.monitors.begin(self.client)
+
+    def clear(self) -> None:
+        self.client.reply.out.truncate(0)
+        self.lines.clear()
 
     def flush(self) -> None:
         out = self.client.reply.out

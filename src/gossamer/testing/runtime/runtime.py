@@ -230,8 +230,13 @@ class DataInstance(Instance):
     def end(self) -> None:
         super().end()
         self.server.persistence.aof.detach()  # the process keeps running, so close the files
-        self.server.engine.scripts.flush()  # the garbage collector cannot trace through a Lua runtime
-        self.server.engine.functions.clear()
+        scripts, functions = self.server.engine.scripts, self.server.engine.functions
+        scripts.flush()  # the garbage collector cannot trace through a Lua runtime
+        functions.clear()
+        for spare in (scripts.spare_sandbox, functions.spare_sandbox):
+            if spare is not None:
+                spare.close()
+        scripts.spare_sandbox = functions.spare_sandbox = None
 
     def save(self) -> None:
         """Persist the data as SHUTDOWN does. Raises OSError."""

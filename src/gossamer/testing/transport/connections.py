@@ -8,6 +8,7 @@ Invariant: a client's pool is replaced or adapted before it can connect, so it n
 
 from __future__ import annotations
 
+import inspect
 import os
 import sys
 from collections.abc import Callable
@@ -20,8 +21,10 @@ import redis.connection
 from redis.asyncio.client import Redis as AsyncRedis  # not `redis.Redis`, which tests often patch
 from redis.client import Redis
 from redis.connection import ConnectionPool
+from redis.retry import Retry
 
-from gossamer.testing.transport.sockets import NOT_SHORT, ClientReader, ClientSocket, ClientWriter
+from gossamer.resp.client_values import dialect_of, packed_request
+from gossamer.testing.transport.sockets import NOT_WHOLE, ClientReader, ClientSocket, ClientWriter
 
 Connect = Callable[[str, int], ClientSocket]  # connects to an address; raises ConnectionError
 GET_CONNECTION = ConnectionPool.get_connection
@@ -76,6 +79,7 @@ class InProcess(Mixin):  # type: ignore[misc]
 
     connect_to_server: Connect
     any_login = False
+    dialect: int | None = None
 
     def __init__(self, *args: Any, connect: Connect | None = None, **options: Any) -> None:
         kept = {name: value for name, value in options.items() if name[:3] != "ssl" and name != "path"}
@@ -83,12 +87,46 @@ class InProcess(Mixin):  # type: ignore[misc]
         if connect is not None:
             self.connect_to_server = connect
 
+    def set_parser(self, parser_class: type) -> None:
+        super().set_parser(parser_class)
+        self.dialect = dialect_of(parser_class, redis.__version__)
+
+    def _should_enable_maint_notifications(self) -> bool:
+        """Do not probe for maintenance notifications, unless they are required: the server has none."""
+        is_required = getattr(self.maint_notifications_config, "enabled", False) is True
+        return is_required and bool(super()._should_enable_maint_notifications())
+
     def get_resolved_ip(self) -> str | None:
         """No DNS lookup: the host is only a name."""
         return None
 
+    def pop_reply(self, source: ClientSocket | ClientReader, disable_decoding: bool) -> object:
+        """A whole, ordinary reply, converted several times as fast as by the library's parser; else NOT_WHOLE."""
+        dialect, encoder = self.dialect, self.encoder
+        if dialect is None or self.health_check_interval or type(encoder).__name__ != "Encoder":
+            return NOT_WHOLE
+        encoding = encoder.encoding if encoder.decode_responses and not disable_decoding else ""
+        return source.pop_reply(dialect, encoding, encoder.encoding_errors)
+
+
+class Packer:
+    """Replaces a connection's pure-Python command packer, to which it leaves unusual arguments."""
+
+    def __init__(self, library: Any, encoder: Any) -> None:
+        self.library = library
+        self.encoder = encoder
+
+    def pack(self, *words: Any) -> Any:
+        request = packed_request(words, self.encoder.encoding, self.encoder.encoding_errors)
+        return self.library.pack(*words) if request is None else [request]
+
 
 class SyncInProcess(InProcess):
+    def _construct_command_packer(self, packer: Any) -> Any:
+        made = super()._construct_command_packer(packer)
+        is_plain = type(made).__name__ == "PythonRespSerializer" and type(self.encoder).__name__ == "Encoder"
+        return Packer(made, self.encoder) if is_plain else made
+
     def _connect(self) -> ClientSocket:
         return open_socket(self, self.connect_to_server, self.any_login)
 
@@ -104,12 +142,9 @@ class SyncInProcess(InProcess):
         return False
 
     def read_response(self, disable_decoding: bool = False, **options: Any) -> Any:
-        """Read a reply: directly if it is a complete string, number or null, otherwise with the library's parser."""
         sock: ClientSocket | None = self._sock
-        if sock is not None and not self.health_check_interval:
-            value = sock.pop_short_reply()
-            if value is not NOT_SHORT:
-                return value if disable_decoding else self.encoder.decode(value)
+        if sock is not None and (value := self.pop_reply(sock, disable_decoding)) is not NOT_WHOLE:
+            return value
         try:
             return super().read_response(disable_decoding=disable_decoding, **options)
         finally:
@@ -140,6 +175,14 @@ class AsyncInProcess(InProcess):
         except BaseException:
             await self.disconnect(nowait=True)  # the reply must not reach the next caller
             raise
+
+    async def read_response(self, disable_decoding: bool = False, *args: Any, **options: Any) -> Any:
+        reader, parser = self._reader, self._parser
+        is_between_replies = not (getattr(parser, "_buffer", True) or getattr(parser, "_chunks", True))
+        if reader is not None and is_between_replies:
+            if (value := self.pop_reply(reader, disable_decoding)) is not NOT_WHOLE:
+                return value
+        return await super().read_response(disable_decoding, *args, **options)
 
     def __del__(self, _warnings: Any = None) -> None:
         """Close without a ResourceWarning: nothing leaks, and the warning would hit an unrelated test."""
@@ -229,9 +272,28 @@ def in_process_pool(pool: Any, ours: type, added: dict[str, Any], kind: Any = No
     return kind(connection_class=in_process_class(pool.connection_class, ours), **{**settings, **added})
 
 
+class DefaultRetry(Retry):
+    """redis-py's default, whose backoff has no state. Each client and connection would otherwise copy it deeply."""
+
+    def __deepcopy__(self, memo: object) -> DefaultRetry:
+        other = object.__new__(DefaultRetry)
+        vars(other).update(vars(self))
+        return other
+
+
+@cache
+def default_options() -> dict[str, Any]:
+    retry = getattr(inspect.signature(Redis.__init__).parameters.get("retry"), "default", None)
+    if type(retry) is not Retry or type(retry._backoff).__name__ != "ExponentialWithJitterBackoff":
+        return {}
+    return {"retry": DefaultRetry.__deepcopy__(retry, None)}  # type: ignore[arg-type]
+
+
 def new_client(connect: Connect, port: int, options: dict[str, Any]) -> Redis:
     """A redis.Redis with redis-py's defaults, whose connections stay in this process."""
-    client: Redis = build_client(Redis, MemoryConnection, connect, {"port": port, **options})
+    client: Redis = build_client(
+        Redis, MemoryConnection, connect, {"port": port, **default_options(), **options}
+    )
     return client
 
 

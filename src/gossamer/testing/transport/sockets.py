@@ -13,12 +13,13 @@ import types
 from collections.abc import Generator, Iterable
 from typing import Any
 
+from gossamer.resp.client_values import whole_reply
 from gossamer.testing.runtime.runtime import Runtime
 from gossamer.testing.transport.network import Address, MemorySocket
 
 READ_BYTES = 1 << 20
-NOT_SHORT = object()
-NULLS = (b"$-1\r\n", b"_\r\n")
+PEEK_BYTES = 1 << 16  # of a stream's buffer, which is copied for each reply
+NOT_WHOLE = object()
 
 
 class ClientSocket(MemorySocket):
@@ -55,24 +56,18 @@ class ClientSocket(MemorySocket):
         """Whether it is open, and nothing is left to read."""
         return not (self.inbox or self.ended or self.was_read_in_part)
 
-    def pop_short_reply(self) -> object:
-        """The next reply, if it is a string, a number or null and nothing else has arrived; else NOT_SHORT."""
+    def pop_reply(self, dialect: int, encoding: str, errors: str) -> object:
+        """The next reply as whole_reply() converts it; NOT_WHOLE if the library's parser has to read it."""
         inbox = self.inbox
-        if len(inbox) != 1 or self.offset or self.was_read_in_part:
-            return NOT_SHORT
-        data = inbox[0]
-        kind, end = data[:1], data.find(b"\r\n")
-        if kind == b"$" and data[1:2] != b"-" and len(data) == end + 4 + int(data[1:end]):
-            value: object = data[end + 2 : -2]
-        elif kind == b"+" and end == len(data) - 2:
-            value = data[1:-2]
-        elif kind == b":" and end == len(data) - 2:
-            value = int(data[1:-2])
-        elif data in NULLS:
-            value = None
-        else:
-            return NOT_SHORT
-        inbox.popleft()
+        if not inbox or self.was_read_in_part:
+            return NOT_WHOLE
+        value, end = whole_reply(inbox[0], self.offset, dialect, encoding, errors)
+        if end < 0:
+            return NOT_WHOLE
+        if end == len(inbox[0]):
+            inbox.popleft()
+            end = 0
+        self.offset = end
         return value
 
     def recv_into(self, buffer: Any, nbytes: int = 0, flags: int = 0) -> int:
@@ -118,6 +113,15 @@ class ClientReader(asyncio.StreamReader):
             if self.timer is not None:
                 self.timer.cancel()
                 self.timer = None
+
+    def pop_reply(self, dialect: int, encoding: str, errors: str) -> object:
+        """As ClientSocket.pop_reply()."""
+        buffer: bytearray = self._buffer  # type: ignore[attr-defined]
+        value, end = whole_reply(bytes(buffer[:PEEK_BYTES]), 0, dialect, encoding, errors)
+        if end < 0:
+            return NOT_WHOLE
+        del buffer[:end]
+        return value
 
     def begin_timer(self) -> None:
         wait_s = 0.0 if self.runtime.clock.is_simulated else self.runtime.next_due_s()
