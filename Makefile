@@ -251,7 +251,7 @@ kubernetes: setup $(STAMPS)/test-tools ## the image and the chart on three real 
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.kubernetes.run $(ARGS)
 
 ##@ Benchmarks
-.PHONY: bench bench-browse bench-modules kit failovers reshards moves cluster-costs cluster-figures scaling slopes
+.PHONY: bench bench-browse bench-modules bench-embedded kit failovers reshards moves cluster-costs cluster-figures scaling slopes
 
 bench: setup $(STAMPS)/test-tools ## speed, memory and recovery times beside Redis and Valkey, about 45 minutes; ARGS="--rows sessions" narrows it
 	@if command -v micromamba >/dev/null; then tools/install-peers etcd; fi
@@ -265,6 +265,9 @@ bench-modules: setup $(STAMPS)/test-tools ## the built-in modules beside Redis S
 
 kit: setup $(STAMPS)/test-tools ## measure the test kit beside fakeredis and redis-server; ARGS="--failovers 100"
 	@PYTHONPATH=tests $(BIN)/python -m bench.kit_times $(ARGS)
+
+bench-embedded: setup $(STAMPS)/test-tools ## measure gossamer.open() beside diskcache
+	@PYTHONPATH=tests $(BIN)/python -m bench.embedded_times
 
 failovers: setup $(STAMPS)/test-tools ## time failovers of our Sentinels and of redis-sentinel side by side; RUNS=... ARGS="--server valkey-server"
 	@PYTHONPATH=tests $(BIN)/python -m bench.failover_times --runs $(or $(RUNS),20) $(ARGS)

@@ -19,6 +19,7 @@ PLACE = ROOT / "build" / "versions"
 # What depends on the client library; and with it, what depends on pytest and Python.
 CLIENTS = [f"tests/testing/test_{name}.py" for name in ("isolation", "fakeredis", "server", "topologies")]
 CLIENTS += ["tests/embedded/test_open.py", "tests/test_internals.py"]
+CLIENTS += ["tests/embedded/test_shortcuts.py", "tests/testing/test_reuse.py"]
 KIT = [
     *CLIENTS,
     *(f"tests/testing/test_{name}.py" for name in ("options", "host_process", "own_process", "plugin")),

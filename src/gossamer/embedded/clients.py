@@ -24,6 +24,9 @@ from redis.exceptions import ConnectionError as RedisConnectionError
 from gossamer.embedded.arguments import check_options
 from gossamer.embedded.installation import NOT_RUN
 from gossamer.embedded.opener import Opener
+from gossamer.embedded.shortcuts.commands import DECLINED, execute, execute_async
+from gossamer.embedded.shortcuts.connections import QuickConnection, quick_async_parser
+from gossamer.embedded.shortcuts.pools import AsyncQuickBlockingPool, QuickBlockingPool, QuickPool
 from gossamer.server.embedded_directory import ENDS_WITHIN_S, EmbeddedDirectory
 from gossamer.system.resources import open_files_max
 
@@ -70,7 +73,7 @@ class Diagnosis:
             error.args = (f"The server of {path} could not write to the disk and has ended: {latest[0]}",)
 
 
-class EmbeddedConnection(redis.connection.UnixDomainSocketConnection):
+class EmbeddedConnection(QuickConnection):
     def __init__(self, *, path: str, **options: Any) -> None:
         super().__init__(path=str(path), **options)  # type: ignore[no-untyped-call]
         self.opener = opener_of(path)
@@ -82,12 +85,8 @@ class EmbeddedConnection(redis.connection.UnixDomainSocketConnection):
         sock.settimeout(self.socket_timeout)
         return sock
 
-    def read_response(self, *arguments: Any, **options: Any) -> Any:
-        try:
-            return super().read_response(*arguments, **options)
-        except RedisConnectionError as error:
-            self.diagnosis.explain(error, bool(self.password or self.credential_provider))
-            raise
+    def explain(self, error: RedisConnectionError) -> None:
+        self.diagnosis.explain(error, bool(self.password or self.credential_provider))
 
 
 class AsyncEmbeddedConnection(redis.asyncio.connection.UnixDomainSocketConnection):
@@ -95,6 +94,9 @@ class AsyncEmbeddedConnection(redis.asyncio.connection.UnixDomainSocketConnectio
         super().__init__(path=str(path), **options)
         self.opener = opener_of(path)
         self.diagnosis = Diagnosis(self.opener)
+
+    def set_parser(self, parser_class: Any) -> None:
+        super().set_parser(quick_async_parser(parser_class))
 
     async def _connect(self) -> None:
         sock = await asyncio.to_thread(self.opener.connect)
@@ -121,7 +123,10 @@ class EmbeddedRedis(Redis):
 
     def execute_command(self, *words: Any, **options: Any) -> Any:
         try:
-            return super().execute_command(*words, **options)  # type: ignore[no-untyped-call]
+            reply = execute(self, words, options)
+            if reply is DECLINED:
+                return super().execute_command(*words, **options)  # type: ignore[no-untyped-call]
+            return reply
         except ResponseError as error:
             if not (needs_new_server(self, error) and self.opener and self.opener.replace_server()):
                 raise
@@ -165,7 +170,10 @@ class AsyncEmbeddedRedis(AsyncRedis):
 
     async def execute_command(self, *words: Any, **options: Any) -> Any:
         try:
-            return await super().execute_command(*words, **options)  # type: ignore[no-untyped-call]
+            reply = await execute_async(self, words, options)
+            if reply is DECLINED:
+                return await super().execute_command(*words, **options)  # type: ignore[no-untyped-call]
+            return reply
         except ResponseError as error:
             opener = self.opener
             if not (
@@ -252,13 +260,14 @@ def check_password(opener: Opener, arguments: dict[str, Any]) -> None:
             )
 
 
-def blocking_pool(pool: Any, limit: int | None, timeout_s: float) -> Any:
+def quick_pool(pool: Any, limit: int | None, timeout_s: float) -> Any:
     """A pool like this one in which a call waits for a free connection. Before redis-py 8, pools have no limit."""
+    is_sync = isinstance(pool, redis.connection.ConnectionPool)
     if max(limit or 0, type(pool)().max_connections) >= UNLIMITED:
+        if is_sync:
+            pool.__class__ = QuickPool
         return pool
-    library = (
-        redis.connection if isinstance(pool, redis.connection.ConnectionPool) else redis.asyncio.connection
-    )
+    kind = QuickBlockingPool if is_sync else AsyncQuickBlockingPool
     files_max = open_files_max()
     default = files_max // 3 if 0 < files_max < 3 * CONNECTIONS else CONNECTIONS
     kept = {
@@ -266,9 +275,7 @@ def blocking_pool(pool: Any, limit: int | None, timeout_s: float) -> Any:
         for name in ("cache", "metadata_resolver")
         if (value := getattr(pool, name, None)) is not None
     }
-    return library.BlockingConnectionPool(
-        limit or default, timeout_s, pool.connection_class, **{**pool.connection_kwargs, **kept}
-    )
+    return kind(limit or default, timeout_s, pool.connection_class, **{**pool.connection_kwargs, **kept})
 
 
 def prepare(opener: Opener, kind: Any, connection_class: type, options: dict[str, Any]) -> dict[str, Any]:
@@ -284,7 +291,7 @@ def prepare(opener: Opener, kind: Any, connection_class: type, options: dict[str
         **{**arguments, "single_connection_client": False}, unix_socket_path=opener.directory.socket_path
     )
     draft.auto_close_connection_pool = False
-    pool = blocking_pool(draft.connection_pool, options.get("max_connections"), opener.timeout_s)
+    pool = quick_pool(draft.connection_pool, options.get("max_connections"), opener.timeout_s)
     pool.connection_class = connection_class
     path = pool.connection_kwargs["path"] = SocketPath(opener.directory.socket_path)
     path.opener = opener
