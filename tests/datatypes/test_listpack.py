@@ -156,6 +156,13 @@ def test_damage_is_refused_or_leaves_a_valid_listpack(items: list[bytes], data: 
             listpack.validate(lp[:size])
 
 
+def test_an_entry_whose_content_looks_like_the_last_entries_is_refused() -> None:
+    body = b"\x01\x01" + b"\x85ab" + b"\x02\x01\x03\x01"  # from the end: the numbers 3 and 2
+    for count in (2, 3, 4, listpack.COUNT_UNKNOWN):
+        with pytest.raises(CorruptError, match="wrong length"):
+            listpack.validate(bytes([len(body) + 7, 0, 0, 0]) + count.to_bytes(2, "little") + body + b"\xff")
+
+
 @given(st.binary(max_size=60))
 def test_validate_never_reads_out_of_bounds(body: bytes) -> None:
     lp = (len(body) + 7).to_bytes(4, "little") + b"\xff\xff" + body + b"\xff"

@@ -10,6 +10,7 @@ from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
 from gossamer.datatypes.stream_groups import PendingEntry
 from gossamer.datatypes.stream_ids import ID_MAX, ID_MIN, NUMBER_MAX, make_id, next_id
+from gossamer.datatypes.stream_nodes import check_node
 from gossamer.datatypes.streams import Stream
 from gossamer.rdb.payload import dump, restore
 from gossamer.rdb.stream_commands import commands_of_stream
@@ -144,3 +145,17 @@ def test_an_entry_whose_id_delta_wraps_is_read() -> None:
         make_id(1, NUMBER_MAX),
         make_id(NUMBER_MAX, 0),
     ]
+
+
+def test_damage_to_any_byte_of_a_node_s_listpack_is_reported_as_such() -> None:
+    node = words(f"3 0 2 f g 0 2 0 0 v 70000 5 2 300 1 {'w' * 70} -9 5 0 301 0 1 h 7 6")
+    assert check_node(make_id(1, 1), node, 0).live == 3
+    for index in range(len(node)):
+        for byte in {0, 1, 2, 0xE0, 0xF0, 0xFF, *[node[index] ^ 1 << bit for bit in range(8)]}:
+            damaged = node[:index] + bytes([byte]) + node[index + 1 :]
+            try:
+                listpack.validate(damaged, 50)
+            except CorruptError as expected:
+                with pytest.raises(CorruptError) as found:
+                    check_node(make_id(1, 1), damaged, 50)
+                assert str(found.value) == str(expected)

@@ -34,11 +34,13 @@ from mypy_extensions import i16, i32, i64, u8
 
 from gossamer.base.errors import CorruptError
 from gossamer.base.intrinsics import list_with_room, push, same_bytes, spliced, write_span
-from gossamer.base.numbers import format_int, parse_int64
+from gossamer.base.numbers import format_int, format_int_with, parse_int64
 
 HEADER_BYTES: Final = 6
 COUNT_UNKNOWN: Final = 65535
 EMPTY: Final = b"\x07\x00\x00\x00\x00\x00\xff"
+# By an entry's first byte, the size of its encoding and data; 0 if that byte alone does not give it.
+_BODY_BYTES: Final = bytes([1] * 128 + list(range(1, 65)) + [2] * 32 + [0] * 17 + [3, 4, 5, 9] + [0] * 11)
 
 
 # ---------------------------------------------------------------------------------------------- integers
@@ -428,8 +430,14 @@ def entries(lp: bytes) -> list[bytes]:
     result = list_with_room(header_count(lp))
     end: i64 = len(lp) - 1
     pos: i64 = HEADER_BYTES
+    scratch: BytesWriter | None = None
     while pos < end:
-        push(result, element_at(lp, pos))
+        if is_integer_at(lp, pos):
+            if scratch is None:
+                scratch = BytesWriter()
+            push(result, format_int_with(scratch, integer_at(lp, pos)))
+        else:
+            push(result, element_at(lp, pos))
         pos += entry_bytes(lp, pos)
     return result
 
@@ -499,6 +507,31 @@ def equals_at(lp: bytes, pos: i64, element: bytes) -> bool:
 
 def validate(lp: bytes, offset: i64 = 0) -> None:
     """Raise CorruptError (its offset counted from `offset`) unless `lp` is valid to the last byte."""
+    validate_frame(lp, offset)
+    sizes = _BODY_BYTES
+    end: i64 = len(lp) - 1
+    pos: i64 = HEADER_BYTES
+    stop: i64 = end  # the entries from here on are valid
+    walked: i64 = 0
+    # Each step of a walk waits for the one before it, so a second walk, from the end, takes almost no further time. It
+    # passes only short entries. The two meet in a valid listpack; in any other, the first goes on to the damage.
+    while pos != stop:
+        body: i64 = sizes[i64(lp[pos])]
+        if pos + body < end and i64(lp[pos + body]) == body:
+            pos += body + 1
+        else:
+            pos = _validate_any_entry(lp, pos, end, offset)
+        walked += 1
+        body = lp[stop - 1]
+        start = stop - 1 - body
+        if start >= pos and i64(sizes[i64(lp[start])]) == body:
+            stop = start
+            walked += 1
+    validate_count(lp, walked, offset)
+
+
+def validate_frame(lp: bytes, offset: i64) -> None:
+    """Check the stated size and the terminator."""
     size: i64 = len(lp)
     if size < HEADER_BYTES + 1:
         raise CorruptError("listpack is shorter than its header", offset)
@@ -507,32 +540,25 @@ def validate(lp: bytes, offset: i64 = 0) -> None:
         raise CorruptError("listpack states another size than it has", offset)
     if lp[size - 1] != 0xFF:
         raise CorruptError("listpack is not terminated", offset + size - 1)
-    end: i64 = size - 1
-    pos: i64 = HEADER_BYTES
-    walked: i64 = 0
-    while pos < end:
-        walked += 1
-        # Most entries are integers or short strings: the first byte gives their size, and one byte repeats it.
-        byte: i64 = lp[pos]
-        if byte < 0x80:
-            if lp[pos + 1] == 1:  # a backlen of 1 cannot be the terminator, so no bounds check is needed
-                pos += 2
-                continue
-        elif byte < 0xE0 or 0xF1 <= byte <= 0xF3:
-            body: i64 = (byte & 63) + 1
-            if byte >= 0xC0:
-                body = i64(2) if byte < 0xE0 else byte - 0xF1 + 3
-            if pos + body < end and i64(lp[pos + body]) == body:
-                pos += body + 1
-                continue
-        pos = _validate_entry(lp, pos, end, offset)
+
+
+def validate_count(lp: bytes, walked: i64, offset: i64) -> None:
     declared: i64 = header_count(lp)
     if declared != COUNT_UNKNOWN and declared != walked:
         raise CorruptError("listpack states another count than it has", offset + 4)
 
 
-def _validate_entry(lp: bytes, pos: i64, end: i64, offset: i64) -> i64:
-    """Check one entry that must end at or before `end`; return the position after it."""
+def validate_entry(lp: bytes, pos: i64, offset: i64) -> i64:
+    """Check the entry at `pos`, which must end before the terminator; return the position after it."""
+    end: i64 = len(lp) - 1
+    # Most entries are integers or short strings: the first byte gives their size, and one byte repeats it.
+    body: i64 = _BODY_BYTES[i64(lp[pos])]
+    if pos + body < end and i64(lp[pos + body]) == body:
+        return pos + body + 1
+    return _validate_any_entry(lp, pos, end, offset)
+
+
+def _validate_any_entry(lp: bytes, pos: i64, end: i64, offset: i64) -> i64:
     byte: i64 = lp[pos]
     if byte > 0xF4:
         raise CorruptError("listpack entry has an unknown encoding", offset + pos)

@@ -23,7 +23,7 @@ from librt.strings import BytesWriter, read_i64_be
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CorruptError
-from gossamer.base.intrinsics import compare_spans, cut, lent, splice_item, spliced, write_number
+from gossamer.base.intrinsics import compare_spans, cut, lent, load, splice_item, spliced, write_number
 from gossamer.datatypes import listpack
 from gossamer.datatypes.stream_ids import (
     ID_BYTES,
@@ -42,6 +42,9 @@ _DELETED_ELEMENT: Final = b"\x01\x01"
 _DELETED_SAME_ELEMENT: Final = b"\x03\x01"
 _TWO_TO_64: Final = 1 << 64
 _UNBOXED_MAX: Final = (1 << 61) - 1
+# An entry's first six bytes, under the mask, if its flags are known and both parts of its id take one byte.
+_SHORT_HEAD: Final = 0x0100_0100_0100
+_SHORT_HEAD_MASK: Final = 0xFF80_FF80_FFFC
 
 
 def difference(value: int, base: int) -> i64:
@@ -339,7 +342,7 @@ def difference_of(value: int, base: int) -> i64:
 
 
 # -- checking loaded nodes -------------------------------------------------------------------------------
-# These functions assume that the listpack's own structure is valid, so a position is that of an element or of the
+# These functions also check each listpack entry that they pass, so a position is that of an element or of the
 # terminator. `offset` is where the listpack begins in its file, for errors.
 
 
@@ -350,7 +353,7 @@ def _corrupt(reason: str, offset: i64, pos: i64) -> CorruptError:
 def _integer(node: bytes, pos: i64, offset: i64) -> tuple[i64, i64]:
     """The number that must be at `pos`, and the position after it."""
     byte: i64 = node[pos]
-    if byte < 0x80:
+    if byte < 0x80 and node[pos + 1] == 1:
         return byte, pos + 2
     return _wide_integer(node, pos, offset)
 
@@ -358,9 +361,10 @@ def _integer(node: bytes, pos: i64, offset: i64) -> tuple[i64, i64]:
 def _wide_integer(node: bytes, pos: i64, offset: i64) -> tuple[i64, i64]:
     if node[pos] == 0xFF:
         raise _corrupt("Stream node ends inside an entry", offset, pos)
+    following = listpack.validate_entry(node, pos, offset)
     if not listpack.is_integer_at(node, pos):
         raise _corrupt("Stream node has a string where a number belongs", offset, pos)
-    return listpack.integer_at(node, pos), pos + listpack.entry_bytes(node, pos)
+    return listpack.integer_at(node, pos), following
 
 
 def _count(node: bytes, pos: i64, offset: i64) -> tuple[i64, i64]:
@@ -373,16 +377,19 @@ def _count(node: bytes, pos: i64, offset: i64) -> tuple[i64, i64]:
 
 def _skip(node: bytes, pos: i64, count: i64, offset: i64) -> i64:
     """The position after `count` elements, which must be there."""
+    end: i64 = len(node) - 1
     while count > 0:
         byte: i64 = node[pos]
-        if byte & 0xC0 == 0x80:
-            pos += (byte & 0x3F) + 2
-        elif 0xF1 <= byte <= 0xF3:
-            pos += byte - 0xF1 + 4
+        text: i64 = byte - 0x7F  # the size of encoding and data, if this is a short string
+        number: i64 = byte - 0xF1 + 3  # likewise for an integer of two to four bytes
+        if 1 <= text <= 64 and pos + text < end and i64(node[pos + text]) == text:
+            pos += text + 1
+        elif 3 <= number <= 5 and pos + number < end and i64(node[pos + number]) == number:
+            pos += number + 1
         elif byte == 0xFF:
             raise _corrupt("Stream node ends inside an entry", offset, pos)
         else:
-            pos += listpack.entry_bytes(node, pos)
+            pos = listpack.validate_entry(node, pos, offset)
         count -= 1
     return pos
 
@@ -398,10 +405,16 @@ class NodeStats:
 
 
 def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
-    """Raise CorruptError unless a node's listpack is valid; both ids are empty in a node without live entries.
+    """Raise CorruptError unless a node and its listpack are valid; both ids are empty without live entries."""
+    listpack.validate_frame(node, offset)
+    try:
+        return _check_entries(node_id, node, offset)
+    except CorruptError:
+        listpack.validate(node, offset)  # if the listpack is damaged, that is the cause to report
+        raise
 
-    The listpack's own structure must have been checked.
-    """
+
+def _check_entries(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
     end: i64 = len(node) - 1
     pos: i64 = listpack.HEADER_BYTES
     if end <= pos:
@@ -419,12 +432,20 @@ def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
     first_id = b""
     live: i64 = 0
     deleted: i64 = 0
+    walked: i64 = 4 + field_count
     while pos < end:
-        flags, pos = _integer(node, pos, offset)
-        if flags & ~(ENTRY_DELETED | ENTRY_SAME_FIELDS):
-            raise _corrupt("Stream entry has unknown flags", offset, pos)
-        milliseconds_step, pos = _integer(node, pos, offset)
-        sequence_step, pos = _integer(node, pos, offset)
+        head: i64 = load(node, pos, 6) if pos + 6 <= end else i64(0)
+        if head & _SHORT_HEAD_MASK == _SHORT_HEAD:
+            flags = head & 0x7F
+            milliseconds_step = head >> 16 & 0x7F
+            sequence_step = head >> 32 & 0x7F
+            pos += 6
+        else:
+            flags, pos = _integer(node, pos, offset)
+            if flags & ~(ENTRY_DELETED | ENTRY_SAME_FIELDS):
+                raise _corrupt("Stream entry has unknown flags", offset, pos)
+            milliseconds_step, pos = _integer(node, pos, offset)
+            sequence_step, pos = _integer(node, pos, offset)
         if flags & ENTRY_DELETED:
             deleted += 1
         else:
@@ -451,9 +472,15 @@ def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
             pairs, pos = _count(node, pos, offset)
             words = 2 * pairs
             elements = 4 + words
-        declared_elements, pos = _integer(node, _skip(node, pos, words, offset), offset)
+        pos = _skip(node, pos, words, offset)
+        walked += elements + 1
+        if elements < 0x80 and i64(node[pos]) == elements and node[pos + 1] == 1:
+            pos += 2
+            continue
+        declared_elements, pos = _integer(node, pos, offset)
         if declared_elements != elements:
             raise _corrupt("Stream entry states a wrong number of elements", offset, pos)
+    listpack.validate_count(node, walked, offset)
     if live + deleted == 0:
         raise _corrupt("Stream node has no entries", offset, pos)
     if live != declared_live or deleted != declared_deleted:

@@ -24,7 +24,6 @@ from gossamer.base.compat import Compat
 from gossamer.base.digests import Digest
 from gossamer.base.intrinsics import detached
 from gossamer.base.limits import Limits
-from gossamer.datatypes import listpack
 from gossamer.datatypes.back_lengths import is_ambiguous
 from gossamer.datatypes.stream_groups import (
     ENTRIES_READ_UNKNOWN,
@@ -126,7 +125,6 @@ def _read_nodes(source: Input, stream: Stream) -> None:
         previous = node_id
         offset = source.offset()
         node = source.listpack()
-        listpack.validate(node, offset)
         stats = check_node(node_id, node, offset)
         if stream.entry_count > 0 and node_id <= stream.top_id:
             raise source.fail("Stream entries are out of order")
