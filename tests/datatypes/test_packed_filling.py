@@ -14,7 +14,7 @@ def test_bulk_filling_equals_adding_one_by_one(size: int) -> None:
         keys[500] = b"long" * 100  # held by reference
     words = b"".join(struct.pack("<d", number * 0.5) for number in range(size))
     filled, grown = PackedTable(0), PackedTable(0)
-    fill_empty(filled, keys, words)
+    assert fill_empty(filled, keys, words)
     for number, key in enumerate(keys):
         grown.put(key, words[8 * number : 8 * number + 8])
     assert sorted(all_keys(filled)) == sorted(keys) and filled.count == grown.count
@@ -25,3 +25,10 @@ def test_bulk_filling_equals_adding_one_by_one(size: int) -> None:
     for number, key in enumerate(keys):
         assert filled.remove(key), number
     assert filled.count == 0
+
+
+@pytest.mark.parametrize("twice", [b"", b"key", b"long" * 100])
+@pytest.mark.parametrize("others", [0, 7, 1000])
+def test_bulk_filling_refuses_a_key_that_is_given_twice(twice: bytes, others: int) -> None:
+    keys = [twice, *[b"key:%d" % number for number in range(others)], bytes(bytearray(twice))]
+    assert not fill_empty(PackedTable(0), keys, b"")

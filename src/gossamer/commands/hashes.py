@@ -35,7 +35,7 @@ from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes import listpack
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.listpack_replies import write_entry, write_run
-from gossamer.datatypes.packed_table import write_entries
+from gossamer.datatypes.packed_table import prefetch_buckets, write_entries
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_HASH, NOTIFY_SUBKEYS
 from gossamer.resp.errors import (
     NAN_OR_INFINITY,
@@ -84,7 +84,10 @@ def store_pairs(session: Session, value: Hash | None, argv: list[bytes]) -> i64:
         value.expect((size - 2) >> 1)
         index = value.update_in_order(argv, index)
     added: i64 = 0
+    prefetched: i64 = index
     while index < size:
+        if index == prefetched:
+            prefetched = prefetch_buckets(value.table, argv, index, 2)
         if value.set(argv[index], argv[index + 1]):
             added += 1
         index += 2

@@ -24,7 +24,7 @@ from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes import intset, listpack
 from gossamer.datatypes.listpack_replies import write_integer_bulk, write_run
-from gossamer.datatypes.packed_table import write_entries
+from gossamer.datatypes.packed_table import prefetch_buckets, write_entries
 from gossamer.datatypes.set_algebra import (
     by_size,
     intersect,
@@ -61,7 +61,10 @@ def sadd(session: Session, argv: list[bytes]) -> None:
         value.expect(size - 2)
     added: i64 = 0
     index: i64 = 2
+    prefetched: i64 = 2
     while index < size:
+        if index == prefetched:
+            prefetched = prefetch_buckets(value.table, argv, index, 1)
         if value.add(argv[index]):
             added += 1
         index += 1

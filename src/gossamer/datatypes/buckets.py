@@ -44,14 +44,19 @@ def entry_bytes(bucket: bytes, slot: i64) -> i64:
     return low | high << 8
 
 
-def merged(bucket: bytes, other: bytes) -> bytes:
-    """One bucket with the entries of two."""
+def directory_bytes(bucket: bytes) -> i64:
     slot: i64 = 0
     end: i64 = len(bucket)
     while slot < end:
         end -= entry_bytes(bucket, slot)
         slot += DIRECTORY_SLOT_BYTES
-    return spliced(bucket, slot, slot, other, 0, 0)
+    return slot
+
+
+def merged(bucket: bytes, other: bytes) -> bytes:
+    """One bucket with the entries of two."""
+    middle = directory_bytes(bucket)
+    return spliced(bucket, middle, middle, other, 0, 0)
 
 
 def key_start(bucket: bytes, entry: i64, extra: i64) -> i64:

@@ -60,6 +60,7 @@ from gossamer.datatypes.buckets import (
     META_OVERFLOW,
     REFERENCE_BYTES,
     TAG_SHIFT,
+    directory_bytes,
     entry_bytes,
     key_start,
     merged,
@@ -205,13 +206,7 @@ class PackedTable:
         hashed: i64 = hash_of(key)
         if self.at_bucket != self.bucket_of(hashed) or self.at_tag != hashed >> TAG_SHIFT & 0xFF:
             return False
-        bucket = self.buckets[self.at_bucket]
-        slot: i64 = 0
-        end: i64 = len(bucket)
-        while slot < end:
-            end -= load(bucket, slot + 1, 2)
-            slot += DIRECTORY_SLOT_BYTES
-        return self.at_key is None and slot == self.at_slot
+        return self.at_key is None and self.at_slot == directory_bytes(self.buckets[self.at_bucket])
 
     def found_reference(self) -> i64:
         return load(self.buckets[self.at_bucket], self.at_payload, REFERENCE_BYTES)
@@ -548,27 +543,17 @@ class PackedTable:
         """Split bucket `split` into itself and a new last bucket."""
         bit: i64 = self.mask + 1
         bucket: bytes = self.buckets[self.split]
-        stay = BytesWriter()
-        leave = BytesWriter()
-        targets: list[BytesWriter] = []
-        slot: i64 = 0
+        count: i64 = directory_bytes(bucket) // DIRECTORY_SLOT_BYTES
+        sides = vec[i64]([0] * count)
         entry: i64 = len(bucket)
-        while slot < entry:
-            entry -= entry_bytes(bucket, slot)
-            hashed: i64 = hash_of(self.key_at(bucket, entry))
-            target = leave if hashed & bit else stay
-            targets.append(target)
-            write_span(target, bucket, slot, slot + DIRECTORY_SLOT_BYTES)
-            slot += DIRECTORY_SLOT_BYTES
-        for target in reversed(targets):
-            slot -= DIRECTORY_SLOT_BYTES
-            end: i64 = entry + entry_bytes(bucket, slot)
-            write_span(target, bucket, entry, end)
-            entry = end
+        for number in range(count):
+            entry -= entry_bytes(bucket, number * DIRECTORY_SLOT_BYTES)
+            sides[number] = hash_of(self.key_at(bucket, entry)) & bit
         self.bytes_used += heap_bytes(0) + 8
         self.buckets.append(b"")
-        self.set_bucket(self.split, in_heap(stay.getvalue()))
-        self.set_bucket(i64(len(self.buckets)) - 1, in_heap(leave.getvalue()))
+        out = BytesWriter()
+        self.set_half(self.split, bucket, sides, 0, out)
+        self.set_half(self.split + bit, bucket, sides, bit, out)
         if self.tracks_expires:
             self.earliest = vec_append(self.earliest, self.earliest[self.split])
             self.bytes_used += SLOT_BYTES
@@ -577,6 +562,24 @@ class PackedTable:
         if self.split == bit:
             self.mask = 2 * self.mask + 1
             self.split = 0
+
+    def set_half(self, index: i64, bucket: bytes, sides: vec[i64], side: i64, out: BytesWriter) -> None:
+        """Make bucket `index` of those entries of `bucket` for which `sides` has this side."""
+        count: i64 = len(sides)
+        # A length of 0 skips an entry: the processor could not predict a branch on a bit of a hash.
+        out.truncate(0)
+        for number in range(count):
+            slot = number * DIRECTORY_SLOT_BYTES
+            write_span(out, bucket, slot, slot + DIRECTORY_SLOT_BYTES * i64(sides[number] == side))
+        entry = count * DIRECTORY_SLOT_BYTES
+        for number in range(count - 1, -1, -1):
+            length = entry_bytes(bucket, number * DIRECTORY_SLOT_BYTES)
+            write_span(out, bucket, entry, entry + length * i64(sides[number] == side))
+            entry += length
+        old: i64 = len(lent(self.buckets[index]))
+        splice_item(self.buckets, index, 0, old, out)
+        self.record_growth(index, i64(len(out)) - old)
+        self.at_key = None
 
     def shrink(self) -> None:
         """Merge the last bucket into the one that it was split from."""
@@ -946,10 +949,10 @@ def live_keys_in(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes])
 # Bulk loading of an empty table.
 
 
-def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
-    """Add distinct keys to an empty table. `words` holds an eight-byte payload per key, or is empty for no payloads.
+def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> bool:
+    """Add keys to an empty table. `words` holds an eight-byte payload per key, or is empty for no payloads.
 
-    Every bucket is written once.
+    Every bucket is written once. Returns False, and leaves the table unusable, if a key is given twice.
     """
     size: i64 = len(keys)
     width: i64 = 8 if len(words) > 0 else 0
@@ -967,11 +970,22 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
     first = vec[i64]([-1] * count)
     hashes = vec[i64]([0] * size)
     following = vec[i64]([0] * size)
+    marks = vec[i64](
+        [0] * count
+    )  # a bit for each key of a bucket: keys are compared only if theirs are the same
     i: i64 = size - 1
     while i >= 0:
         hashed: i64 = hash_of(keys[i])
         hashes[i] = hashed
         index = table.bucket_of(hashed)
+        mark: i64 = 1
+        mark <<= (hashed >> TAG_SHIFT & 0xFF) % 63
+        other: i64 = first[index] if marks[index] & mark else i64(-1)
+        while other >= 0:
+            if hashes[other] == hashed and keys[other] == keys[i]:
+                return False
+            other = following[other]
+        marks[index] |= mark
         following[i] = first[index]
         first[index] = i
         i -= 1
@@ -983,7 +997,7 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
         last: i64 = -1
         while i >= 0:  # write the directory, and reverse the linked list: entries are stored last first
             after: i64 = following[i]
-            length: i64 = len(keys[i])
+            length: i64 = len(lent(keys[i]))
             if length > KEY_EMBED_MAX_BYTES:
                 long_keys.append(i)
             else:
@@ -993,8 +1007,9 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
                 last = i
             i = after
         while last >= 0:
-            write_number(out, ENTRY_HEAD_BYTES, len(keys[last]))
-            out.write(keys[last])
+            length = len(lent(keys[last]))
+            write_number(out, ENTRY_HEAD_BYTES, length)
+            write_span(out, keys[last], 0, length)
             if width > 0:
                 write_i64_le(out, read_i64_le(words, 8 * last))
             last = following[last]
@@ -1004,12 +1019,14 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
     table.count = size - len(long_keys)
     for number in long_keys:
         table.put(keys[number], cut(words, width * number, width * number + width))
+    return True
 
 
 # ------------------------------------------------------------------------------------------------------------
 # Prefetching the path from a value to the bucket of one of its elements, for Value.prefetch().
 
 TABLE_BYTES: Final = 256
+PREFETCHED_KEYS: Final = 16
 
 
 def prefetch_bucket(table: PackedTable | None, step: i64, key: bytes) -> None:
@@ -1024,6 +1041,25 @@ def prefetch_bucket(table: PackedTable | None, step: i64, key: bytes) -> None:
         prefetch_slot(table.buckets, table.bucket_of(hash_of(key)))
     else:
         prefetch_item(table.buckets, table.bucket_of(hash_of(key)), BUCKET_TYPICAL_BYTES)
+
+
+def prefetch_buckets(table: PackedTable | None, keys: list[bytes], start: i64, stride: i64) -> i64:
+    """Prefetch the buckets of the next PREFETCHED_KEYS keys, `stride` apart; returns the index after them.
+
+    A loop over many keys then waits for their buckets once, not for each in turn.
+    """
+    stop: i64 = min(start + PREFETCHED_KEYS * stride, i64(len(keys)))
+    if table is None or stop - start <= stride:
+        return stop
+    at = start
+    while at < stop:
+        prefetch_slot(table.buckets, table.bucket_of(hash_of(keys[at])))
+        at += stride
+    at = start
+    while at < stop:
+        prefetch_item(table.buckets, table.bucket_of(hash_of(keys[at])), BUCKET_TYPICAL_BYTES)
+        at += stride
+    return stop
 
 
 # ------------------------------------------------------------------------------------------------------------

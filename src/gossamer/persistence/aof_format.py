@@ -45,6 +45,7 @@ from librt.strings import BytesWriter
 from mypy_extensions import i64
 
 from gossamer.base.errors import CorruptError
+from gossamer.base.intrinsics import cut, list_with_room, push
 from gossamer.base.numbers import format_int
 from gossamer.rdb.crc64 import crc64
 
@@ -191,7 +192,7 @@ class AofScanner:
                 return NEED_MORE
             if count == 0 or count > MAX_ARGUMENTS:
                 raise self._fail("Invalid number of arguments", position)
-            self.argv = []
+            self.argv = list_with_room(min(count, i64(len(self.buffer)) - position))
             self.remaining = count
             self.length = -1
             self.position = self.after
@@ -284,7 +285,7 @@ class AofScanner:
                 break
             if buffer[end] != 13 or buffer[end + 1] != 10:
                 raise self._fail("Expected CR LF behind an argument", end)
-            argv.append(buffer[position:end])
+            push(argv, cut(buffer, position, end))
             position = end + 2
             length = -1
             remaining -= 1
