@@ -1,5 +1,7 @@
 """Sorted-set commands without a server: replies, WATCH, events and propagation."""
 
+import random
+
 import pytest
 
 from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80, Compat
@@ -235,3 +237,30 @@ def test_a_long_member_that_is_not_added_changes_the_encoding_only_in_valkey(
     caller.line("ZADD k 1 a")
     assert caller.call("ZADD", "k", "XX", "2", "x" * 65) == 0
     assert caller.session.db.encoding(b"k") == encoding
+
+
+@pytest.mark.parametrize(
+    "sizes", [(300, 300), (5, 40, 700), (200, 210, 220, 230, 240), (0, 150), (400, 20, 30)]
+)
+def test_combinations_of_inputs_of_any_size_follow_their_definitions(
+    caller: Caller, sizes: tuple[int, ...]
+) -> None:
+    rng = random.Random(sum(sizes))
+    names = [b"m%d" % number * rng.choice([1, 1, 1, 90]) for number in range(max(sizes) * 3 // 2)]
+    inputs = [{name: rng.randrange(9) for name in rng.sample(names, size)} for size in sizes]
+    for number, scores in enumerate(inputs):
+        for name, score in scores.items():
+            caller.call("ZADD", f"z{number}", str(score), name)
+    keys = " ".join([str(len(sizes)), *[f"z{number}" for number in range(len(sizes))]])
+    union = {n: sum(each.get(n, 0) for each in inputs) for n in names if any(n in each for each in inputs)}
+    common = {name: score for name, score in union.items() if all(name in each for each in inputs)}
+    rest = {name: score for name, score in inputs[0].items() if all(name not in each for each in inputs[1:])}
+    for command, result in (("ZUNION", union), ("ZINTER", common), ("ZDIFF", rest)):
+        ordered = sorted(result, key=lambda name: (result[name], name))
+        flat = [word for name in ordered for word in (name, b"%d" % result[name])]
+        assert caller.line(f"{command} {keys} WITHSCORES") == flat
+        assert caller.line(f"{command}STORE d {keys}") == len(result)
+        assert caller.line("ZRANGE d 0 -1 WITHSCORES") == flat
+        assert [caller.call("ZSCORE", "d", name) for name in ordered] == flat[1::2]
+    for limit in (0, 1, 17, 1000):
+        assert caller.line(f"ZINTERCARD {keys} LIMIT {limit}") == min(len(common), limit or len(common))

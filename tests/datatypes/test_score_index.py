@@ -5,9 +5,11 @@ from bisect import bisect_left, insort
 
 import pytest
 from librt.strings import BytesWriter, read_f64_le
+from librt.vecs import vec
 
 from gossamer.datatypes import score_index
 from gossamer.datatypes.geo import Shape
+from gossamer.datatypes.radix_order import first_positions
 from gossamer.datatypes.score_cursor import ScoreCursor
 from gossamer.datatypes.score_index import (
     AFTER_MEMBER,
@@ -151,7 +153,7 @@ def test_filling_in_order_equals_inserting() -> None:
     members = [b"%05d" % n for n in range(5000)]
     scores = [float(n // 7) for n in range(5000)]
     filled, inserted = ScoreIndex(), ScoreIndex()
-    filled.fill(members, scores)
+    filled.fill(members, vec[float](scores), first_positions(len(members)))
     for score, member in zip(scores, members, strict=True):
         inserted.insert(score, member)
     check_invariants(filled)
@@ -217,7 +219,8 @@ def test_a_cursor_walks_from_a_score_to_another_as_the_order_says() -> None:
     for size in (0, 1, 7, 300, 5000):
         entries = sorted((float(chance.randrange(size // 2 + 1)), b"m%d" % number) for number in range(size))
         index = ScoreIndex()
-        index.fill([member for _, member in entries], [score for score, _ in entries])
+        scores = vec[float]([score for score, _ in entries])
+        index.fill([member for _, member in entries], scores, first_positions(len(entries)))
         for low in (-1.0, 0.0, 0.5, float(size // 4), float(size)):
             cursor = ScoreCursor(index, low)
             walked = []

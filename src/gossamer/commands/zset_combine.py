@@ -2,18 +2,19 @@
 
 from typing import Final, final
 
+from librt.vecs import vec
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
-from gossamer.base.intrinsics import upper
+from gossamer.base.intrinsics import hash_of, lent, list_with_room, push, upper
 from gossamer.base.numbers import NotANumber, to_int64
 from gossamer.commands.arguments import double_argument
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.commands.zset_ranges import reply_scored, store_result
-from gossamer.datatypes.packed_table import PackedTable, common_keys, keys_in
+from gossamer.datatypes.packed_table import PackedTable, common_keys, keys_in, prefetch_buckets
 from gossamer.datatypes.sets import Set
-from gossamer.datatypes.zsets import NO_SCORE, ZSet, in_order
+from gossamer.datatypes.zsets import NO_SCORE, ZSet, order_of, picked
 from gossamer.resp.errors import NOT_INTEGER, SYNTAX, WRONGTYPE
 
 _NO_WEIGHT: Final = b"ERR weight value is not a float"
@@ -50,14 +51,12 @@ class Source:
             self.table = plain.table
             self.length = plain.length()
 
-    def collect(self, members: list[bytes], scores: list[float]) -> None:
-        """Append every member and its score."""
+    def entries(self) -> tuple[list[bytes], vec[float]]:
+        """Every member and its score."""
         if self.zset is not None:
-            self.zset.collect(0, self.length, members, scores)
-        elif self.plain is not None:
-            for member in self.plain.members():
-                members.append(member)
-                scores.append(1.0)
+            return self.zset.entries()
+        members: list[bytes] = [] if self.plain is None else self.plain.members()
+        return members, vec[float]([1.0] * len(members))
 
     def collect_members(self, members: list[bytes]) -> None:
         if self.zset is not None:
@@ -65,18 +64,16 @@ class Source:
         elif self.plain is not None:
             members.extend(self.plain.members())
 
-    def collect_part(self, done: i64, members: list[bytes], scores: list[float]) -> i64:
-        """Append a batch of members and scores from the cursor `done` (first 0); returns the next cursor (0: end)."""
+    def collect_part(self, done: i64, members: list[bytes]) -> i64:
+        """Append a batch of members from the cursor `done` (first 0); returns the next cursor (0: end)."""
         if self.zset is not None:
-            self.zset.collect(done, _PART_MEMBERS, members, scores)
+            self.zset.collect_members(done, _PART_MEMBERS, members)
             return done + _PART_MEMBERS if done + _PART_MEMBERS < self.length else i64(0)
         table = self.table
         if table is None:
-            self.collect(members, scores)
+            self.collect_members(members)
             return 0
         keys_in(table, done, members)
-        while len(scores) < len(members):
-            scores.append(1.0)
         return done + 1 if done + 1 < table.bucket_count() else i64(0)
 
     def is_slow_to_search(self, searches: i64) -> bool:
@@ -91,9 +88,7 @@ class Source:
         )
 
     def hash_members(self) -> None:
-        members: list[bytes] = []
-        scores: list[float] = []
-        self.collect(members, scores)
+        members, scores = self.entries()
         hashed: dict[bytes, float] = {}
         for i in range(len(members)):
             hashed[members[i]] = scores[i]
@@ -108,6 +103,19 @@ class Source:
         if self.plain is not None and self.plain.contains(member):
             return 1.0
         return NO_SCORE
+
+    def scores_of(self, members: list[bytes]) -> vec[float]:
+        """score() of each member."""
+        size: i64 = len(members)
+        if self.hashed is None and self.is_slow_to_search(size):
+            self.hash_members()
+        scores = vec[float]([0.0] * size)
+        prefetched: i64 = 0
+        for i in range(size):
+            if i == prefetched:
+                prefetched = prefetch_buckets(self.table, members, i, 1)
+            scores[i] = self.score(lent(members[i]))
+        return scores
 
 
 def find_source(session: Session, key: bytes) -> Source:
@@ -136,7 +144,7 @@ class Combination:
         self.limit: i64 = 0
         self.sources: list[Source] = []
         self.members: list[bytes] = []  # the result, in no order
-        self.scores: list[float] = []
+        self.scores: vec[float] = vec[float]()
         size: i64 = len(argv)
         keys: i64 = self.parse_key_count(argv, numkeys_at)
         i: i64 = numkeys_at + 1
@@ -200,103 +208,144 @@ class Combination:
         order.sort()
         return [sources[i] for _, i in order]
 
+    def weighted(self, source: Source, score: float) -> float:
+        return source.weight * (1.0 if self.aggregate == COUNT else score)
+
     def unite(self) -> None:
-        positions: dict[bytes, int] = {}
-        members = self.members
-        scores = self.scores
+        most: i64 = 0
+        for source in self.sources:
+            most = max(most, source.length)
+        members = list_with_room(most)
+        scores = vec[float]()
+        slots = vec[i64]()
         for source in self.smallest_first():
-            names: list[bytes] = []
-            values: list[float] = []
-            source.collect(names, values)
-            for i in range(len(names)):
-                name = names[i]
-                value = number(source.weight * (1.0 if self.aggregate == COUNT else values[i]))
-                position = positions.setdefault(name, len(members))
-                if position < len(members):
+            names, values = source.entries()
+            needed: i64 = len(members) + len(names)
+            if needed > len(scores):
+                scores = resized(scores, 2 * max(needed - len(names), most))
+                slots = slots_of(members, len(scores))
+            for i in range(i64(len(names))):
+                value = number(self.weighted(source, values[i]))
+                slot = slot_for(slots, members, lent(names[i]))
+                position = slots[slot]
+                if position >= 0:
                     scores[position] = aggregated(self.aggregate, scores[position], value)
                 else:
-                    members.append(name)
-                    scores.append(value)
+                    slots[slot] = len(members)
+                    scores[len(members)] = value
+                    push(members, names[i])
+        self.members = members
+        self.scores = resized(scores, len(members))
 
     def intersect(self) -> None:
         sources = self.smallest_first()
-        names: list[bytes] = []
-        values: list[float] = []
-        if self.limit == 0:
-            for source in sources[1:]:
-                if source.is_slow_to_search(sources[0].length):
-                    source.hash_members()
-            sources[0].collect(names, values)
-            self.add_common(sources, names, values)
-            return
-        done: i64 = 0
-        while len(self.members) < self.limit:
-            done = sources[0].collect_part(done, names, values)
-            self.add_common(sources, names, values)
-            if done == 0:
-                return
-            names.clear()
-            values.clear()
+        first = sources[0]
+        members, scores = first.entries()
+        for i in range(i64(len(members))):
+            scores[i] = number(self.weighted(first, scores[i]))
+        for source in sources[1:]:
+            others = source.scores_of(members)
+            common = list_with_room(len(members))
+            for i in range(i64(len(members))):
+                other = others[i]
+                if other == other:
+                    scores[len(common)] = aggregated(self.aggregate, scores[i], self.weighted(source, other))
+                    push(common, members[i])
+            members = common
+        self.members = members
+        self.scores = resized(scores, len(members))
 
     def count_common(self) -> i64:
         """The size of the intersection, up to the limit. Two hash tables are compared bucket by bucket."""
         sources = self.smallest_first()
-        small = sources[0].table
-        large = sources[-1].table
-        if self.limit == 0 and len(sources) == 2 and small is not None and large is not None:
-            return len(common_keys(small, large))
-        self.intersect()
-        return len(self.members)
-
-    def add_common(self, sources: list[Source], names: list[bytes], values: list[float]) -> None:
-        """Add those members of the first source that all others have, up to the limit."""
-        i: i64 = 0
-        while i < len(names):
-            name = names[i]
-            value = number(sources[0].weight * (1.0 if self.aggregate == COUNT else values[i]))
-            j: i64 = 1
-            while j < len(sources):
-                other = sources[j].score(name)
-                if other != other:
-                    break
-                if self.aggregate == COUNT:
-                    other = 1.0
-                value = aggregated(self.aggregate, value, other * sources[j].weight)
-                j += 1
-            if j == len(sources):
-                self.members.append(name)
-                self.scores.append(value)
-                if len(self.members) == self.limit:
-                    return
-            i += 1
+        members: list[bytes] = []
+        if self.limit == 0:
+            small = sources[0].table
+            large = sources[1].table if len(sources) > 1 else None
+            if small is not None and large is not None:
+                return count_in_all(common_keys(small, large), sources, 2)
+            sources[0].collect_members(members)
+            return count_in_all(members, sources, 1)
+        count: i64 = 0
+        done: i64 = 0
+        while count < self.limit:
+            members.clear()
+            done = sources[0].collect_part(done, members)
+            count += count_in_all(members, sources, 1)
+            if done == 0:
+                break
+        return min(count, self.limit)
 
     def subtract(self) -> None:
         """Compute the difference. An input much smaller than the first is read once, not searched for each member."""
-        first = self.sources[0]
+        members, scores = self.sources[0].entries()
         removed: list[bytes] = []
-        searched: list[Source] = []
         for source in self.sources[1:]:
-            if 2 * source.length < first.length or source.is_slow_to_search(first.length):
+            if 2 * source.length < len(members):
                 source.collect_members(removed)
             else:
-                searched.append(source)
-        gone = set(removed)
-        names: list[bytes] = []
-        values: list[float] = []
-        first.collect(names, values)
-        for i in range(len(names)):
-            name = names[i]
-            if name not in gone and not is_in_any(searched, name):
-                self.members.append(name)
-                self.scores.append(values[i])
+                members = without_found(members, scores, source.scores_of(members))
+        if removed:
+            gone = set(removed)
+            found = vec[float]([0.0] * len(members))
+            for i in range(i64(len(members))):
+                if members[i] not in gone:
+                    found[i] = NO_SCORE
+            members = without_found(members, scores, found)
+        self.members = members
+        self.scores = resized(scores, len(members))
 
 
-def is_in_any(sources: list[Source], member: bytes) -> bool:
-    for source in sources:
-        score = source.score(member)
-        if score == score:
-            return True
-    return False
+def without_found(members: list[bytes], scores: vec[float], found: vec[float]) -> list[bytes]:
+    """The members for which `found` has NO_SCORE. Their scores move to the same indexes of `scores`."""
+    kept = list_with_room(len(members))
+    for i in range(i64(len(members))):
+        if found[i] != found[i]:
+            scores[len(kept)] = scores[i]
+            push(kept, members[i])
+    return kept
+
+
+def count_in_all(members: list[bytes], sources: list[Source], first: i64) -> i64:
+    """How many of the members are in all inputs from `first` on."""
+    for at in range(first, i64(len(sources))):
+        scores = sources[at].scores_of(members)
+        members = [members[i] for i in range(i64(len(members))) if scores[i] == scores[i]]
+    return len(members)
+
+
+def resized(scores: vec[float], size: i64) -> vec[float]:
+    """A copy that is cut, or filled up with zeros."""
+    result = vec[float]([0.0] * size)
+    for i in range(min(size, i64(len(scores)))):
+        result[i] = scores[i]
+    return result
+
+
+def slots_of(members: list[bytes], room: i64) -> vec[i64]:
+    """An open-addressed table of the members' indexes (-1: free), which `room` members fill at most half.
+
+    A dict would make an object of each index, and grow in many steps.
+    """
+    size: i64 = 2
+    while size < 2 * room:
+        size *= 2
+    slots = vec[i64]([-1] * size)
+    for i in range(i64(len(members))):
+        slots[slot_for(slots, members, lent(members[i]))] = i
+    return slots
+
+
+def slot_for(slots: vec[i64], members: list[bytes], member: bytes) -> i64:
+    """The slot with the member's index, or the free one where that belongs."""
+    hashed = hash_of(member)
+    mask: i64 = len(slots) - 1
+    slot = hashed & mask
+    while slots[slot] >= 0:
+        if hash_of(members[slots[slot]]) == hashed and members[slots[slot]] == member:
+            break
+        slot = (slot + 1) & mask
+    return slot
 
 
 def number(value: float) -> float:
@@ -356,9 +405,10 @@ def zdiff(session: Session, argv: list[bytes]) -> None:
 def reply_combination(session: Session, argv: list[bytes], operation: i64) -> None:
     combination = Combination(session, argv, 1, operation, False, False)
     combination.compute()
-    members, scores = in_order(combination.members, combination.scores)
+    order = order_of(combination.members, combination.scores)
+    members = picked(combination.members, order)
     if combination.with_scores:
-        reply_scored(session.reply, members, scores)
+        reply_scored(session.reply, members, [combination.scores[i] for i in order])
     else:
         session.reply.bulk_array(members)
 

@@ -5,6 +5,7 @@ Every kind of range first becomes a range of ranks (0 is the lowest score); all 
 
 from typing import Final, final
 
+from librt.vecs import vec
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.compat import Compat
@@ -339,7 +340,7 @@ def zrangestore(session: Session, argv: list[bytes]) -> None:
         zset.collect(request.start, request.count, members, scores)
         if request.bounds.kind != BY_RANK or len(members) <= session.limits.zset_max_listpack_entries:
             unsign_packed_zeros(members, scores, request.reverse, session.limits)
-    store_result(session, argv[1], members, scores, b"zrangestore")
+    store_result(session, argv[1], members, vec[float](scores), b"zrangestore")
 
 
 def unsign_packed_zeros(members: list[bytes], scores: list[float], reverse: bool, limits: Limits) -> None:
@@ -354,11 +355,11 @@ def unsign_packed_zeros(members: list[bytes], scores: list[float], reverse: bool
 
 
 def store_result(
-    session: Session, key: bytes, members: list[bytes], scores: list[float], event: bytes
+    session: Session, key: bytes, members: list[bytes], scores: vec[float], event: bytes
 ) -> None:
     """Store these members at `key`, or delete it if there are none; reply with their count."""
     if members:
-        session.put(key, ZSet.from_entries(members, scores, session.limits), NOTIFY_ZSET, event)
+        session.put(key, ZSet.from_vector(members, scores, session.limits), NOTIFY_ZSET, event)
     elif session.db.delete_any(key):
         session.changed(key, NOTIFY_GENERIC, b"del")
     session.reply.integer(len(members))

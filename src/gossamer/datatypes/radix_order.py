@@ -7,9 +7,10 @@ them, if scores are integers) cost nothing.
 
 from typing import Final
 
-from librt.strings import BytesWriter, read_i64_le, write_f64_le
 from librt.vecs import vec
 from mypy_extensions import i64
+
+from gossamer.base.intrinsics import double_bits
 
 _DIGITS: Final = 256
 _BELOW_SIGN: Final = 1 << 61  # shifted left by 2 to give the sign bit, a constant that mypyc would box
@@ -25,18 +26,14 @@ def first_positions(size: i64) -> vec[i64]:
     return positions
 
 
-def positions_in_order(numbers: list[float]) -> vec[i64]:
+def positions_in_order(numbers: vec[float]) -> vec[i64]:
     """The positions of the numbers from the lowest up; equal ones (also 0.0 and -0.0) stay in order."""
-    out = BytesWriter()
-    for number in numbers:
-        write_f64_le(out, number)
-    words = out.getvalue()
     size: i64 = len(numbers)
     keys = vec[i64]([0] * size)
     below_sign: i64 = _BELOW_SIGN
     i: i64 = 0
     while i < size:
-        key: i64 = read_i64_le(words, 8 * i)
+        key: i64 = double_bits(numbers[i])
         # Without the highest bit, which is the sign, the bits are the magnitude.
         keys[i] = -(key + (below_sign << 2)) if key < 0 else key
         i += 1

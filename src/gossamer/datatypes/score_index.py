@@ -20,18 +20,23 @@ score is NaN. -0.0 and 0.0 are equal in the order.
 
 from typing import Any, Final, final
 
-from librt.strings import BytesWriter, read_f64_le, read_i64_be, read_i64_le, write_f64_le, write_i64_le
+from librt.strings import BytesWriter, read_f64_le, read_i64_le, write_f64_le, write_i64_le
 from librt.vecs import append, pop, vec
 from mypy_extensions import i64, mypyc_attr, u8
 
 from gossamer.base.intrinsics import (
+    compare_spans,
+    cut,
     detached,
     double_bits,
     lent,
+    list_with_room,
     prefetch_item,
+    push,
     splice_item,
     spliced,
     store_in_item,
+    write_span,
 )
 from gossamer.datatypes.value import in_heap
 
@@ -71,13 +76,22 @@ def entry_end(chunk: bytes, position: i64) -> i64:
     return position + SHORT_HEAD + length
 
 
+def member_start(chunk: bytes, position: i64) -> i64:
+    return position + (i64(LONG_HEAD) if chunk[position + 8] == LONG_LENGTH else i64(SHORT_HEAD))
+
+
 def member_at(chunk: bytes, position: i64) -> bytes:
-    length: i64 = chunk[position + 8]
-    start: i64 = position + SHORT_HEAD
-    if length == LONG_LENGTH:
-        length = read_i64_le(chunk, start)
-        start = position + LONG_HEAD
-    return chunk[start : start + length]
+    return cut(chunk, member_start(chunk, position), entry_end(chunk, position))
+
+
+def read_chunk(chunk: bytes, members: list[bytes], scores: vec[float]) -> None:
+    """Append the members of a chunk, and set the scores at the same indexes."""
+    position: i64 = 0
+    while position < len(chunk):
+        end = entry_end(chunk, position)
+        scores[len(members)] = read_f64_le(chunk, position)
+        push(members, cut(chunk, member_start(chunk, position), end))
+        position = end
 
 
 def compare_member(chunk: bytes, position: i64, member: bytes) -> i64:
@@ -93,23 +107,8 @@ def compare_member(chunk: bytes, position: i64, member: bytes) -> i64:
 def compare_span(chunk: bytes, start: i64, length: i64, member: bytes) -> i64:
     """compare_member() for a range of bytes."""
     other: i64 = len(member)
-    common: i64 = length if length < other else other
-    i: i64 = 0
-    while i + 8 <= common:
-        left = read_i64_be(chunk, start + i)
-        right = read_i64_be(member, i)
-        if left != right:
-            if (left < 0) == (right < 0):
-                return -1 if left < right else 1
-            return 1 if left < 0 else -1  # the sign bit is the top bit of an unsigned byte
-        i += 8
-    while i < common:
-        left_byte: i64 = chunk[start + i]
-        right_byte: i64 = member[i]
-        if left_byte != right_byte:
-            return left_byte - right_byte
-        i += 1
-    return length - other
+    order = compare_spans(chunk, start, member, 0, min(length, other))
+    return order if order != 0 else length - other
 
 
 def write_entry(out: BytesWriter, score: float, member: bytes) -> None:
@@ -120,7 +119,7 @@ def write_entry(out: BytesWriter, score: float, member: bytes) -> None:
     else:
         out.append(LONG_LENGTH)
         write_i64_le(out, length)
-    out.write(member)
+    write_span(out, member, 0, length)
 
 
 def with_entry(chunk: bytes, position: i64, score: float, member: bytes) -> bytes:
@@ -531,24 +530,39 @@ class ScoreIndex:
                 number += 1
                 at = 0
 
-    def fill(self, members: list[bytes], scores: list[float]) -> None:
-        """Fill an empty index with entries that are in order already."""
+    def entries(self) -> tuple[list[bytes], vec[float]]:
+        """All members and their scores, in order."""
+        members = list_with_room(self.length)
+        scores = vec[float]([0.0] * self.length)
+        for page in self.pages:
+            for at in range(i64(len(page.chunks))):
+                prefetch_item(page.chunks, at + 1, PREFETCHED_BYTES)
+                read_chunk(lent(page.chunks[at]), members, scores)
+        return members, scores
+
+    def copy(self) -> "ScoreIndex":
+        clone = ScoreIndex()
+        last = Page()
+        for page in self.pages:
+            for at in range(i64(len(page.chunks))):
+                last = clone._append_chunk(last, detached(page.chunks[at]), i64(page.counts[at]))
+        return clone
+
+    def fill(self, members: list[bytes], scores: vec[float], order: vec[i64]) -> None:
+        """Fill an empty index. `order` has the positions of the entries, from the lowest up."""
         assert self.length == 0
         page = Page()
         out = BytesWriter()
         count: i64 = 0
-        i: i64 = 0
-        size: i64 = len(members)
-        while i < size:
+        for i in order:
             if count == MAX_CHUNK_ENTRIES or (
-                count > 0 and len(out) + len(members[i]) + LONG_HEAD > MAX_CHUNK_BYTES
+                count > 0 and len(out) + len(lent(members[i])) + LONG_HEAD > MAX_CHUNK_BYTES
             ):
                 page = self._append_chunk(page, out.getvalue(), count)
                 out.truncate(0)
                 count = 0
-            write_entry(out, scores[i], members[i])
+            write_entry(out, scores[i], lent(members[i]))
             count += 1
-            i += 1
         if count > 0:
             self._append_chunk(page, out.getvalue(), count)
 

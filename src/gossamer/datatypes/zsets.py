@@ -25,7 +25,9 @@ from gossamer.base.decimals import plain_double
 from gossamer.base.intrinsics import (
     double_bits,
     lent,
+    list_with_room,
     prefetch_object,
+    push,
     store_in_item,
     truncated,
     write_number,
@@ -73,7 +75,9 @@ __all__: Final = [
     "NO_SCORE",
     "ZSet",
     "in_order",
+    "order_of",
     "packed_score_text",
+    "picked",
 ]
 
 # Options of ZSet.add, which may be combined: NX XX GT LT INCR of ZADD.
@@ -186,14 +190,19 @@ class ZSet(Value):
     @staticmethod
     def from_entries(members: list[bytes], scores: list[float], limits: Limits) -> "ZSet":
         """A sorted set of distinct members in any order, packed where the thresholds allow it."""
-        members, scores = in_order(members, scores)
+        return ZSet.from_vector(members, vec[float](scores), limits)
+
+    @staticmethod
+    def from_vector(members: list[bytes], scores: vec[float], limits: Limits) -> "ZSet":
+        """from_entries() for scores that are not objects."""
+        order = order_of(members, scores)
         value = ZSet(limits)
         value.compact = not value.fits_packed(members)
         few: bool = len(members) <= limits.zset_max_listpack_entries
         if not value.compact or (few and all_fit_compact(len(members), members)):
-            value.pairs = encode_pairs(members, scores, value)
+            value.pairs = encode_pairs(members, scores, order, value)
         else:
-            value.fill_large(members, scores)
+            value.fill_large(members, scores, order)
         return value
 
     # -- the Value interface ------------------------------------------------------------------------------
@@ -246,11 +255,9 @@ class ZSet(Value):
             clone = ZSet.from_packed(self.pairs, self.limits)
             clone.compact = self.compact
             return clone
-        members: list[bytes] = []
-        scores: list[float] = []
-        self.collect(0, self.length(), members, scores)
         value = ZSet(self.limits)
-        value.fill_large(members, scores)
+        value.table = self.table.copy()
+        value.index = self.index.copy()
         return value
 
     # -- members ------------------------------------------------------------------------------------------
@@ -405,6 +412,22 @@ class ZSet(Value):
             position = listpack.next_position(pairs, position)
             count -= 1
 
+    def entries(self) -> tuple[list[bytes], vec[float]]:
+        """All members and their scores, in order."""
+        if self.table is not None:
+            return self.index.entries()
+        pairs = self.pairs
+        size = self.length()
+        members = list_with_room(size)
+        scores = vec[float]([0.0] * size)
+        position: i64 = listpack.HEADER_BYTES
+        for i in range(size):
+            push(members, listpack.element_at(pairs, position))
+            position += listpack.entry_bytes(pairs, position)
+            scores[i] = packed_score_at(pairs, position)
+            position += listpack.entry_bytes(pairs, position)
+        return members, scores
+
     def pop_range(self, start: i64, count: i64, members: list[bytes], scores: list[float]) -> None:
         """Remove up to `count` ranks from `start` on; append what was there, from the lowest."""
         table = self.table
@@ -480,11 +503,9 @@ class ZSet(Value):
     def return_to_compact(self) -> bool:
         if self.table is None or not has_few_left(self.length(), self.limits.zset_max_listpack_entries):
             return False
-        members: list[bytes] = []
-        scores: list[float] = []
-        self.collect(0, self.length(), members, scores)
+        members, scores = self.entries()
         self.compact = True
-        self.pairs = encode_pairs(members, scores, self)
+        self.pairs = encode_pairs(members, scores, first_positions(len(members)), self)
         self.table = None
         self.index = EMPTY_INDEX
         return True
@@ -493,13 +514,11 @@ class ZSet(Value):
         """Convert to the large form if necessary; returns its table."""
         if self.table is not None:
             return self.table
-        members: list[bytes] = []
-        scores: list[float] = []
-        self.collect(0, self.length(), members, scores)
-        return self.fill_large(members, scores)
+        members, scores = self.entries()
+        return self.fill_large(members, scores, first_positions(len(members)))
 
-    def fill_large(self, members: list[bytes], scores: list[float]) -> PackedTable:
-        """Become large with these members, which are distinct and in order."""
+    def fill_large(self, members: list[bytes], scores: vec[float], order: vec[i64]) -> PackedTable:
+        """Become large with these members, which are distinct; `order` is their order_of()."""
         table = PackedTable(0)
         out = BytesWriter()
         for score in scores:
@@ -507,21 +526,26 @@ class ZSet(Value):
         fill_empty(table, members, out.getvalue())
         self.table = table
         self.index = ScoreIndex()
-        self.index.fill(members, scores)
+        self.index.fill(members, scores, order)
         self.pairs = listpack.EMPTY
         return table
 
 
 def in_order(members: list[bytes], scores: list[float]) -> tuple[list[bytes], list[float]]:
     """Members and their scores as a sorted set orders them: by score, and by bytes where scores are equal."""
+    order = order_of(members, vec[float](scores))
+    return picked(members, order), picked(scores, order)
+
+
+def order_of(members: list[bytes], keys: vec[float]) -> vec[i64]:
+    """The positions of the members in the order of in_order()."""
     size: i64 = len(members)
-    keys = vec[float](scores)
     i: i64 = 1
     while i < size and precedes(members, keys, i - 1, i):
         i += 1
     if i >= size:
-        return members, scores
-    order = positions_in_order(scores) if size >= MANY_MEMBERS else first_positions(size)
+        return first_positions(size)
+    order = positions_in_order(keys) if size >= MANY_MEMBERS else first_positions(size)
     spare = first_positions(size)
     if size < MANY_MEMBERS:
         merge_sort(members, keys, order, spare, 0, size)
@@ -534,13 +558,13 @@ def in_order(members: list[bytes], scores: list[float]) -> tuple[list[bytes], li
             if end - start > 1:
                 merge_sort(members, keys, order, spare, start, end)
             start = end
-    return picked(members, order), picked(scores, order)
+    return order
 
 
 def precedes(members: list[bytes], scores: vec[float], one: i64, other: i64) -> bool:
     if scores[one] != scores[other]:
         return scores[one] < scores[other]
-    return compare_span(lent(members[one]), 0, len(members[one]), lent(members[other])) < 0
+    return lent(members[one]) < lent(members[other])
 
 
 def merge_sort(
@@ -587,12 +611,9 @@ def next_pair(pairs: bytes, position: i64) -> i64:
     return position if position < len(pairs) - 1 else i64(-1)
 
 
-def encode_pairs(members: list[bytes], scores: list[float], zset: ZSet) -> bytes:
+def encode_pairs(members: list[bytes], scores: vec[float], order: vec[i64], zset: ZSet) -> bytes:
     out = BytesWriter()
     write_number(out, listpack.HEADER_BYTES, 0)
-    size: i64 = len(members)
-    i: i64 = 0
-    while i < size:
+    for i in order:
         zset.write_pair(out, members[i], scores[i])
-        i += 1
-    return listpack.finish(out, 2 * size)
+    return listpack.finish(out, 2 * len(order))
