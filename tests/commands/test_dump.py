@@ -46,6 +46,10 @@ def test_a_payload_has_the_rdb_version_of_the_emulated_server(compat: Compat, ve
         "SADD k 1 2 3",
         "SADD k a b c",
         "SADD k " + " ".join(f"m{n}" for n in range(300)),
+        "SADD k " + " ".join(str(n) * n for n in range(1, 300)),
+        "HSET k " + " ".join(f"{str(n) * n} {str(n) * (300 - n)}" for n in range(1, 300)),
+        "ZADD k " + " ".join(f"{n % 7} {str(n) * n}" for n in range(1, 300)),
+        "ZADD k -0 a 1 " + "z" * 100,
         "ZADD k 1 a 2.5 b inf c",
         "ZADD k " + " ".join(f"{n / 7} m{n}" for n in range(300)),
     ],
@@ -166,3 +170,29 @@ def test_an_expired_payload_deletes_the_key_that_it_replaces(
     caller.line("SET k v")
     assert caller.call("RESTORE", "k", "1", PAYLOAD, "ABSTTL", "REPLACE") == b"OK"
     assert caller.propagated == [[told, b"k"]]
+
+
+VALUES = ("SET k 7", f"SET k {'s' * 200}", "HSET k a 1", f"RPUSH k {'e' * 9000}", "ZADD k 1 a")
+
+
+@pytest.mark.parametrize("old", VALUES)
+@pytest.mark.parametrize("new", VALUES)
+@pytest.mark.parametrize("ttl_ms", ["0", "9000"])
+def test_replacing_a_key_is_like_deleting_and_restoring_it(old: str, new: str, ttl_ms: str) -> None:
+    source = Caller(GROUPS)
+    source.line(new)
+    outcomes = []
+    for deletes in (False, True):
+        caller = Caller(GROUPS)
+        caller.state.access_mode = ACCESS_LFU
+        db = caller.session.db
+        caller.line(old)
+        caller.call("RESTORE", "k", "5000", dumped(caller, "k"), "REPLACE", "FREQ", "99")
+        if deletes:
+            db.delete_any(b"k")
+        caller.call("RESTORE", "k", ttl_ms, dumped(source, "k"), "REPLACE")
+        assert db.locate(b"k")
+        outcomes.append(
+            (db.table.at_extra, db.table.at_expire, db.expiring(), db.values_bytes, dumped(caller, "k"))
+        )
+    assert outcomes[0] == outcomes[1]

@@ -192,6 +192,12 @@ ILL_FORMED: dict[str, tuple[int, bytes]] = {
     "hash listpack with a number twice, once wider": (16, foreign(FIVE, V, b"\xf1\x05\x00\x03", V)),
     "hash listpack with a field alone": (16, packed(b"f", b"v", b"g")),
     "set with a member twice": (2, b"\x02" + text(b"m") * 2),
+    **{
+        f"set of {count} with a member twice": (
+            2, b"\x80" + struct.pack(">I", count) + b"".join(text(b"m%d" % (n % (count - 1))) for n in range(count))
+        )
+        for count in (600, 17000)
+    },
     "set listpack with a member twice": (20, packed(b"m", b"n", b"m")),
     "intset out of order": (11, intset(2, 1)),
     "intset with a member twice": (11, intset(1, 1)),

@@ -22,9 +22,16 @@ def test_compressed_bytes_are_restored_and_stay_those_of_earlier_releases() -> N
     compressor = Compressor()
     digest = hashlib.sha256()
     for data in samples():
-        compressed = compressor.compress(data)
+        compressed = compressor.compress(data, 0, len(data))
         digest.update(compressed or b"none")
         if compressed is not None:
             assert len(compressed) <= len(data) - 4
             assert decompress(compressed, len(data)) == data
     assert digest.hexdigest()[:32] == "da1115ad57385ecb2102b24dd544301b"
+
+
+def test_a_range_is_compressed_like_a_copy_of_it() -> None:
+    compressor = Compressor()
+    for data in list(samples())[::7]:
+        within = compressor.compress(data * 3, len(data), 2 * len(data))
+        assert within == compressor.compress(data, 0, len(data))

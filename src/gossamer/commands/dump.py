@@ -92,18 +92,18 @@ def parse_restore_options(argv: list[bytes]) -> RestoreOptions:
     index: i64 = 4
     size: i64 = len(argv)
     while index < size:
-        word = argv[index].lower()
+        word = argv[index].upper()
         has_argument = index + 1 < size
-        if word == b"replace":
+        if word == b"REPLACE":
             options.replace = True
-        elif word == b"absttl":
+        elif word == b"ABSTTL":
             options.absolute_ttl = True
-        elif word == b"idletime" and has_argument and options.frequency == -1:
+        elif word == b"IDLETIME" and has_argument and options.frequency == -1:
             index += 1
             options.idle_seconds = integer_argument(argv[index])
             if options.idle_seconds < 0:
                 raise CommandError(BAD_IDLE_TIME)
-        elif word == b"freq" and has_argument and options.idle_seconds == -1:
+        elif word == b"FREQ" and has_argument and options.idle_seconds == -1:
             index += 1
             options.frequency = integer_argument(argv[index])
             if options.frequency < 0 or options.frequency > 255:
@@ -145,7 +145,6 @@ def restore(session: Session, argv: list[bytes]) -> None:
             session.check_newer_data(b"this value")
         session.state.may_need_newer_rdb = True
     old_type = db.found_type_name(key) if options.replace and db.locate(key) else b""
-    replaced = options.replace and db.delete_any(key)
     expire_ms: i64 = NO_EXPIRE
     if ttl_ms > 0:
         now_ms = session.state.now_ms
@@ -154,13 +153,15 @@ def restore(session: Session, argv: list[bytes]) -> None:
         else:
             expire_ms = ttl_ms + now_ms if ttl_ms <= 0x7FFFFFFFFFFFFFFF - now_ms else 0x7FFFFFFFFFFFFFFF
         if expire_ms <= now_ms and session.state.expires_now:
-            if replaced:
+            if options.replace and db.delete_any(key):
                 session.changed(key, NOTIFY_GENERIC, b"del")
                 lazily = session.limits.lazyfree_lazy_server_del
                 session.propagate_removal(key, 0 if not session.limits.compat.since_72 else lazily)
             session.reply.ok()
             return
-    if isinstance(value, bytes):
+    if old_type:
+        db.recreate_found(key, value, max(expire_ms, i64(0)))
+    elif isinstance(value, bytes):
         db.set_string(key, value, expire_ms, False)
     else:
         db.store_with_expire(key, value, expire_ms)

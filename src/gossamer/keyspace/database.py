@@ -807,6 +807,20 @@ class Database:
     def is_due_for_packing(self, held: Value) -> bool:
         return self.held_streams > FEW_STREAMS and isinstance(held, Stream) and has_shrunk(held)
 
+    def recreate_found(self, key: bytes, value: bytes | Value, expire_ms: i64) -> None:
+        """Replace the key at the cursor, live or expired, as if it were deleted and created; 0 is no expire time."""
+        if is_interpreted():
+            self.check_cursor(key)
+        state = self.state
+        self.table.new_extra = state.access_now
+        if isinstance(value, bytes):
+            self.discard_found_value()
+            self.table.replace_found(KIND_STRING, value, expire_ms)
+        else:
+            self.replace_found_value(key, value, expire_ms)
+        if state.notify_mask & NOTIFY_NEW:
+            state.notify(NOTIFY_NEW, b"new", key, self.index)
+
     def insert_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
         """Insert a value that is not yet held, for a key that a look-up has just missed."""
         value = self.stored_form(value)

@@ -8,9 +8,16 @@ from typing import final
 
 from mypy_extensions import i64
 
-from gossamer.base.intrinsics import lent
-from gossamer.datatypes.buckets import DIRECTORY_SLOT_BYTES, META_KIND
-from gossamer.datatypes.packed_table import PackedTable
+from gossamer.base.intrinsics import lent, prefetch_item
+from gossamer.datatypes.arena import Arena
+from gossamer.datatypes.buckets import (
+    DIRECTORY_SLOT_BYTES,
+    META_ARENA,
+    META_KIND,
+    entry_bytes,
+    reference_before,
+)
+from gossamer.datatypes.packed_table import BUCKET_TYPICAL_BYTES, PackedTable
 from gossamer.datatypes.stream_packing import PackedStream
 from gossamer.datatypes.strings import StringBuffer
 from gossamer.datatypes.value import KIND_HASH_COMPACT, KIND_LAST_STRING, KIND_OBJECT, KIND_STRING, Value
@@ -53,6 +60,7 @@ class Walker:
                 self.bucket = 0
             self.slot = 0
             self.end = len(lent(table.buckets[self.bucket]))
+            prefetch_ahead(table, self.bucket)
         table.cursor_to_slot(self.bucket, self.slot, self.end)
         self.slot += DIRECTORY_SLOT_BYTES
         self.end = table.at_entry
@@ -88,6 +96,30 @@ class Walker:
             if self.kind == KIND_STRING
             else decode_packed(self.kind, self.payload, self.database.state)
         )
+
+
+def prefetch_ahead(table: PackedTable, index: i64) -> None:
+    """Take each of the three buckets after `index` one step further on the path from a bucket to its values."""
+    prefetch_item(table.buckets, index + 3, 2 * BUCKET_TYPICAL_BYTES)
+    arena = table.arena
+    if arena is not None and index + 2 < len(table.buckets):
+        prefetch_values(arena, lent(table.buckets[index + 2]), False)
+        prefetch_values(arena, lent(table.buckets[index + 1]), True)
+
+
+def prefetch_values(arena: Arena, bucket: bytes, is_located: bool) -> None:
+    """Prefetch the locations of a bucket's values in the arena or, once those have arrived, the values."""
+    slot: i64 = 0
+    end: i64 = len(bucket)
+    while slot < end:
+        entry: i64 = end - entry_bytes(bucket, slot)
+        if bucket[entry + 1] & META_ARENA:
+            if is_located:
+                arena.prefetch_value(reference_before(bucket, end))
+            else:
+                arena.prefetch_location(reference_before(bucket, end))
+        end = entry
+        slot += DIRECTORY_SLOT_BYTES
 
 
 def load_entry(database: Database, key: bytes, value: bytes | Value, expire_ms: i64, access: i64) -> bool:

@@ -31,7 +31,7 @@ from gossamer.datatypes import listpack
 from gossamer.datatypes.back_lengths import is_ambiguous
 from gossamer.datatypes.field_expiry import NEVER_EXPIRES, earliest_expire_ms
 from gossamer.datatypes.hashes import Hash
-from gossamer.datatypes.packed_table import PackedTable, all_items, by_bucket, items_in
+from gossamer.datatypes.packed_table import PackedTable, all_items, by_bucket
 from gossamer.datatypes.value import Value
 from gossamer.rdb.format import (
     TYPE_HASH,
@@ -51,6 +51,7 @@ from gossamer.rdb.format import (
     VERSION_WITH_LISTPACKS,
     VERSION_WITH_TEMPLATES,
 )
+from gossamer.rdb.hashtables import write_table
 from gossamer.rdb.input import Input
 from gossamer.rdb.legacy import ziplist_entries, zipmap_entries
 from gossamer.rdb.output import Output
@@ -206,17 +207,8 @@ def write_hash(output: Output, value: Hash) -> None:
         return
     if table.expires_count > 0:
         _write_expiring(output, table)
-        return
-    output.length(table.count)
-    buckets: i64 = len(table.buckets)
-    index: i64 = 0
-    while index < buckets:
-        flat: list[bytes] = []
-        items_in(table, index, flat)
-        for element in flat:
-            output.string(element)
-        output.flush_if_large()
-        index += 1
+    else:
+        write_table(output, table, True)
 
 
 def _write_expiring(output: Output, table: PackedTable) -> None:

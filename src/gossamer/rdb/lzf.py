@@ -14,15 +14,16 @@ that equal strings give equal DUMP payloads.
 
 from typing import Final, final
 
-from librt.strings import BytesWriter, read_i32_be
+from librt.strings import BytesWriter, read_i32_be, read_i64_be
 from librt.vecs import vec
 from mypy_extensions import i32, i64, u8
 
 from gossamer.base.errors import CorruptError
-from gossamer.base.intrinsics import common_length, repeat_span, write_number, write_span
+from gossamer.base.intrinsics import common_length, load, repeat_span, write_number, write_span
 
 _HASH_SLOTS: Final = 65536
 _MAX_LITERAL: Final = 32
+_SHORT_LITERAL: Final = 4  # a run up to this length and the match after it are written as one number
 _MAX_DISTANCE: Final = 8192
 _MAX_MATCH: Final = 264
 _MAX_RATIO: Final = 88
@@ -91,70 +92,79 @@ class Compressor:
         self.table: vec[i32] = vec[i32]()
         self.base: i64 = _STAMP_LIMIT  # so that the first input makes the table
 
-    def compress(self, data: bytes) -> bytes | None:
-        """The compressed form, at least four bytes shorter than `data`; None when there is none."""
-        size: i64 = len(data)
+    def compress(self, data: bytes, start: i64, end: i64) -> bytes | None:
+        """The compressed form of a range, at least four bytes shorter than the range; None when there is none."""
+        size = end - start
         room = size - 4
-        if room <= 0:
-            return None
-        if size >= _STAMP_LIMIT - 1:
+        if room <= 0 or size >= _STAMP_LIMIT - 1:
             return None
         if self.base + size >= _STAMP_LIMIT:
             self.table = vec[i32]([0] * _HASH_SLOTS)
             self.base = 1
-        base = self.base
-        self.base = base + size
+        base = self.base - start
+        self.base += size
         table = self.table
+        assert len(table) == _HASH_SLOTS  # lets the C compiler drop the check of each index
         writer = _writer_for(size >> 1)
-        position: i64 = 0
-        last = size - 2
-        triple: i64 = i64(data[0]) << 8 | i64(data[1])  # the latest bytes, big-endian
-        literal: i64 = 0  # where the current run of literals begins
+        last = end - 2
+        position = start + 1  # no match refers to the first byte, so the table has only later positions
+        literal = start  # where the current run of literals begins
+        window: i64 = 0  # the bytes from `position` on, the first one highest: one load serves six positions
+        window_end: i64 = 0
         while position < last:
-            stop = min(literal + _MAX_LITERAL, last)
-            reference: i64 = 0
-            while position < stop:
-                triple = (triple & 0xFFFF) << 8 | i64(data[position + 2])
-                slot = _slot_of(triple)
-                reference = i64(table[slot]) - base
-                table[slot] = i32(base + position)
-                if reference > 0 and position - reference <= _MAX_DISTANCE:
-                    if i64(read_i32_be(data, reference)) >> 8 & 0xFFFFFF == triple:
-                        break
+            if position >= window_end:
+                if position + 8 <= end:
+                    window = read_i64_be(data, position)
+                    window_end = position + 6
+                else:
+                    window = i64(read_i32_be(data, position - 1)) << 40
+            triple = window >> 40 & 0xFFFFFF
+            window <<= 8
+            slot = _slot_of(triple)
+            reference = i64(table[slot]) - base
+            table[slot] = i32(base + position)
+            if (
+                reference <= start
+                or i64(read_i32_be(data, reference - 1)) & 0xFFFFFF != triple
+                or position - reference > _MAX_DISTANCE
+            ):
                 position += 1
-            run = position - literal
-            if position == last and run < _MAX_LITERAL:
-                break
-            if run > 0:
-                writer.append(u8(run - 1))
-                write_span(writer, data, literal, position)
-            literal = position
-            if i64(len(writer)) + (i64(4) if position < stop else i64(0)) >= room:
-                return None
-            if position == stop:
                 continue
+            window_end = 0
+            code = 1 + common_length(data, reference + 3, position + 3, _most_matched(end - position) - 3)
             distance = position - reference - 1
-            code = 1 + common_length(data, reference + 3, position + 3, _most_matched(size - position) - 3)
-            if code < 7:
-                write_number(writer, 2, (distance >> 8) + (code << 5) | (distance & 0xFF) << 8)
-            else:
-                write_number(writer, 3, (distance >> 8) + 224 | (code - 7) << 8 | (distance & 0xFF) << 16)
+            width: i64 = 2
+            word = (distance >> 8) + (code << 5) | (distance & 0xFF) << 8
+            if code >= 7:
+                width = 3
+                word = (distance >> 8) + 224 | (code - 7) << 8 | (distance & 0xFF) << 16
+            run = position - literal
+            if run > _SHORT_LITERAL:
+                _write_literals(writer, data, literal, position)
+            elif run > 0:
+                word = (word << 8 * run | load(data, literal, run)) << 8 | run - 1
+                width += run + 1
+            write_number(writer, width, word)
             position += code + 2
             literal = position
             if position < last:
                 # Only the last two positions of the match are added to the hash table.
                 tail = i64(read_i32_be(data, position - 2))
-                triple = tail & 0xFFFFFF
                 table[_slot_of(tail >> 8 & 0xFFFFFF)] = i32(base + position - 2)
-                table[_slot_of(triple)] = i32(base + position - 1)
-        if i64(len(writer)) + position - literal + 4 > room:
+                table[_slot_of(tail & 0xFFFFFF)] = i32(base + position - 1)
+        run = position - literal
+        if i64(len(writer)) + run + run // _MAX_LITERAL + 4 > room:
             return None
-        while literal < size:
-            stop = min(literal + _MAX_LITERAL, size)
-            writer.append(u8(stop - literal - 1))
-            write_span(writer, data, literal, stop)
-            literal = stop
+        _write_literals(writer, data, literal, end)
         return writer.getvalue()
+
+
+def _write_literals(writer: BytesWriter, data: bytes, start: i64, end: i64) -> None:
+    while start < end:
+        stop = min(start + _MAX_LITERAL, end)
+        writer.append(u8((stop - start - 1) & 0xFF))
+        write_span(writer, data, start, stop)
+        start = stop
 
 
 def _slot_of(triple: i64) -> i64:

@@ -17,6 +17,7 @@ from librt.strings import (
 )
 from mypy_extensions import i16, i32, i64, u8
 
+from gossamer.base.intrinsics import write_span
 from gossamer.datatypes.back_lengths import LONG, SHORT, in_form, is_ambiguous
 from gossamer.rdb.format import COMPRESS_MIN_BYTES, VERSION_DEFAULT
 from gossamer.rdb.lzf import Compressor
@@ -125,33 +126,32 @@ class Output:
 
     def string(self, data: bytes) -> None:
         """A string in its shortest usual form, as Redis chooses it."""
-        size: i64 = len(data)
-        if size < 12:
-            if size > 0 and self._integer(data, size):
-                return
-            writer = self.writer
-            writer.append(u8(size))
-            writer.write(data)
-            return
+        self.span(data, 0, len(data))
+
+    def span(self, data: bytes, start: i64, end: i64) -> None:
+        """string() of a range, without a copy."""
+        size = end - start
         if size >= COMPRESS_MIN_BYTES:
             compressor = self.compressor
             if compressor is not None:
-                compressed = compressor.compress(data)
+                compressed = compressor.compress(data, start, end)
                 if compressed is not None:
                     self.writer.append(u8(0xC3))
                     self.length(len(compressed))
                     self.length(size)
                     self.writer.write(compressed)
                     return
+        elif 0 < size < 12 and self._integer(data, start, end):
+            return
         self.length(size)
-        self.writer.write(data)
+        write_span(self.writer, data, start, end)
 
-    def _integer(self, data: bytes, size: i64) -> bool:
-        """Write `data` as a 32-bit integer if it is the canonical text of one."""
-        position: i64 = 0
-        negative = data[0] == 45
+    def _integer(self, data: bytes, position: i64, end: i64) -> bool:
+        """Write a range as a 32-bit integer if it is the canonical text of one."""
+        size = end - position
+        negative = data[position] == 45
         if negative:
-            position = 1
+            position += 1
             if size == 1:
                 return False
         first: i64 = data[position]
@@ -159,7 +159,7 @@ class Output:
             if first != 48 or size != 1:
                 return False
         value: i64 = 0
-        while position < size:
+        while position < end:
             digit: i64 = i64(data[position]) - 48
             if digit < 0 or digit > 9:
                 return False

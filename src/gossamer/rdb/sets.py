@@ -14,10 +14,11 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
 from gossamer.base.digests import Digest
+from gossamer.base.intrinsics import list_with_room, push
 from gossamer.base.limits import Limits
 from gossamer.datatypes import intset
 from gossamer.datatypes.back_lengths import is_ambiguous
-from gossamer.datatypes.packed_table import by_bucket, keys_in
+from gossamer.datatypes.packed_table import by_bucket, fill_empty
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.value import Value
 from gossamer.rdb.expiring_sets import is_expiring_set, read_expiring_set, skip_expiring_set
@@ -30,6 +31,7 @@ from gossamer.rdb.format import (
     VERSION_WITH_MEMBER_EXPIRY,
     VERSION_WITH_SET_LISTPACK,
 )
+from gossamer.rdb.hashtables import write_table
 from gossamer.rdb.input import Input
 from gossamer.rdb.output import Output
 from gossamer.rdb.plain import write_plain
@@ -37,6 +39,8 @@ from gossamer.rdb.sanitize import checked_count
 from gossamer.rdb.value_type import Form, ValueType, in_batches
 
 _DUPLICATE: Final = "Set has a member twice"
+# Up to this many members are read first and stored in one step, which is faster but holds them twice meanwhile.
+_AT_ONCE_MAX: Final = 16384
 
 
 def read_set(source: Input, value_type: i64, limits: Limits) -> Set:
@@ -61,21 +65,29 @@ def read_set(source: Input, value_type: i64, limits: Limits) -> Set:
 def _read_plain(source: Input, limits: Limits) -> Set:
     count = source.count(1)
     if count <= limits.set_max_intset_entries or count <= limits.set_max_listpack_entries:
-        members: list[bytes] = []
-        while len(members) < count:
-            members.append(source.string())
-        value = Set.from_members(members, limits)
+        value = Set.from_members(_read_members(source, count), limits)
         if value.length() != count:
             raise source.fail(_DUPLICATE)
         return value
     value = Set(limits)
     table = value.become_large()
+    if count <= _AT_ONCE_MAX:
+        if not fill_empty(table, _read_members(source, count), b""):
+            raise source.fail(_DUPLICATE)
+        return value
     table.reserve(source.preallocation_count(count))
     while count > 0:
         if not table.put(source.string(), b""):
             raise source.fail(_DUPLICATE)
         count -= 1
     return value
+
+
+def _read_members(source: Input, count: i64) -> list[bytes]:
+    members = list_with_room(source.preallocation_count(count))
+    for _ in range(count):
+        push(members, source.string())
+    return members
 
 
 def set_type(value: Set, version: i64) -> i64:
@@ -110,16 +122,7 @@ def write_set(output: Output, value: Set) -> None:
         else:
             write_set_listpack(output, value.data)
         return
-    output.length(table.count)
-    buckets: i64 = len(table.buckets)
-    index: i64 = 0
-    while index < buckets:
-        members: list[bytes] = []
-        keys_in(table, index, members)
-        for member in members:
-            output.string(member)
-        output.flush_if_large()
-        index += 1
+    write_table(output, table, False)
 
 
 @final

@@ -11,14 +11,18 @@ A score as text is a byte with its length and the digits, or one byte alone: 253
 from collections.abc import Iterable, Iterator
 from typing import Final, cast, final
 
+from librt.strings import read_i64_le
+from librt.vecs import vec
 from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
 from gossamer.base.digests import Digest
+from gossamer.base.intrinsics import lent
 from gossamer.base.limits import Limits
 from gossamer.base.numbers import NotANumber, format_double_17, format_double_shortest, parse_double
 from gossamer.datatypes import listpack
 from gossamer.datatypes.back_lengths import is_ambiguous
+from gossamer.datatypes.score_index import MAX_CHUNK_ENTRIES, entry_end, member_start
 from gossamer.datatypes.value import Value
 from gossamer.datatypes.zsets import ZSet
 from gossamer.rdb.format import (
@@ -146,20 +150,34 @@ def write_zset(output: Output, value: ZSet) -> None:
     if value.table is None and not value.compact:
         write_zset_listpack(output, value.pairs)
         return
-    rest: i64 = value.length()
-    output.length(rest)
-    while rest > 0:
-        size: i64 = _WRITE_CHUNK if rest > _WRITE_CHUNK else rest
-        members: list[bytes] = []
-        scores: list[float] = []
-        value.collect(rest - size, size, members, scores)
-        index: i64 = size - 1
-        while index >= 0:
+    output.length(value.length())
+    if value.table is None:
+        members, scores = value.entries()
+        for index in range(i64(len(members)) - 1, -1, -1):
             output.string(members[index])
             output.double(scores[index])
-            index -= 1
-        output.flush_if_large()
-        rest -= size
+        return
+    starts = vec[i64]([0] * MAX_CHUNK_ENTRIES)
+    for page in reversed(value.index.pages):
+        for at in range(i64(len(page.chunks)) - 1, -1, -1):
+            _write_chunk(output, lent(page.chunks[at]), starts)
+            output.flush_if_large()
+
+
+def _write_chunk(output: Output, chunk: bytes, starts: vec[i64]) -> None:
+    """Write a chunk of datatypes/score_index.py from its last entry. `starts` is scratch space."""
+    count: i64 = 0
+    end: i64 = 0
+    while end < len(chunk):
+        starts[count] = end
+        end = entry_end(chunk, end)
+        count += 1
+    while count > 0:
+        count -= 1
+        start = starts[count]
+        output.span(chunk, member_start(chunk, start), end)
+        output.int64(read_i64_le(chunk, start))  # the bits of the score
+        end = start
 
 
 def _scored_members(value: ZSet) -> Iterator[tuple[bytes, float]]:
