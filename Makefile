@@ -253,7 +253,7 @@ kubernetes: setup $(STAMPS)/test-tools ## the image and the chart on three real 
 ##@ Benchmarks
 .PHONY: bench bench-browse bench-modules bench-embedded kit failovers reshards moves cluster-costs cluster-figures scaling slopes
 
-bench: setup $(STAMPS)/test-tools ## speed, memory and recovery times beside Redis and Valkey, about 45 minutes; ARGS="--rows sessions" narrows it
+bench: setup $(STAMPS)/test-tools ## speed, memory, restart and recovery times beside Redis and Valkey, about 45 minutes; ARGS="--rows sessions" narrows it
 	@if command -v micromamba >/dev/null; then tools/install-peers etcd; fi
 	@PYTHONPATH=tests $(BIN)/python -m bench $(ARGS)
 

@@ -17,6 +17,7 @@ from bench import (
     recovery,
     replication,
     report,
+    restarts,
     singles,
     speed,
     stalls,
@@ -25,7 +26,7 @@ from bench.commands import part as command_part
 from bench.loads import FURTHER_LOADS, LOADS
 from bench.machine import SUBJECT, chosen_commands
 
-USUAL_PARTS = ("production", "footprint", "quorum", "group", "recovery")
+USUAL_PARTS = ("production", "footprint", "restarts", "quorum", "group", "recovery")
 PARTS = (
     *USUAL_PARTS,
     "commands",
@@ -85,7 +86,7 @@ def arguments() -> argparse.Namespace:
     chosen.pairs = chosen.pairs or 5
     unknown = [part for part in chosen.only if part not in PARTS]
     unknown += [name for name in chosen.tests if name not in {test.name.lower() for test in speed.TESTS}]
-    rows = (*LOADS, *FURTHER_LOADS, *footprint.SHAPES, *command_part.CASES)
+    rows = (*LOADS, *FURTHER_LOADS, *footprint.SHAPES, *restarts.DATA_SETS, *command_part.CASES)
     unknown += [word for word in chosen.rows if not named([word], rows)]
     if unknown:
         parser.error(f"unknown: {', '.join(unknown)}")
@@ -112,6 +113,8 @@ def main() -> None:
         missed += run_production(chosen, commands, output)
     if "footprint" in chosen.only:
         missed += run_footprint(chosen, commands, output)
+    if "restarts" in chosen.only:
+        restarts.run(named(chosen.rows, restarts.DATA_SETS), commands, chosen.quick, output)
     if "quorum" in chosen.only and not chosen.rows:
         missed += run_quorum(chosen, commands, output)
     if "group" in chosen.only and not chosen.rows:
