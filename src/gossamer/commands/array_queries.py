@@ -281,8 +281,13 @@ def short_number(text: bytes) -> i64:
     if size > 8:
         return -1
     if size < 4:
-        is_integer, number = parse_int64(text)
-        return number if is_integer and number >= 0 else i64(-1)
+        number: i64 = 0
+        for at in range(size):
+            digit: i64 = i64(text[at]) - 48
+            if not 0 <= digit <= 9:
+                return -1
+            number = number * 10 + digit
+        return number if size == 1 or (size > 1 and text[0] != 48) else i64(-1)
     # The first and the last four digits, which may overlap, one in each byte.
     head: i64 = i64(read_i32_le(text, 0)) ^ 0x30303030
     tail: i64 = i64(read_i32_le(text, size - 4)) ^ 0x30303030

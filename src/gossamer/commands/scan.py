@@ -189,17 +189,18 @@ def scan(session: Session, argv: list[bytes]) -> None:
 def matching_keys(db: Database, names: list[bytes], options: ScanOptions, compat: Compat) -> list[bytes]:
     """The keys among `names` that a scan with these options shows."""
     type_name = options.type_name
-    if len(type_name) == 0 and not db.may_have_expired_keys():
+    has_type = len(type_name) > 0
+    checks_expiry = db.may_have_expired_keys()
+    if not has_type and not checks_expiry:
         shown = db.shown(names)
         return shown if options.pattern is None else [name for name in shown if options.accepts(name)]
+    checks_type_first = has_type and (compat.scan_filters_type_first or not checks_expiry)
     live = list_with_room(len(names))
     for name in db.shown(names):
-        if not options.accepts(name):
-            continue
-        if type_name and compat.scan_filters_type_first and not db.is_of_type(name, type_name):
+        if not options.accepts(name) or (checks_type_first and not db.is_of_type(name, type_name)):
             continue
         # Looking up a key removes it when it has expired.
-        if db.find(name) and (not type_name or db.found_type_name(name) == type_name):
+        if not checks_expiry or (db.find(name) and (not has_type or db.found_type_name(name) == type_name)):
             live.append(name)
     return live
 
