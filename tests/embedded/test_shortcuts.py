@@ -31,6 +31,11 @@ OPTIONS = [
     {"single_connection_client": True},
     {"max_connections": 1 << 20},
 ]
+WITHOUT_MAINTENANCE = {}  # on a unix socket, redis-py 7 cannot connect in RESP3 with them
+if redis.VERSION[0] == 7:
+    from redis.maint_notifications import MaintNotificationsConfig
+
+    WITHOUT_MAINTENANCE["maint_notifications_config"] = MaintNotificationsConfig(enabled=False)
 LARGE = b"x\r\n" * 100_000
 CALLS = [
     lambda db: db.flushall(),
@@ -109,7 +114,7 @@ def test_replies_and_errors_are_those_of_a_plain_client(store, options, protocol
     async def scenario(**given):
         with gossamer.open(store, **given) as ours:
             given["unix_socket_path"] = ours.socket_path
-            with redis.Redis(**given) as plain:
+            with redis.Redis(**given, **WITHOUT_MAINTENANCE) as plain:
                 assert await outcomes(ours) == await outcomes(plain)
         expected = await outcomes(redis.asyncio.Redis(**given))
         async with gossamer.open_async(store, **options, **protocol) as ours:
@@ -142,7 +147,9 @@ def test_an_interrupt_anywhere_neither_repeats_a_command_nor_misdirects_its_repl
         try:
             sys.setprofile(interrupt)
             assert db.execute_command("EVAL", script, 1, f"n{stop}") == 1
-            break
+            sys.setprofile(None)
+            if next(places) <= stop:  # otherwise the library has swallowed the exception
+                break
         except kind:
             pass
         finally:

@@ -286,6 +286,10 @@ def prepare(opener: Opener, kind: Any, connection_class: type, options: dict[str
     opener.prepare({name: value for name, value in options.items() if name not in of_client})
     # No retries: a command that was cut off by a crash may have been applied.
     arguments = {"retry": None, "socket_timeout": None, "password": options.get("requirepass")}
+    if "maint_notifications_config" in of_client:  # redis-py 7 fails to enable them on a unix socket
+        from redis.maint_notifications import MaintNotificationsConfig
+
+        arguments["maint_notifications_config"] = MaintNotificationsConfig(enabled=False)
     arguments.update({name: value for name, value in options.items() if name in of_client})
     draft = kind(
         **{**arguments, "single_connection_client": False}, unix_socket_path=opener.directory.socket_path
