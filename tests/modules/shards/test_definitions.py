@@ -122,6 +122,40 @@ def test_the_index_of_a_single_shard_becomes_the_clusters_and_a_newcomer_cannot_
         assert has_changes(new) and not file_of(only).exists() and not file_of(new).exists()
 
 
+def test_shards_that_come_with_their_own_words_keep_them_all():
+    with cluster_of() as cluster:
+        foreign = add_node(cluster, builtin_modules=False)
+        for node, word in zip(cluster.nodes, ("one", "two", "three"), strict=False):
+            assert call(node, "FT.DICTADD words shared", word) == 2
+        foreign.kill()
+        for node in cluster.nodes[:3]:
+            node.execute("CLUSTER", "FORGET", foreign.node_id)
+        cluster.clock.shift(5)
+        words = [b"one", b"shared", b"three", b"two"]
+        assert [call(node, "FT.DICTDUMP words") for node in cluster.nodes[:3]] == [words] * 3
+        call(cluster.nodes[0], "FT.DICTDEL words one")
+        cluster.clock.shift(2)
+        assert [call(node, "FT.DICTDUMP words") for node in cluster.nodes[:3]] == [words[1:]] * 3
+
+
+def test_snapshots_bring_back_a_dropped_index_only_without_the_files_of_definitions():
+    with cluster_of(2) as cluster:
+        call(cluster.nodes[0], CREATE)
+        for node in cluster.nodes:
+            call(node, "SAVE")
+        call(cluster.nodes[0], "FT.DROPINDEX i")
+        for removes_files in (False, True):
+            for node in cluster.nodes:
+                node.kill()
+                if removes_files:
+                    file_of(node).unlink()
+            for node in cluster.nodes:
+                node.restart()
+            cluster.clock.shift(5)
+            assert [indexes(node) for node in cluster.nodes] == [[b"i"] * removes_files] * 2
+            assert removes_files or "which the cluster has dropped" in "".join(cluster.nodes[0].log)
+
+
 def test_a_failover_that_loses_the_write_keeps_the_index():
     with cluster_of(replicas=1) as cluster:
         fill(cluster)

@@ -22,6 +22,7 @@ from gossamer.modules.shards.service import Shards
 INDEX: Final = b"index "
 ALIAS: Final = b"alias "
 DICTIONARY: Final = b"dictionary "
+ADOPTED_VERSIONS_END: Final = 1_000_000  # a command's version is a Unix time in milliseconds
 
 Commands = list[list[bytes]]
 
@@ -121,10 +122,15 @@ def _is_same(name: bytes, local: bytes, wanted: bytes) -> bool:
 
 
 def _differences(shards: Shards) -> tuple[dict[bytes, bytes], dict[bytes, bytes]]:
-    """The local contents that have no entry, and the entries' contents that differ from the local ones."""
+    """The contents to adopt, and the entries' contents that differ from the local ones."""
     local = index_contents(shards.client) | dictionary_contents(shards.client, None)
     entries = shards.definitions.entries
     unknown = {name: content for name, content in local.items() if name not in entries}
+    for name, content in local.items():  # each shard may have come with its own words
+        if name.startswith(DICTIONARY) and name in entries and entries[name][0] < ADOPTED_VERSIONS_END:
+            words = sorted({*decode(content), *decode(entries[name][1])})
+            if encode(words) != entries[name][1]:
+                unknown[name] = encode(words)
     return unknown, {
         name: content
         for name, (_, content) in entries.items()
@@ -145,7 +151,8 @@ def apply(shards: Shards, skips_scan: bool) -> dict[bytes, bytes]:
     applied.problems = {}
     if unknown and may_write and network.refusal(False) is None:  # not a primary that is about to be demoted
         _adopt(shards, unknown)
-        unknown = {}
+        unknown, wanted = _differences(shards)
+    wanted = {name: content for name, content in wanted.items() if name not in unknown}
     if wanted and may_write:
         problems = _change(shards, wanted, skips_scan)
         wanted = _differences(shards)[1]
@@ -172,7 +179,11 @@ def _adopt(shards: Shards, contents: dict[bytes, bytes]) -> None:
             for each in (INDEX + name, *(ALIAS + alias for alias in index.schema.aliases)):
                 contents.pop(each, None)
             shards.execute(drop_command(index))
-    shards.store({name: (2 if has_slots else 1, content) for name, content in contents.items()})
+    entries = shards.definitions.entries
+    first = 2 if has_slots else 1
+    shards.store(
+        {name: (entries[name][0] + 1 if name in entries else first, each) for name, each in contents.items()}
+    )
 
 
 def _change(shards: Shards, wanted: dict[bytes, bytes], skips_scan: bool) -> dict[bytes, bytes]:
@@ -192,6 +203,8 @@ def _change(shards: Shards, wanted: dict[bytes, bytes], skips_scan: bool) -> dic
         try:
             for argv in commands:
                 shards.execute(argv)
+            if value is None and commands:
+                shards.engine.backends.log.notice(f"Removed {name!r}, which the cluster has dropped.")
         except CommandError as error:
             problems[name] = error.message
     return problems

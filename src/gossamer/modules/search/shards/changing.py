@@ -42,14 +42,16 @@ def define(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) 
     elif shards.is_sharded() and not client.deny_blocking:
         shards.tasks.start(client, argv, _locked(shards, partial(_define, shards, client, argv, handler)))
     else:
-        if handler is management.create and shards.network.has_foreign_node():
+        # Unless they are sent on at once, changes on two shards would replace each other.
+        is_shared = len(shards.definitions.entries) > 0 and handler is not management.drop
+        if (is_shared or handler is management.create) and shards.network.has_foreign_node():
             require_all_slots(client, argv[0].upper())
         _change(shards, client, argv, handler)
 
 
 def _change(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) -> Entries:
     """Run a command on this node, and record what it has changed."""
-    if len(shards.network.primaries()) > 1:
+    if shards.is_sharded() or (shards.definitions.entries and len(shards.network.primaries()) > 1):
         apply(shards, False)
         is_dictionary = handler in (dictionaries.dictadd, dictionaries.dictdel)
         contents = partial(dictionary_contents, names=argv[1:2]) if is_dictionary else index_contents
