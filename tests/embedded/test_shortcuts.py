@@ -31,11 +31,6 @@ OPTIONS = [
     {"single_connection_client": True},
     {"max_connections": 1 << 20},
 ]
-WITHOUT_MAINTENANCE = {}  # on a unix socket, redis-py 7 cannot connect in RESP3 with them
-if redis.VERSION[0] == 7:
-    from redis.maint_notifications import MaintNotificationsConfig
-
-    WITHOUT_MAINTENANCE["maint_notifications_config"] = MaintNotificationsConfig(enabled=False)
 LARGE = b"x\r\n" * 100_000
 CALLS = [
     lambda db: db.flushall(),
@@ -110,11 +105,15 @@ async def outcomes(client):
 
 @pytest.mark.parametrize("protocol", PROTOCOLS, ids=str)
 @pytest.mark.parametrize("options", OPTIONS, ids=str)
-def test_replies_and_errors_are_those_of_a_plain_client(store, options, protocol):
+def test_replies_and_errors_are_those_of_a_plain_client(store, options, protocol, monkeypatch):
+    if redis.VERSION[0] == 7:  # which otherwise cannot connect to a unix socket in RESP3
+        name = "activate_maint_notifications_handling_if_enabled"
+        monkeypatch.setattr(redis.UnixDomainSocketConnection, name, lambda *_, **__: None)
+
     async def scenario(**given):
         with gossamer.open(store, **given) as ours:
             given["unix_socket_path"] = ours.socket_path
-            with redis.Redis(**given, **WITHOUT_MAINTENANCE) as plain:
+            with redis.Redis(**given) as plain:
                 assert await outcomes(ours) == await outcomes(plain)
         expected = await outcomes(redis.asyncio.Redis(**given))
         async with gossamer.open_async(store, **options, **protocol) as ours:

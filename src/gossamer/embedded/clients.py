@@ -85,6 +85,9 @@ class EmbeddedConnection(QuickConnection):
         sock.settimeout(self.socket_timeout)
         return sock
 
+    def activate_maint_notifications_handling_if_enabled(self, check_health: bool = True) -> None:
+        """There are none. In RESP3, redis-py 7 would raise ValueError, because a unix socket has no host."""
+
     def explain(self, error: RedisConnectionError) -> None:
         self.diagnosis.explain(error, bool(self.password or self.credential_provider))
 
@@ -286,10 +289,6 @@ def prepare(opener: Opener, kind: Any, connection_class: type, options: dict[str
     opener.prepare({name: value for name, value in options.items() if name not in of_client})
     # No retries: a command that was cut off by a crash may have been applied.
     arguments = {"retry": None, "socket_timeout": None, "password": options.get("requirepass")}
-    if "maint_notifications_config" in of_client:  # redis-py 7 fails to enable them on a unix socket
-        from redis.maint_notifications import MaintNotificationsConfig
-
-        arguments["maint_notifications_config"] = MaintNotificationsConfig(enabled=False)
     arguments.update({name: value for name, value in options.items() if name in of_client})
     draft = kind(
         **{**arguments, "single_connection_client": False}, unix_socket_path=opener.directory.socket_path
