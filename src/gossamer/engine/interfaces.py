@@ -217,6 +217,10 @@ class ShardBackend:
         """Whether this is the internal client that does this node's part of such commands."""
         return False
 
+    def includes_all_nodes(self) -> bool:
+        """Whether every node of the cluster takes part, which Redis, Valkey and older releases do not."""
+        return False
+
     def resume(self, client: Client, argv: list[bytes]) -> bool:
         """Continue a command that was waiting for other nodes. False if the request is a new one."""
         return False

@@ -451,6 +451,9 @@ def module_sections(engine: Engine, words: list[bytes]) -> list[bytes]:
         "search_number_of_indexes": 0,
         "search_aux_types": len(modules.aux()) + len(modules.opaque_aux),
     }
+    shards = engine.backends.shards
+    if shards is not None:
+        fields["search_across_shards"] = int(shards.includes_all_nodes())
     for state in modules.current():
         fields.update(state.info())
     sections: dict[bytes, bytes] = {}

@@ -129,6 +129,9 @@ class Shards(ShardBackend):
     def is_own(self, client: Client) -> bool:
         return client is self.client
 
+    def includes_all_nodes(self) -> bool:
+        return not self.network.has_foreign_node()
+
     def resume(self, client: Client, argv: list[bytes]) -> bool:
         return self.tasks.resume(client, argv)
 
