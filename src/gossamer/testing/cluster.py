@@ -43,9 +43,14 @@ class ClusterNode(Node):
     def keep_only(self, slots: range) -> None:
         """Delete the keys outside `slots`. Needed because every node has loaded all of `data`."""
         instance = self.running()
+        keyspace, cluster = instance.server.engine.keyspace, instance.server.cluster
         for key in instance.execute([b"KEYS", b"*"]):
             if key_slot(key) not in slots:
-                instance.server.engine.keyspace.databases[0].delete(key)
+                keyspace.databases[0].delete(key)
+        keyspace.modules.reloaded(0)
+        # A node that starts with keys of other shards marks their slots as importing.
+        for slot in list(cluster.state.importing) if cluster is not None else ():
+            instance.execute([b"CLUSTER", b"SETSLOT", b"%d" % slot, b"STABLE"])
 
     @property
     def is_ok(self) -> bool:

@@ -129,6 +129,7 @@ class Instance:
             engine.execute(client, argv)
             if is_alone:
                 engine.end_iteration()
+                self.wait_for_shards(client)
             if client.paused and engine.forwarding.is_on:
                 raise ConnectionResetError(
                     errno.ECONNRESET, "the member holds this command back: it has not run"
@@ -152,6 +153,19 @@ class Instance:
         if isinstance(reply, ErrorReply):
             raise CommandError(reply.message)
         return reply
+
+    def wait_for_shards(self, client: Client) -> None:
+        """Let all servers run, this one included, until the client's command has the other shards' answers."""
+        cluster = self.server.cluster if isinstance(self.server, Server) else None
+        waiting = cluster.shards.tasks.by_client if cluster is not None and cluster.shards is not None else {}
+        if client in waiting:
+            if self.is_paused:
+                raise TimeoutError("this command needs the other shards, so the node must not be paused")
+            was_executing, self.is_executing = self.is_executing, False
+            try:
+                self.runtime.wait_for(lambda: client not in waiting, FIXED_TIMEOUTS_S, "the other shards")
+            finally:
+                self.is_executing = was_executing
 
     def runs_script(self) -> bool:
         return self.server.engine.scripts.running is not None

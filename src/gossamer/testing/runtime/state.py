@@ -48,6 +48,16 @@ def settings_of(inside: Server) -> dict[bytes, bytes]:
     }
 
 
+def share_definitions(inside: Server) -> None:
+    """Make a cluster node's search indexes and dictionaries those of its cluster, which would else undo a rollback."""
+    shards = inside.cluster.shards if inside.cluster is not None else None
+    if shards is not None and shards.definitions.entries:
+        from gossamer.modules.search.shards.applying import dictionary_contents, index_contents, record
+
+        local = index_contents(shards.client) | dictionary_contents(shards.client, None)
+        record(shards, dict.fromkeys(shards.definitions.entries, b"") | local)
+
+
 def restore(inside: Server, execute: Execute, snapshot: Snapshot) -> None:
     """Restore a snapshot. Replicas and the AOF receive the full data set; clients blocked on a restored key are
     served."""
@@ -65,6 +75,7 @@ def restore(inside: Server, execute: Execute, snapshot: Snapshot) -> None:
         execute("ACL", "SETUSER", name, "reset", *rules.split(b" "))
     replicas, persistence = inside.replication.replicas, inside.persistence
     inside.engine.begin_iteration()
+    replicas.safe_start.decide()  # or a cluster's replica, which has another history now, would take over
     if replicas.stream.backlog is not None:
         replicas.disconnect_replicas()
         replicas.close_stream()
@@ -77,6 +88,7 @@ def restore(inside: Server, execute: Execute, snapshot: Snapshot) -> None:
         pass
     loading.close()
     inside.engine.functions.load_all(loading.target.functions)
+    share_definitions(inside)
     inside.engine.blocking.serve_ready()
     persistence.resume_appending()
     while persistence.rewrites.in_progress():
