@@ -1,25 +1,41 @@
-"""Tools warn before they turn search off."""
+"""Tools warn before they turn search off, and only then."""
 
 import json
 
+import pytest
+
 from support.clusters import ClusterOfProcesses
+from support.data_path import at, do, tool
 from support.manager import run, run_tool
 from support.servers import start_gossamer
 
+PATIENT = ["--cluster-node-timeout", "60000"]  # a node pauses once, to import the search module
+CREATE = "FT.CREATE products SCHEMA t TEXT"
 
-def test_tools_warn_before_an_index_stops_answering(tmp_path, monkeypatch):
+
+@pytest.fixture(autouse=True)
+def journals(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    with ClusterOfProcesses(["gossamer"], shards=2, join=False) as cluster, start_gossamer() as source:
-        old, new, alone = (f"127.0.0.1:{node.port}" for node in (*cluster.nodes, source))
-        with cluster.nodes[0].client() as client, source.client() as other:
+
+
+def alone(kind):
+    """A node that is in no cluster yet. Without its modules, a Gossamer node takes no part in queries, like 0.3."""
+    arguments = ["--builtin-modules", "no"] if kind == "no modules" else []
+    name = "gossamer" if arguments else kind
+    return ClusterOfProcesses([name], shards=1, join=False, arguments=[*PATIENT, *arguments])
+
+
+@pytest.mark.parametrize("kind", ["no modules", pytest.param("redis-server", marks=pytest.mark.peers)])
+def test_tools_warn_before_an_index_stops_answering(kind):
+    with alone("gossamer") as first, alone(kind) as second, start_gossamer() as source:
+        old, new, single = map(at, (first.nodes[0], second.nodes[0], source))
+        with first.nodes[0].client() as client:
             client.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-            for each in (client, other):
-                each.call("FT.CREATE", "products", "SCHEMA", "t", "TEXT")
-            other.call("HSET", "a", "t", "word")
+            do(first.nodes[0], CREATE)
+            do(source, CREATE, "HSET a t word")
             assert "search" not in run(["check", old])[2]
             assert "will turn them off" in run(["add-node", new, old])[2]
-            target = json.loads(run(["info", new, "--json"])[1])["nodes"][0]["id"]
-            reshard = ["reshard", old, "--from", "all", "--to", target, "--slots", "1"]
+            reshard = ["reshard", old, "--from", "all", "--to", second.node_id(0), "--slots", "1"]
             warning = "turns off the search indexes products"
             assert warning in run(["rebalance", old, "--use-empty-masters", "--dry-run"])[2]
             assert warning in run(reshard, "no\n")[2]
@@ -30,5 +46,55 @@ def test_tools_warn_before_an_index_stops_answering(tmp_path, monkeypatch):
         assert (
             "products, which cannot be queried" in json.loads(run(["check", old, "--json"])[1])["warnings"][0]
         )
-        assert "products are not imported" in run(["import", old, "--from", alone, "--copy", "--dry-run"])[2]
-        assert "products will not exist" in "".join(run_tool(["restore", alone, old, "--dry-run"])[1:])
+        assert "products will not exist" in "".join(run_tool(["restore", single, old, "--dry-run"])[1:])
+
+
+def test_indexes_follow_new_shards_and_a_move_without_a_warning():
+    with ClusterOfProcesses(["gossamer"], shards=4, join=False, arguments=PATIENT) as cluster:
+        first, second, *heirs = cluster.nodes
+        do(first, "CLUSTER ADDSLOTSRANGE 0 16383", CREATE, "HSET a t word", "HSET b t word")
+
+        def manages(*words):
+            status, output = tool("cluster", *words)
+            assert status == 0 and "search" not in output, output
+
+        def found(*nodes):
+            return [do(node, "FT.SEARCH products word NOCONTENT") for node in nodes]
+
+        manages("add-node", second, first)
+        manages("reshard", first, "--from", "all", "--to", cluster.node_id(1), "--slots", 4000, "--yes")
+        manages("check", first)
+        assert do(second, "DBSIZE") == 1 and found(first, second) == [[2, b"a", b"b"]] * 2
+        with alone("no modules") as one, alone("no modules") as other:
+            for words in (["add-node", *one.nodes, first], ["move", first, *one.nodes, *other.nodes]):
+                assert "turns off the search indexes products" in tool("cluster", *words, "--dry-run")[1]
+        manages("move", first, *heirs, "--yes")
+        assert found(*heirs) == [[2, b"a", b"b"]] * 2
+
+
+def test_an_import_names_the_indexes_that_the_cluster_lacks():
+    with ClusterOfProcesses(["gossamer"], shards=2, arguments=PATIENT) as cluster, start_gossamer() as source:
+        do(source, CREATE, "FT.CREATE other SCHEMA t TEXT", "HSET a t word", "HSET b t word")
+        do(cluster.nodes[0], CREATE)
+        output = tool("cluster", "import", cluster.nodes[0], "--from", source, "--copy")[1]
+        assert "indexes other are not imported" in output, output
+        assert do(cluster.nodes[1], "FT.SEARCH products word NOCONTENT") == [2, b"a", b"b"]
+
+
+def test_doctor_finds_shards_that_cannot_log_in_to_each_other():
+    with ClusterOfProcesses(["gossamer"], shards=2, arguments=PATIENT) as cluster:
+        finding = "search queries cannot reach the other shards"
+
+        def configure(*settings):
+            for node in cluster.nodes:
+                with node.client() as client:
+                    client.call("AUTH", "secret")
+                    assert not client.call("CONFIG", "SET", *settings).is_error
+            return tool("doctor", f"redis://:secret@{at(cluster.nodes[0])}")[1]
+
+        assert finding not in configure("requirepass", "secret")
+        assert finding not in configure("requirepass", "")
+        do(cluster.nodes[0], CREATE)
+        assert finding in configure("requirepass", "secret")
+        assert finding in configure("masterauth", "wrong")
+        assert finding not in configure("masterauth", "secret")

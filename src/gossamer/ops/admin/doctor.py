@@ -18,7 +18,7 @@ from gossamer.ops.admin.finding import Finding
 from gossamer.ops.admin.host_findings import crowded_primaries, shared_hosts
 from gossamer.ops.admin.powerful_users import powerful_users
 from gossamer.ops.admin.quorum_findings import QUORUM_KINDS, quorum_findings
-from gossamer.ops.admin.replication_login import StaleLogin, stale_logins
+from gossamer.ops.admin.replication_login import StaleLogin, refused_by_shards, stale_logins
 from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, SeveralPrimaries, as_list, parse_nodes
@@ -28,6 +28,7 @@ from gossamer.ops.common.suppress import SuppressIf
 from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.targets import Access, Address, Target, parse_address
 from gossamer.ops.data import mixed_releases
+from gossamer.ops.data.server_info import ACROSS_SHARDS
 from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, SEVERITIES, WARNING, size
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import Reading, Readings, version_of
@@ -84,6 +85,7 @@ class Evidence:
     quorums: dict[str, str] = field(default_factory=dict)  # Sentinel -> its reply about quorum and majority
     open_slots: dict[str, list[int]] = field(default_factory=dict)  # migrating or importing, by address
     stale_logins: list[StaleLogin] = field(default_factory=list)
+    unable_to_search: list[Address] = field(default_factory=list)  # other shards refuse their login
     users: dict[str, list[str]] = field(default_factory=dict)  # ACL LIST by address; empty if it is refused
 
 
@@ -127,6 +129,7 @@ def gather(targets: list[Target], connect: Connect) -> Evidence:
             if before is not None and node.fields and node.at > before.at:
                 written = node.status.offset - before.status.offset
                 evidence.written_bytes[node.address] = max(0.0, written) / (node.at - before.at)
+        indexed: set[Address] = set()
         for address, link in monitor.links.items():
             if link.connection is None:
                 continue
@@ -143,13 +146,26 @@ def gather(targets: list[Target], connect: Connect) -> Evidence:
             evidence.users[str(address)] = []
             with suppress(Refused, Unreachable):  # `differing_users` reports it
                 evidence.users[str(address)] += map(text_of, as_list(server.call("ACL", "LIST")))
+            if str(address) in evidence.open_slots and has_shared_indexes(server):
+                indexed.add(address)
             if is_open(address, link.access, connect):
                 evidence.passwordless.append(str(address))
         for system in monitor.systems:
             evidence.stale_logins += stale_logins(
                 system.kind, system.shards, evidence.settings, system.target.access, connect
             )
+            if indexed.intersection(system.addresses()):
+                evidence.unable_to_search += refused_by_shards(
+                    system.shards, evidence.settings, system.target.access, connect
+                )
         return evidence
+
+
+def has_shared_indexes(server: InspectedServer) -> bool:
+    with suppress(Refused, Unreachable):  # the monitor reports a node that does not answer INFO
+        fields = server.info("modules")
+        return fields.get(ACROSS_SHARDS) == "1" and fields.get("search_number_of_indexes") != "0"
+    return False
 
 
 def open_slots_of(connection: Connection) -> list[int]:
@@ -208,6 +224,14 @@ def examine(evidence: Evidence) -> list[Finding]:
             "`gossamer config set TARGET masterauth ...`",
         )
         for stale in evidence.stale_logins
+    ]  # fmt: skip
+    findings += [
+        Finding(
+            WARNING, "masterauth", str(address), "Its search queries cannot reach the other shards",
+            "A query logs in to every primary with masterauth, which is missing or out of date.",
+            "`gossamer config set TARGET masterauth ...`",
+        )
+        for address in evidence.unable_to_search
     ]  # fmt: skip
     merged: dict[tuple[str, ...], Finding] = {}
     for found in findings:

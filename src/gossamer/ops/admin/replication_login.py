@@ -1,4 +1,4 @@
-"""Finds servers that could not log in to their primary.
+"""Finds servers that could not log in to their primary, or to the other shards for a query.
 
 A replication link outlives a change of password, so a stale `masterauth` shows only at the next disconnection.
 """
@@ -54,6 +54,22 @@ def stale_logins(
             login = replace(access.without_login(), user=user if password else "", password=password)
             if is_refused(other, login, connect):
                 yield StaleLogin(server, other, server == primary)
+
+
+def refused_by_shards(
+    shards: list[Shard], settings: Mapping[str, Mapping[str, str]], access: Access, connect: Connect
+) -> Iterator[Address]:
+    """Yield the nodes whose `masterauth` the next shard's primary refuses, so that their queries fail."""
+    for shard, following in zip(shards, [*shards[1:], *shards[:1]], strict=True):
+        other = following.primary.address
+        for node in shard.nodes() if shard is not following else ():
+            own = settings.get(str(node.address), {})
+            user, password = own.get("masteruser", ""), own.get("masterauth")
+            if password is None or (not user and password == settings.get(str(other), {}).get("requirepass")):
+                continue
+            login = replace(access.without_login(), user=user if password else "", password=password)
+            if is_refused(other, login, connect):
+                yield node.address
 
 
 def is_refused(address: Address, access: Access, connect: Connect) -> bool:

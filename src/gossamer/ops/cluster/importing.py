@@ -152,13 +152,15 @@ class Import:
     def plan(self) -> None:
         if info_of(self.source, "cluster").get("cluster_enabled") == "1":
             raise Stop("[ERR] The source node should not be a cluster node.")
+        names: set[bytes] = set()
         with suppress(Refused):  # the user may lack permission to list the indexes
-            if names := search_indexes_of(self.source):
-                listed = b", ".join(names).decode(errors="replace")
-                warn(
-                    self.session,
-                    f"The search indexes {listed} are not imported, so their queries will miss these keys.",
-                )
+            if names := set(search_indexes_of(self.source)):
+                names -= set(search_indexes_of(self.writing.link(self.writing.owners[0])))
+        if listed := b", ".join(sorted(names)).decode(errors="replace"):
+            warn(
+                self.session,
+                f"The search indexes {listed} are not imported: create them, or use `gossamer restore`.",
+            )
         databases = self.databases() or {0: 0}
         try:
             for db_index in databases:

@@ -22,7 +22,7 @@ from gossamer.ops.cluster.quorum_checks import (
     wait_for_removal,
     wait_for_status,
 )
-from gossamer.ops.cluster.search_warnings import warn_before_new_shard
+from gossamer.ops.cluster.search_warnings import warn_before_joining
 from gossamer.ops.cluster.spread import distribute
 from gossamer.ops.cluster.view import (
     ClusterView,
@@ -65,8 +65,6 @@ def run_add_node(session: Session, as_replica: bool, primary_id: str) -> int:
         others = [member for member in view.members if format_address(member.address) != format_address(new)]
         primary_id = primary_id or str(journaled.get("primary") or "")
         primary = named_primary(session, view, primary_id) if primary_id else None
-        if primary is None and not as_replica:
-            warn_before_new_shard(session, view)
         member = connect_new(session, new)
         with member.connection, stop_on(Refused, Unreachable):
             if primary is None and as_replica:
@@ -74,6 +72,7 @@ def run_add_node(session: Session, as_replica: bool, primary_id: str) -> int:
             if not is_empty(member) and journaled.get("id") != member.node_id:
                 raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
             session.document["node"] = {"id": member.node_id, "address": str(member)}
+            warn_before_joining(session, view, [member], primary is None)
             if primary and mixed_releases.are_incompatible(primary.info("server"), member.info("server")):
                 session.print_error(
                     f"warning: {primary} and {member}: {mixed_releases.REASON} {mixed_releases.REMEDY}"

@@ -26,6 +26,7 @@ from gossamer.ops.cluster.members import confirm_forgotten, connect_new, forget_
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_removal, wait_for_status
+from gossamer.ops.cluster.search_warnings import warn_before_joining
 from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, refuse_rejecting, uninformed_voters
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, serving, settled_view
 from gossamer.ops.common.client import Refused, Unreachable
@@ -109,6 +110,7 @@ def plan(session: Session, view: ClusterView, new: Sequence[Member]) -> list[Sha
     problems = sorted({problem for old in primaries for one in new if (problem := cannot_load(old, one))})
     if problems:
         raise Stop("\n".join(f"[ERR] {problem}" for problem in problems))
+    warn_before_joining(session, view, new, False)
     heirs, attached = choose_roles(new, len(primaries), {})
     shards = []
     for old, heir in zip(primaries, heirs, strict=True):

@@ -1,4 +1,4 @@
-"""Warns of changes that disable search indexes, which work only in a shard that serves all slots."""
+"""Warns of changes that turn search off: queries span shards only if every node of the cluster takes part."""
 
 from __future__ import annotations
 
@@ -6,13 +6,19 @@ from collections.abc import Sequence
 
 from gossamer.base.info import number_in
 from gossamer.ops.cluster.plan import Move
-from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.cluster.view import ClusterView, Member, serving
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.session import Session
-from gossamer.ops.data.server_info import search_indexes_of
+from gossamer.ops.data.server_info import ACROSS_SHARDS, NEEDS_ALL_SLOTS, search_indexes_of
 
-RULE = "search (FT.*) works only in a shard that serves all slots"
+
+def spans_shards(member: Member) -> bool:
+    """Whether a node takes part in queries across shards, and so do all that it knows. True if it does not tell."""
+    try:
+        return member.info("modules").get(ACROSS_SHARDS) == "1"
+    except Refused:  # the user may lack permission for INFO
+        return True
 
 
 def indexes_of(member: Member) -> str:
@@ -29,6 +35,11 @@ def indexes_of(member: Member) -> str:
         return f"{count} search indexes"
 
 
+def local_indexes_of(member: Member) -> str:
+    """Like `indexes_of`, but only if their queries cannot span shards."""
+    return "" if spans_shards(member) else indexes_of(member)
+
+
 def warn(session: Session, text: str) -> None:
     """Print a warning once per run, and add it to the JSON document."""
     warnings = session.document.setdefault("warnings", [])
@@ -41,23 +52,37 @@ def warn(session: Session, text: str) -> None:
 def warn_before_moves(session: Session, view: ClusterView, moves: Sequence[Move]) -> None:
     sources = {move.source for move in moves}
     for member in view.primaries():
-        if member.node_id in sources and member.me.slot_count() == SLOTS and (indexes := indexes_of(member)):
+        if (
+            member.node_id in sources
+            and member.me.slot_count() == SLOTS
+            and (indexes := local_indexes_of(member))
+        ):
             warn(
                 session,
-                f"Moving slots away from {member} turns off {indexes}: {RULE}, and indexes do not move with slots.",
+                f"Moving slots away from {member} turns off {indexes}: {NEEDS_ALL_SLOTS}.",
             )
 
 
-def warn_before_new_shard(session: Session, view: ClusterView) -> None:
-    for member in view.primaries():
-        if member.me.slot_count() == SLOTS and (indexes := indexes_of(member)):
-            warn(session, f"{member} has {indexes}. Giving slots to the new node will turn them off: {RULE}.")
+def warn_before_joining(session: Session, view: ClusterView, new: Sequence[Member], gets_slots: bool) -> None:
+    """Warn if new nodes turn queries off: at once, or, in a cluster of one shard, when they get a part of the slots."""
+    owners = serving(view.members)
+    if not owners or not (len(owners) > 1 or gets_slots):
+        return
+    outsiders = ", ".join(str(member) for member in new if not spans_shards(member))
+    if len(owners) > 1:
+        if outsiders and spans_shards(owners[0]) and (indexes := indexes_of(owners[0])):
+            warn(session, f"Adding {outsiders} turns off {indexes}: {NEEDS_ALL_SLOTS}.")
+    elif indexes := (indexes_of if outsiders else local_indexes_of)(owners[0]):
+        warn(
+            session,
+            f"{owners[0]} has {indexes}. Giving slots to the new node will turn them off: {NEEDS_ALL_SLOTS}.",
+        )
 
 
 def warn_before_assigning(session: Session, member: Member, slot_count: int) -> None:
     """Warn if the member has search indexes and is about to own only `slot_count` of the slots."""
-    if slot_count < SLOTS and (indexes := indexes_of(member)):
-        warn(session, f"{member} has {indexes}, which cannot be queried: {RULE}.")
+    if slot_count < SLOTS and (indexes := local_indexes_of(member)):
+        warn(session, f"{member} has {indexes}, which cannot be queried: {NEEDS_ALL_SLOTS}.")
 
 
 def warn_of_unusable_indexes(session: Session, view: ClusterView) -> None:

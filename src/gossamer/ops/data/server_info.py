@@ -5,11 +5,20 @@ Invariant: an error reply is never mistaken for "there are none".
 
 from __future__ import annotations
 
+from typing import Final
+
 from gossamer.base.info import databases_in, info_fields, key_count, number_in, subfields
 from gossamer.ops.common.client import Refused, pairs, text_of
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.replication import ReplicationStatus, ServerInfo
 from gossamer.ops.data.dataset import DataError
+
+# A field of INFO modules. 0: another node of the cluster takes no part in queries across shards. Absent: this one.
+ACROSS_SHARDS: Final = "search_across_shards"
+NEEDS_ALL_SLOTS: Final = (
+    "in a cluster with Redis, Valkey or Gossamer 0.3 nodes, "
+    "search (FT.*) works only in a shard that serves all slots"
+)
 
 
 def info_of(server: ServerInfo, *section: str) -> dict[str, str]:
@@ -105,6 +114,11 @@ def search_indexes_of(server: ServerInfo) -> list[bytes]:
         if is_unknown(error) or "name=search" not in info_text(server, "modules"):
             return []
         raise
+
+
+def shares_definitions(server: ServerInfo) -> bool:
+    """Whether this is a node of a cluster whose queries span the shards, and whose definitions reach all of them."""
+    return info_of(server, "modules").get(ACROSS_SHARDS) == "1"
 
 
 def search_data_of(server: ServerInfo) -> list[bytes]:
