@@ -229,13 +229,20 @@ def test_slots_move_with_their_values_and_queries_are_never_partial():
         for node in cluster.nodes:  # each pauses once, to import the libraries of the modules
             do(node, "CONFIG SET cluster-node-timeout 60000")
         do(first, *KEYS, *VECTOR_SET, "TS.CREATE {b}sums", "TS.CREATERULE {b}ts {b}sums AGGREGATION sum 10")
+        do(first, INDEXES[1])
         wanted = values(first)
-        for query in (INDEXES[1], "FT.SEARCH docs *", "TS.QUERYINDEX room=one", "TS.MGET FILTER room=one"):
-            assert b"serves all slots" in cluster.call(0, *query.split())
+
+        def answers():
+            queries = ("FT.SEARCH docs * NOCONTENT", "TS.QUERYINDEX room=one", "TS.MGET FILTER room=one")
+            return [[do(node, query) for query in queries] for node in cluster.nodes]
+
+        complete = [[2, b"{b}j:1", b"{b}j:large"], [b"{b}ts"], [[b"{b}ts", [], [2000, b"2.5"]]]]
+        assert answers() == [complete, complete]
         move_slot(cluster)
         assert values(last) == wanted and do(first, "DBSIZE") == 0
+        assert answers() == [complete, complete]
         wait_until(cluster.agrees, 60)
         do(last, f"CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {cluster.node_id(0)}")
         wait_until(lambda: cluster.call(0, "EXISTS", "{b}bf") == b":1\r\n", 60)
-        assert values(first) == wanted
+        assert values(first) == wanted and answers() == [complete, complete]
         assert do(first, "TS.MADD {b}ts 3000 8 {b}ts 4000 1", "TS.GET {b}sums") == [3000, b"8"]

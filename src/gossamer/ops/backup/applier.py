@@ -18,16 +18,18 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterable
 from contextlib import suppress
-from functools import partial
 from typing import Final
 
+from gossamer.ops.backup.copied_definitions import CopiedDefinitions, with_initial_scan
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import DataError, Name, Scope, key_text
 from gossamer.ops.data.destination import check_databases
-from gossamer.ops.data.indexes import drop_indexes, is_definition
+from gossamer.ops.data.extras import Extras
+from gossamer.ops.data.indexes import is_definition
 from gossamer.ops.data.router import Pipeline, Router, is_transient
+from gossamer.rdb.conversion import Losses
 from gossamer.replication.forwarding import Forwarder, NodeBatch
 from gossamer.resp.write_stream import Unit
 
@@ -95,7 +97,8 @@ class Applier:
             self.finder = KeyFinder(target)
         self.target = target
         self.scope = scope
-        self.is_mirror = scope.is_whole() and not source.is_cluster()
+        self.is_from_cluster = source.is_cluster()
+        self.is_mirror = scope.is_whole() and not self.is_from_cluster
         self.lock = threading.RLock()
         self.forwarder = Forwarder(
             scope.selection,
@@ -108,7 +111,9 @@ class Applier:
         self.stale, self.settling = self.forwarder.stale, self.forwarder.settling
         self.needs_repair = False  # keys may differ, and only a full comparison can find them
         self.has_new_libraries = False
-        self.indexes: set[bytes] = set()  # the search indexes that the source has had
+        self.definitions = CopiedDefinitions(target, scope)
+        self.are_definitions_shared = False  # by the shards of the source
+        self.is_defining = True  # the stream being applied is the one that gives shared definitions
         self.addresses: list[Address] = []  # the target's nodes, indexed by the forwarder's node numbers
         self.in_flight: list[tuple[NodeBatch, Pipeline]] = []
         self.adopt_owners()
@@ -143,9 +148,10 @@ class Applier:
             self.forwarder.record_import(shard, name[1])
             self.mark_stale([name])
 
-    def apply(self, units: list[Unit], shard: str, slots: set[int] | None) -> None:
+    def apply(self, units: list[Unit], shard: str, slots: set[int] | None, is_defining: bool) -> None:
         """Apply the writes of a source shard. `slots` are those that it owns; None outside a cluster."""
         with self.lock:
+            self.is_defining = is_defining
             for start in range(0, len(units), BATCH_UNITS):
                 self.forwarder.add_units(units[start : start + BATCH_UNITS], shard, slots)
                 self.send()
@@ -196,20 +202,30 @@ class Applier:
                 self.stale.update(self.settling)
                 with suppress(Refused):  # only a short cut: the repair deletes the keys one by one
                     self.broadcast(db_index, argv)
+            if name == b"FLUSHALL" or (name == b"FLUSHDB" and db_index == 0):
+                if self.has_all_definitions(self.is_defining):
+                    self.flush()
+                    self.definitions.keep_only([])
         elif name not in (b"CLUSTER", b"TRIMSLOTS") and self.scope.covers_db(db_index):
             try:
-                self.broadcast(self.scope.target_db(db_index), argv)
-                if name in (b"FT.CREATE", b"FT._CREATEIFNX"):
-                    self.indexes.add(argv[1])
+                (self.define if is_definition(name) else self.broadcast)(self.scope.target_db(db_index), argv)
             except Refused as error:
                 raise DataError(f"cannot copy the write {key_text(b' '.join(argv[:4]))}: {error}") from None
 
-    def keep_only_indexes(self, names: set[bytes]) -> None:
-        """Drop the copied search indexes that are not in `names`, the indexes of the source's new snapshot."""
+    def has_all_definitions(self, is_defining: bool) -> bool:
+        """Whether the definitions of a shard stand for those of the whole source."""
+        return is_defining if self.are_definitions_shared else not self.is_from_cluster
+
+    def define(self, db_index: int, argv: list[bytes]) -> None:
+        if self.is_defining or not self.are_definitions_shared:
+            self.flush()
+            self.definitions.apply(db_index, with_initial_scan(argv) if self.are_definitions_shared else argv)
+
+    def load_definitions(self, extras: Extras, is_defining: bool, losses: Losses) -> None:
+        """Copy the search indexes and dictionaries of a shard's snapshot."""
         with self.lock:
-            dropped, self.indexes = self.indexes - names, names
-            if dropped and self.scope.covers_db(0) and self.scope.target_db(0) == 0:
-                self.target.on_primaries(partial(drop_indexes, dropped))
+            if is_defining or not self.are_definitions_shared:
+                self.definitions.load(extras, self.has_all_definitions(is_defining), losses)
 
     def broadcast(self, db_index: int, argv: list[bytes]) -> None:
         self.flush()

@@ -25,7 +25,7 @@ from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.data.dataset import DataError, KeyTally, Part
 from gossamer.ops.data.destination import Destination
-from gossamer.ops.data.indexes import carry_indexes, warn_of_shards
+from gossamer.ops.data.indexes import has_shared_definitions, warn_of_shards
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.reader import DataReader, slot_ranks
 from gossamer.ops.data.replica_feed import Gap, ReplicaFeed
@@ -65,9 +65,10 @@ def confirmed_info(primary: RouterLink) -> dict[str, str]:
 class ShardCopy:
     """Follows one shard of the source, in its own thread."""
 
-    def __init__(self, job: CopyJob, applier: Applier, shard: Shard) -> None:
+    def __init__(self, job: CopyJob, applier: Applier, shard: Shard, is_defining: bool) -> None:
         self.job = job
         self.applier = applier
+        self.is_defining = is_defining  # the definitions that the shards share are copied from this one
         self.address = shard.primary.address  # at the start
         self.name = str(shard.primary.address)
         self.slots = ranges_of(shard)
@@ -92,7 +93,7 @@ class ShardCopy:
             while not self.stopping.is_set():
                 self.done_offset = self.feed.offset
                 if units := self.read_units(stream):
-                    self.applier.apply(units, str(self.address), self.owned)
+                    self.applier.apply(units, str(self.address), self.owned, self.is_defining)
         except BaseException as error:  # raised in the calling thread
             self.problem = error
         finally:
@@ -133,8 +134,7 @@ class ShardCopy:
                     applier.record_import(str(self.address), (job.scope.source_db(entry.db_index), entry.key))
             destination.writer.flush()
         reader.extras.report(tally.losses, carries_modules=False, carries_definitions=True)
-        applier.keep_only_indexes(reader.extras.index_names())
-        carry_indexes(job.writing, reader.extras, job.scope, True, tally.losses)
+        applier.load_definitions(reader.extras, self.is_defining, tally.losses)
         applier.has_new_libraries |= bool(reader.extras.libraries)
         return first_database(reader.aux)
 
@@ -225,6 +225,7 @@ class SourceShards:
         while True:
             failed = [copy for copy in self.shards if copy.problem is not None]
             primaries, continued = self.match()
+            self.applier.are_definitions_shared = has_shared_definitions(self.reading)
             for copy in [copy for copy in self.shards if copy in failed or copy not in continued]:
                 self.drop(copy)
             self.guard.check([copy.followed() for copy in self.shards])
@@ -232,9 +233,14 @@ class SourceShards:
             followed = [shard for shard, _ in found.values()]
             if new := [shard for shard in primaries if shard not in followed]:
                 self.start(new[0])
+            elif self.applier.are_definitions_shared and not self.has_defining_shard():
+                self.drop(self.shards[0])  # only a new snapshot tells which changes the target has missed
             else:
                 self.guard.clear()
                 return found
+
+    def has_defining_shard(self) -> bool:
+        return any(copy.is_defining for copy in self.shards)
 
     def match(self, refreshes: bool = True) -> tuple[list[Shard], dict[ShardCopy, tuple[Shard, int]]]:
         """Match each thread to the shard whose primary has all the writes that the thread has received.
@@ -274,7 +280,7 @@ class SourceShards:
         self.restarts += 1
         if self.restarts > len(self.reading.addresses) + RESTARTS_MAX:
             raise DataError(f"cannot follow {shard.primary.address}: its replication keeps starting over")
-        copy = ShardCopy(self.job, self.applier, shard)
+        copy = ShardCopy(self.job, self.applier, shard, not self.has_defining_shard())
         self.shards.append(copy)
         copy.thread.start()
         while not copy.is_loaded.wait(ITERATION_S):

@@ -20,7 +20,7 @@ from functools import partial
 from typing import Final
 
 from gossamer.base.errors import CorruptError, NewerVersionError
-from gossamer.base.info import key_count
+from gossamer.base.info import key_count, number_in
 from gossamer.ops.backup.drops import take_census, write_census
 from gossamer.ops.backup.records import (
     Manifest,
@@ -44,7 +44,7 @@ from gossamer.ops.data.reader import UNLIMITED, Discarding
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
 from gossamer.ops.data.server_clock import ServerClock, read_clock
-from gossamer.ops.data.server_info import check_count, counts_by_database, info_of
+from gossamer.ops.data.server_info import check_count, counts_by_database, info_of, shares_definitions
 from gossamer.ops.data.shards import SlotsMoved, check_coverage, data_shards, info_if_reachable
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter
 from gossamer.ops.stores.stores import Store, StoreError
@@ -257,6 +257,10 @@ class Backup:
         with Connection(node.address, self.target.access) as connection:
             after = info_of(connection)
             self.manifest.server = server_name(after)
+            if len(self.shards) > 1 and shares_definitions(connection):
+                # Set only where it can matter, so that earlier releases can read the other manifests.
+                has_any = number_in(info_of(connection, "modules"), "search_aux_types") > 0
+                self.manifest.shares_definitions |= has_any or self.manifest.follows
             record.clock_lead_ms = read_clock(connection.call).lead_ms(ServerClock.of_host())
         if record.is_parsed:
             check_count(record.node, record.key_count(), before, after)

@@ -117,7 +117,7 @@ class Mirror:
 
     def missing_indexes(self) -> list[str]:
         """A line for each copied search index that the target has lost, for example in a failover."""
-        if not self.applier.indexes or not self.scope.covers_db(0):
+        if not self.applier.definitions.indexes or not self.scope.covers_db(0):
             return []
         wanted = {name for names in self.reading.on_primaries(search_indexes_of).values() for name in names}
         held = self.writing.on_primaries(search_indexes_of).values()

@@ -259,6 +259,7 @@ def snapshot_parts(store: Store, manifest: Manifest, key: bytes | None) -> list[
             keys={int(index): count for index, count in shard.keys.items()} if shard.is_parsed else None,
             databases=set(map(int, shard.keys)),
             has_repeats=manifest.method == "scan",
+            shares_definitions=manifest.shares_definitions,
             clock_lead_ms=shard.clock_lead_ms,
             identifiers=frozenset(manifest.identifiers),
         )

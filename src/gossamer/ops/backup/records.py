@@ -68,6 +68,7 @@ class Manifest:
     primary: str = ""  # the primary's address; empty for a cluster
     is_baseline: bool = False  # it pins no earlier backup (drops.py)
     has_checkpoints: bool = False  # the archive ends at its last checkpoint, not at its last segment
+    shares_definitions: bool = False  # the shards have the same search indexes, except during a change
     order_ms: int = 0  # replaces `begun_ms` for ordering, if the store already had a later time
 
     def start_time(self) -> datetime:
@@ -94,8 +95,9 @@ class Manifest:
 
     def text(self, key: bytes | None) -> bytes:
         body = asdict(self)
-        if not self.order_ms:
-            del body["order_ms"]  # earlier releases refuse fields that they do not know
+        for name in ("order_ms", "shares_definitions"):
+            if not body[name]:
+                del body[name]  # earlier releases refuse fields that they do not know
         for shard in body["shards"]:
             if not shard["clock_lead_ms"]:
                 del shard["clock_lead_ms"]

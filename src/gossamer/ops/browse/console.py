@@ -23,6 +23,7 @@ from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.read_commands import command_name, is_read
 from gossamer.ops.common.targets import Address
+from gossamer.ops.data.indexes import has_shared_definitions
 from gossamer.ops.data.router import Request, RouterLink
 from gossamer.ops.data.server_info import counts_by_database, info_of
 from gossamer.ops.shell.command_help import command_of, records, syntax, tokens
@@ -130,7 +131,8 @@ def count_keys(router: SourceRouter, db_index: int | None) -> int | None:
 def indexed_keys(router: SourceRouter, db_index: int, index: bytes) -> str:
     with suppress(Refused):
         count = pairs(as_list(router.call(db_index, b"", "FT.INFO", index))).get("num_docs")
-        if (number := integer(as_bytes(count))) is not None and not router.is_cluster():
+        number = integer(as_bytes(count))
+        if number is not None and (not router.is_cluster() or has_shared_definitions(router)):
             return keys_text(number)
     return "keys"
 

@@ -18,6 +18,7 @@ Commands = list[list[bytes]]
 
 LOST_MODULE_DATA: Final = "module data outside keys (such as search indexes)"
 LOST_CONFLICT: Final = "libraries or module data that differ between the sources (the first was used)"
+CHANGING: Final = "definitions were changing while the shards were read (the first shard's were used)"
 LOST_UNREAD: Final = "items that SCAN could not read from the source"
 LOST_UNREAD_DATA: Final = "files whose data continues beyond the snapshot"
 UNREAD_AOF: Final = "it is only the base of an append-only file; start a server on that, and name the server"
@@ -37,8 +38,11 @@ def describe_trailing_data(source: Input) -> str:
 class ModuleRecord:
     """One module aux record."""
 
-    def __init__(self, raw: bytes) -> None:
+    def __init__(self, raw: bytes, shard: int | None = None) -> None:
         self.raw = raw
+        self.shard = (
+            shard  # the number of its part, if that is a shard of a cluster that shares its definitions
+        )
         self.module = module_type_name(Input(raw).unsigned())
 
     @cached_property
@@ -69,17 +73,33 @@ class Extras:
         self.omitted: set[bytes] = set()  # descriptions of what SCAN could not read
         self.continued: set[bytes] = set()  # the names of files in which more data follows the snapshot
         self.conflicts: set[bytes] = set()
+        self.changing: set[bytes] = set()  # the shared definitions in which the shards' snapshots differ
 
     def add_library(self, code: bytes) -> None:
         if self.libraries.setdefault(library_name(code), code) != code:
             self.conflicts.add(library_name(code))
 
-    def add_module_record(self, raw: bytes) -> None:
-        """Add a record unless it is empty: an empty one would only stop a server without the module from loading."""
-        if not is_empty_aux(raw):
-            record = ModuleRecord(raw)
-            if not self.modules.setdefault((record.module, follows_keys(raw)), record).equals(record):
-                self.conflicts.add(record.module)
+    def add_module_record(self, raw: bytes, shard: int | None = None) -> None:
+        """Add a record unless it is empty: an empty one would only stop a server without the module from loading.
+
+        Shards that share their definitions differ only by the time of their snapshots, so any one is right. The first
+        is used, in whichever order they are read.
+        """
+        if is_empty_aux(raw):
+            return
+        record = ModuleRecord(raw, shard)
+        name = record.module, follows_keys(raw)
+        held = self.modules.setdefault(name, record)
+        is_equal = held.equals(record)
+        if shard is None or held.shard is None:
+            self.conflicts.update(() if is_equal else [record.module])
+            return
+        if shard < held.shard:
+            self.modules[name] = record
+        if not is_equal:
+            ours, theirs = held.definitions or {}, record.definitions or {}
+            labels = {label for label in ours | theirs if ours.get(label) != theirs.get(label)}
+            self.changing |= labels or {record.module}
 
     def definitions(self) -> dict[bytes, Commands]:
         return {

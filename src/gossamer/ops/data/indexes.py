@@ -4,44 +4,52 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
 
 from gossamer.ops.common.client import Refused, Reply, pairs, text_of
 from gossamer.ops.data.dataset import Scope
 from gossamer.ops.data.extras import LOST_MODULE_DATA, Commands, Extras
 from gossamer.ops.data.router import Router, RouterLink, is_transient
-from gossamer.ops.data.server_info import info_of, search_indexes_of
+from gossamer.ops.data.server_info import NEEDS_ALL_SLOTS, info_of, search_indexes_of, shares_definitions
 from gossamer.rdb.conversion import Losses
 
 PROBE: Final = b"gossamer:restore:probe"
 DEFINING_FIELDS: Final = ("index_options", "index_definition", "attributes", "stopwords_list")
 CONFLICT: Final = "the target has another definition; --replace overwrites it"
 
+T = TypeVar("T")
+
+
+def has_shared_definitions(router: Router) -> bool:
+    return router.is_cluster() and all(router.on_primaries(shares_definitions, 1).values())
+
+
+def for_all_shards(router: Router, action: Callable[[RouterLink], T]) -> list[T]:
+    """Change definitions on every primary, or on one if the cluster passes them on."""
+    return list(router.on_primaries(action, 1 if has_shared_definitions(router) else None).values())
+
 
 def carry_indexes(router: Router, extras: Extras, scope: Scope, replaces: bool, losses: Losses) -> None:
-    """Create the indexes and dictionaries on every primary. Those that fail are added to `losses`."""
+    """Create the indexes and dictionaries in every shard. Those that fail are added to `losses`."""
     for label, commands in extras.definitions().items() if scope.covers_db(0) else ():
         reasons = {"they exist only in database 0"}
         if scope.target_db(0) == 0:
-            reasons = set(router.on_primaries(partial(define, commands, replaces)).values())
+            reasons = set(for_all_shards(router, partial(define, commands, replaces)))
         for reason in reasons - {""}:
             losses.add(f"{LOST_MODULE_DATA} ({reason})", label)
 
 
 def warn_of_shards(router: Router, extras: Extras, scope: Scope, print_line: Callable[[str], None]) -> None:
-    """Warn that a Gossamer target with several shards cannot hold the search indexes.
+    """Warn if the target has Gossamer shards that cannot share the search indexes.
 
     This can be called before the first key is written, because a snapshot lists its indexes before its keys.
     """
     names = sorted(extras.index_names()) if len(router.addresses) > 1 and scope.covers_db(0) else []
-    if names and any(
-        "gossamer_version" in each
-        for each in router.on_primaries(lambda link: info_of(link, "server")).values()
-    ):
-        print_line(
-            f"warning: the search indexes {', '.join(map(text_of, names))} will not exist in the target: "
-            "search (FT.*) works only in a shard that serves all slots"
-        )
+    if not names or has_shared_definitions(router):
+        return
+    if any(router.on_primaries(lambda link: "gossamer_version" in info_of(link, "server")).values()):
+        listed = ", ".join(map(text_of, names))
+        print_line(f"warning: the search indexes {listed} will not exist in the target: {NEEDS_ALL_SLOTS}")
 
 
 def define(commands: Commands, replaces: bool, link: RouterLink) -> str:

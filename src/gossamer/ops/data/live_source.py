@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from functools import partial
+from functools import cached_property, partial
 from typing import Final, TypeVar
 
 from gossamer.base.errors import CorruptError
@@ -25,7 +25,7 @@ from gossamer.ops.data.replica_snapshot import (
 )
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
 from gossamer.ops.data.server_clock import ServerClock, read_clock
-from gossamer.ops.data.server_info import counts_by_database, info_of
+from gossamer.ops.data.server_info import counts_by_database, info_of, shares_definitions
 from gossamer.ops.data.shards import (
     Layout,
     best_first,
@@ -253,11 +253,20 @@ class LiveSource:
     def open_shard(self, shard: Shard) -> Readable:
         return self.read_shard(shard, lambda _, snapshot: SlotCheckedSnapshot(snapshot, self.layout, shard))
 
+    @cached_property
+    def has_shared_definitions(self) -> bool:
+        """Whether the source is a cluster whose shards share their search definitions. Any node can tell."""
+        for node in [node for shard in self.layout.shards for node in shard.nodes() if not node.is_failing()]:
+            with suppress(Unreachable, Refused), Connection(node.address, self.access) as connection:
+                return shares_definitions(connection)
+        return False
+
     def part(self, shard: Shard) -> Part:
         nodes = [pinned] if (pinned := self.pin(shard)) else candidates(shard)
         part = Part(str(nodes[0].address), -1, 0, partial(self.open_shard, shard), is_live=True)
         if self.layout.system.kind == "cluster":
             part.slots = shard.primary.slots
+            part.shares_definitions = self.has_shared_definitions
         fields, part.clock = next(
             filter(None, map(self.describe, reversed(nodes))), ({}, ServerClock.of_host())
         )

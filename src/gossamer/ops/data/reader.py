@@ -26,7 +26,7 @@ from gossamer.ops.data.dataset import (
     Scope,
     label,
 )
-from gossamer.ops.data.extras import Extras, describe_trailing_data
+from gossamer.ops.data.extras import CHANGING, Extras, describe_trailing_data
 from gossamer.ops.data.key_reader import entry_of_payload, make_entry
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.partitions import seen_keys
@@ -205,6 +205,8 @@ class DataReader:
                             self.tally.losses.add(LOST_DUPLICATE, label(entry.db_index, entry.key))
                     if batch:
                         yield batch
+            for name in sorted(self.extras.changing):
+                self.tally.notes.add(CHANGING, name)
             self.is_releasing = True
             yield from self.release(foreign, seen)
             yield from self.release(importing, seen)
@@ -330,6 +332,7 @@ class DataReader:
                 self.taken_ms[self.index] = created_ms
         for code in reader.functions():
             self.extras.add_library(code)
-        for record in [*self.parts[self.index].module_aux, *(record for _, record in reader.module_aux())]:
-            self.extras.add_module_record(record)
+        part = self.parts[self.index]
+        for record in [*part.module_aux, *(record for _, record in reader.module_aux())]:
+            self.extras.add_module_record(record, self.index if part.shares_definitions else None)
         self.extras.omitted.update(value for name, value in reader.aux() if name == AUX_OMITTED)

@@ -276,13 +276,13 @@ class Router:
         """Record a redirection. Returns whether the error is one to follow."""
         return False
 
-    def on_primaries(self, action: Callable[[RouterLink], T]) -> dict[Address, T]:
-        """Run a repeatable action on every primary; waits for a failover if one is down."""
+    def on_primaries(self, action: Callable[[RouterLink], T], at_most: int | None = None) -> dict[Address, T]:
+        """Run a repeatable action on every primary, or the first few; waits for a failover if one is down."""
         for waited_s in attempts(self.wait_limit_s, PAUSE_S):
             if waited_s:
                 self.refresh()
             try:
-                return {address: action(self.link(address)) for address in self.addresses}
+                return {address: action(self.link(address)) for address in self.addresses[:at_most]}
             except (Unreachable, Refused) as error:
                 if isinstance(error, Refused) and not is_transient(error.error):
                     raise

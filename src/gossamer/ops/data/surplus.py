@@ -11,7 +11,7 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.scanning import SlotsKeepMoving, passes, scan
 from gossamer.ops.data.dataset import KeyTally, Name, PrintLine, Scope, library_name
 from gossamer.ops.data.extras import Extras
-from gossamer.ops.data.indexes import drop_indexes
+from gossamer.ops.data.indexes import drop_indexes, for_all_shards
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.partitions import KeyLog, seen_keys
 from gossamer.ops.data.reader import DataReader
@@ -102,7 +102,7 @@ def prune_definitions(
     definitions = wanted.definitions()
     for name, commands in held.items():
         if commands != definitions.get(name) and not is_dry_run:
-            router.on_primaries(partial(undefine, commands))
+            for_all_shards(router, partial(undefine, commands))
     return held.keys() - definitions.keys()
 
 
