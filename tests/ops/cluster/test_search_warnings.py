@@ -7,7 +7,7 @@ import pytest
 from support.clusters import ClusterOfProcesses
 from support.data_path import at, do, tool
 from support.manager import run, run_tool
-from support.servers import start_gossamer
+from support.servers import start_gossamer, wait_until
 
 PATIENT = ["--cluster-node-timeout", "60000"]  # a node pauses once, to import the search module
 CREATE = "FT.CREATE products SCHEMA t TEXT"
@@ -52,13 +52,16 @@ def test_tools_warn_before_an_index_stops_answering(kind):
 def test_indexes_follow_new_shards_and_a_move_without_a_warning():
     with ClusterOfProcesses(["gossamer"], shards=4, join=False, arguments=PATIENT) as cluster:
         first, second, *heirs = cluster.nodes
-        do(first, "CLUSTER ADDSLOTSRANGE 0 16383", CREATE, "HSET a t word", "HSET b t word")
+        do(first, "CLUSTER ADDSLOTSRANGE 0 16383")
+        wait_until(lambda: cluster.cluster_info(0)["cluster_state"] == "ok", 60)
+        do(first, CREATE, "HSET a t word", "HSET b t word")
 
         def manages(*words):
             status, output = tool("cluster", *words)
             assert status == 0 and "search" not in output, output
 
         def found(*nodes):
+            wait_until(lambda: all(b"cluster_state:ok" in do(node, "CLUSTER INFO") for node in nodes), 60)
             return [do(node, "FT.SEARCH products word NOCONTENT") for node in nodes]
 
         manages("add-node", second, first)
@@ -66,9 +69,9 @@ def test_indexes_follow_new_shards_and_a_move_without_a_warning():
         manages("check", first)
         assert do(second, "DBSIZE") == 1 and found(first, second) == [[2, b"a", b"b"]] * 2
         with alone("no modules") as one, alone("no modules") as other:
-            for words in (["add-node", *one.nodes, first], ["move", first, *one.nodes, *other.nodes]):
+            for words in (["add-node", *one.nodes, first], ["move", first, "--to", *one.nodes, *other.nodes]):
                 assert "turns off the search indexes products" in tool("cluster", *words, "--dry-run")[1]
-        manages("move", first, *heirs, "--yes")
+        manages("move", first, "--to", *heirs, "--yes")
         assert found(*heirs) == [[2, b"a", b"b"]] * 2
 
 

@@ -1,4 +1,4 @@
-"""Backup, restore, live copy, compare and browse carry search definitions into and out of clusters with several shards."""
+"""Backup, restore, live copy, compare and browse, with the search definitions of clusters of several shards."""
 
 import contextlib
 import threading

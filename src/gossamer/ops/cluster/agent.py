@@ -247,7 +247,7 @@ class Agent:
         elif isinstance(step, Assign):
             for node_id, slots in step.slots.items():
                 warn_before_assigning(
-                    self.session, by_id[node_id], by_id[node_id].me.slot_count() + len(slots)
+                    self.session, view, by_id[node_id], by_id[node_id].me.slot_count() + len(slots)
                 )
                 by_id[node_id].cluster("ADDSLOTS", *slots)
         elif isinstance(step, Migrate):

@@ -35,9 +35,10 @@ def indexes_of(member: Member) -> str:
         return f"{count} search indexes"
 
 
-def local_indexes_of(member: Member) -> str:
-    """Like `indexes_of`, but only if their queries cannot span shards."""
-    return "" if spans_shards(member) else indexes_of(member)
+def local_indexes_of(member: Member, members: Sequence[Member]) -> str:
+    """Like `indexes_of`, but only if queries cannot span shards. All are asked: a node may have only just joined."""
+    indexes = indexes_of(member)
+    return indexes if indexes and not all(map(spans_shards, members)) else ""
 
 
 def warn(session: Session, text: str) -> None:
@@ -52,39 +53,31 @@ def warn(session: Session, text: str) -> None:
 def warn_before_moves(session: Session, view: ClusterView, moves: Sequence[Move]) -> None:
     sources = {move.source for move in moves}
     for member in view.primaries():
-        if (
-            member.node_id in sources
-            and member.me.slot_count() == SLOTS
-            and (indexes := local_indexes_of(member))
-        ):
-            warn(
-                session,
-                f"Moving slots away from {member} turns off {indexes}: {NEEDS_ALL_SLOTS}.",
-            )
+        if member.node_id in sources and member.me.slot_count() == SLOTS:
+            if indexes := local_indexes_of(member, view.members):
+                warn(session, f"Moving slots away from {member} turns off {indexes}: {NEEDS_ALL_SLOTS}.")
 
 
 def warn_before_joining(session: Session, view: ClusterView, new: Sequence[Member], gets_slots: bool) -> None:
     """Warn if new nodes turn queries off: at once, or, in a cluster of one shard, when they get a part of the slots."""
     owners = serving(view.members)
-    if not owners or not (len(owners) > 1 or gets_slots):
+    if not owners or not (indexes := local_indexes_of(owners[0], [*view.members, *new])):
         return
-    outsiders = ", ".join(str(member) for member in new if not spans_shards(member))
-    if len(owners) > 1:
-        if outsiders and spans_shards(owners[0]) and (indexes := indexes_of(owners[0])):
-            warn(session, f"Adding {outsiders} turns off {indexes}: {NEEDS_ALL_SLOTS}.")
-    elif indexes := (indexes_of if outsiders else local_indexes_of)(owners[0]):
-        warn(
-            session,
-            f"{owners[0]} has {indexes}. Giving slots to the new node will turn them off: {NEEDS_ALL_SLOTS}.",
-        )
+    if len(owners) == 1 and gets_slots:
+        text = f"{owners[0]} has {indexes}. Giving slots to the new node will turn them off"
+        warn(session, f"{text}: {NEEDS_ALL_SLOTS}.")
+    elif len(owners) > 1 and all(map(spans_shards, view.members)):
+        outsiders = ", ".join(str(member) for member in new if not spans_shards(member))
+        warn(session, f"Adding {outsiders} turns off {indexes}: {NEEDS_ALL_SLOTS}.")
 
 
-def warn_before_assigning(session: Session, member: Member, slot_count: int) -> None:
-    """Warn if the member has search indexes and is about to own only `slot_count` of the slots."""
-    if slot_count < SLOTS and (indexes := local_indexes_of(member)):
+def warn_before_assigning(session: Session, view: ClusterView, member: Member, slot_count: int) -> None:
+    """Warn if the member's search indexes need all slots, and it is about to own only `slot_count` of them."""
+    if slot_count < SLOTS and (indexes := local_indexes_of(member, view.members)):
         warn(session, f"{member} has {indexes}, which cannot be queried: {NEEDS_ALL_SLOTS}.")
 
 
 def warn_of_unusable_indexes(session: Session, view: ClusterView) -> None:
-    for member in view.primaries():
-        warn_before_assigning(session, member, member.me.slot_count() - len(member.me.migrating))
+    if any(map(indexes_of, view.primaries())) and not all(map(spans_shards, view.members)):
+        for member in view.primaries():
+            warn_before_assigning(session, view, member, member.me.slot_count() - len(member.me.migrating))
