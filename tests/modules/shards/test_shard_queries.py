@@ -156,6 +156,13 @@ def test_a_query_survives_the_demotion_of_its_coordinator():
         assert query.read_response() == call(successor, "FT.SEARCH i cat LIMIT 0 1 NOCONTENT")
 
 
+def test_only_a_row_on_the_page_can_fail_a_search():
+    with cluster_of() as cluster:
+        first = prepared(cluster)[0]
+        assert call(first, "FT.SEARCH i red HIGHLIGHT FIELDS 1 none LIMIT", DOCUMENTS, 5) == [DOCUMENTS]
+        assert "No such property" in error_of(first, "FT.SEARCH i red HIGHLIGHT FIELDS 1 none")
+
+
 def test_a_stalled_query_delays_migrate_only_for_a_while_and_stays_complete():
     with cluster_of(cluster_node_timeout=60_000) as cluster:
         prepared(cluster)

@@ -9,6 +9,7 @@ from functools import partial
 from operator import itemgetter
 from typing import Any, Final, TypeAlias, final
 
+from gossamer.base.errors import CommandError
 from gossamer.engine.engine import Caller
 from gossamer.modules.search.catalog import Catalog, catalog_of
 from gossamer.modules.search.index import Index
@@ -189,7 +190,13 @@ def _hits(
         doc = result.hits.docs[at]
         out.truncate(0)
         if wants_rows:
-            page.write_row(at)
+            try:
+                page.write_row(at)
+            except CommandError:
+                if keys is not None:
+                    raise
+                wants_rows = False  # if the row is on the page, the coordinator asks again and gets the error
+                out.truncate(0)
         text = page.ranking.texts[at] if page.ranking.texts else b""
         distance = result.planner.nearest[doc] if result.is_knn else 0.0
         key = index.documents.keys[doc]
