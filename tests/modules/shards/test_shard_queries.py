@@ -163,6 +163,13 @@ def test_only_a_row_on_the_page_can_fail_a_search():
         assert "No such property" in error_of(first, "FT.SEARCH i red HIGHLIGHT FIELDS 1 none")
 
 
+def test_nan_is_one_group_and_one_distinct_value():
+    with cluster_of() as cluster:
+        first = prepared(cluster)[0]
+        query = "FT.AGGREGATE i * APPLY @n/0 AS y GROUPBY 1 @y REDUCE COUNT_DISTINCT 1 @y AS c"
+        assert call(first, query) == [1, [b"y", b"nan", b"c", b"1"]]
+
+
 def test_a_stalled_query_delays_migrate_only_for_a_while_and_stays_complete():
     with cluster_of(cluster_node_timeout=60_000) as cluster:
         prepared(cluster)

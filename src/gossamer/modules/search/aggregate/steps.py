@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import compress, product
-from math import prod
+from math import nan, prod
 from typing import Final
 
 from gossamer.modules.api import Session
@@ -98,7 +98,8 @@ class Group:
         return self.names + reduced
 
     def run(self, session: Session, table: Table) -> Table:
-        self.require(session, table)
+        for name in set(self.require(session, table)):  # dictionaries and sets compare NaN by identity
+            table.columns[name] = [value if value == value else nan for value in table.columns[name]]
         groups = self.groups(table)
         result = Table(table.index, len(groups), table.budget)
         for at, name in enumerate(self.names):
