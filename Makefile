@@ -146,7 +146,7 @@ distclean: clean ## remove .venv too
 	rm -rf $(VENV)
 
 ##@ Simulators
-.PHONY: crash replication quorum-simulator sentinels clusters scale
+.PHONY: crash replication quorum-simulator sentinels clusters shards scale
 
 crash: setup $(STAMPS)/test-tools ## load every state that a power failure can leave, fail every file operation; STATES=... ARGS="--seed 1"
 	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m sim.disk.crash_campaign --states $(STATES) $(ARGS)
@@ -166,6 +166,9 @@ clusters: setup $(STAMPS)/test-tools ## simulate clusters under faults, and catc
 	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.cluster.mutants)
 	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m sim.cluster.migrations)
 	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.cluster.migrations --atomic)
+
+shards: setup $(STAMPS)/test-tools ## search and time series on several shards beside one server, while slots move and primaries die; ARGS="--seed 17 --runs 1"
+	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m campaigns.shards.run $(ARGS)
 
 scale: setup $(STAMPS)/test-tools ## simulate clusters of 200 and 2,000 nodes that lose many primaries at once; ARGS="--shards 100 --killed 10"
 	@PYTHONPATH=src:tests $(BIN)/python -m sim.compiled sim.cluster.scale_runs $(ARGS)

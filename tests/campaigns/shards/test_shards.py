@@ -1,0 +1,48 @@
+"""A short run of `make shards`, and proof that it detects wrong results."""
+
+import pytest
+
+from campaigns.shards.comparing import Difference
+from campaigns.shards.simulated import run_seed
+from gossamer.base.build import mode
+from gossamer.modules.search.shards import searching
+from gossamer.modules.shards.query import Query
+
+pytestmark = pytest.mark.slow
+pytest.importorskip("doublemetaphone")
+
+DOCUMENTS = 60
+
+
+@pytest.mark.parametrize(
+    ("seed", "faults"),
+    [
+        (0, ["move_keys", "kill_primary", "switch_primary"]),
+        (1, ["add_shard", "move_atomically", "kill_primary"]),
+        (2, ["move_keys", "kill_primary"]),
+    ],
+)
+def test_the_shards_answer_as_one_server(seed, faults):
+    counts = run_seed(seed, faults, DOCUMENTS)
+    assert counts["kills"] == 1 and counts["equal results"] > 10 * len(faults)
+
+
+def showing_copies(assign=Query.assign):
+    def mutant(query):
+        shares = yield from assign(query)
+        return {node: (*share[:-1], []) for node, share in shares.items()}
+
+    return Query, "assign", mutant
+
+
+def using_one_shards_statistics():
+    return searching, "summed", lambda parts: (*parts[0][:4], 1.0)
+
+
+@pytest.mark.skipif(mode() == "compiled", reason="compiled functions cannot be replaced")
+@pytest.mark.parametrize("mutation", [showing_copies, using_one_shards_statistics])
+def test_a_wrong_result_is_detected_and_names_its_seed(monkeypatch, mutation):
+    monkeypatch.setattr(*mutation())
+    with pytest.raises(Difference, match="one server") as caught:
+        run_seed(1, ["move_keys"] * 6, DOCUMENTS)
+    assert caught.value.__notes__[0].startswith("seed 1,")
