@@ -170,6 +170,19 @@ def test_nan_is_one_group_and_one_distinct_value():
         assert call(first, query) == [1, [b"y", b"nan", b"c", b"1"]]
 
 
+def test_an_explanation_of_a_knn_query_uses_the_summed_statistics():
+    replies = []
+    for shards in (1, 3):
+        with cluster_of(shards) as cluster:
+            first = prepared(cluster)[0]
+            call(first, "FT.ALTER i SCHEMA ADD v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2")
+            for key in ("d:1", "d:2", "d:3"):
+                call(cluster.get_node_from_key(key), "HSET", key, "v", "a")
+            options = "PARAMS 2 q a DIALECT 2 SCORER BM25STD WITHSCORES EXPLAINSCORE".split()
+            replies.append(call(first, "FT.SEARCH i", "*=>[KNN 3 @v $q]", *options))
+    assert replies[0][0] == 3 and replies[0] == replies[1]
+
+
 def test_a_stalled_query_delays_migrate_only_for_a_while_and_stays_complete():
     with cluster_of(cluster_node_timeout=60_000) as cluster:
         prepared(cluster)

@@ -136,14 +136,16 @@ def _write(client: Caller, request: Request, count: int, rows: list[bytes], warn
 
 
 def own_statistics(
-    index: Index, text: bytes, options: QueryOptions, totals: Totals | None
+    index: Index, text: bytes, options: QueryOptions, totals: Totals | None, explains: bool
 ) -> list[Totals] | None:
     """Prepare a scored query. Returns the answer for gather_scored() if the statistics must be summed first."""
     if totals is not None:
         options.statistics = Statistics(totals, False)
         return None
     node = parse_query(index, text, options)
-    return [collect_statistics(index, node, options)] if needs_statistics(node, options) else None
+    if explains or needs_statistics(node, options):  # an explanation also has the parts that add nothing
+        return [collect_statistics(index, node, options)]
+    return None
 
 
 def summary(result: Result, hits: list[Hit]) -> tuple[int, int, float, list[Hit]]:
@@ -169,7 +171,9 @@ def _hits(
     request.as_arrays = as_arrays
     request.parse(argv)
     scored = is_scored(request)
-    statistics = own_statistics(index, argv[2], request.options, totals) if scored else None
+    statistics = (
+        own_statistics(index, argv[2], request.options, totals, request.explain_scores) if scored else None
+    )
     if statistics is not None:
         return statistics
     request.options.chosen_keys = keys
