@@ -392,12 +392,7 @@ class Server(Startable):
                 raise ConnectionRefusedError(errno.ECONNREFUSED, "the server has ended: restart() it")
             before = instance.server.engine.backends.replication.offset()
             try:
-                client = instance.run(lambda: instance.begin_command(argv))
-                if instance.waits_for_shards(client):
-                    self.runtime.wait_for(
-                        lambda: not instance.waits_for_shards(client), WAIT_S, "the other shards"
-                    )
-                reply = instance.run(lambda: instance.take_reply(client))
+                reply = instance.run(lambda: instance.execute(argv))
             finally:
                 self.runtime.iterate()
             self.wait_for_commit(instance, before)

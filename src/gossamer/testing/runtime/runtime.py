@@ -112,9 +112,6 @@ class Instance:
 
     def execute(self, argv: list[bytes]) -> Any:
         """Run a command with all permissions. Raises CommandError."""
-        return self.take_reply(self.begin_command(argv))
-
-    def begin_command(self, argv: list[bytes]) -> Client:
         engine = self.server.engine
         is_alone = not self.runs_script()  # otherwise another thread is inside an iteration
         client = engine.new_client()
@@ -134,21 +131,12 @@ class Instance:
                 raise ConnectionResetError(
                     errno.ECONNRESET, "the member holds this command back: it has not run"
                 )
-        except BaseException:
+            reader = ReplyReader()
+            reader.feed(client.reply.out.getvalue())
+            reply = reader.next()
+        finally:
             engine.free_client(client)
-            raise
-        return client
-
-    def waits_for_shards(self, client: Client) -> bool:
-        shards = self.server.engine.backends.shards
-        return shards is not None and shards.is_waiting(client)
-
-    def take_reply(self, client: Client) -> Any:
-        self.server.engine.free_client(client)
-        reader = ReplyReader()
-        reader.feed(client.reply.out.getvalue())
-        reply = reader.next()
-        if not self.runs_script() and self.server.loop.stopped:
+        if is_alone and self.server.loop.stopped:
             self.end()
         if isinstance(reply, ErrorReply):
             raise CommandError(reply.message)
@@ -156,14 +144,15 @@ class Instance:
 
     def wait_for_shards(self, client: Client) -> None:
         """Let all servers run, this one included, until the client's command has the other shards' answers."""
-        cluster = self.server.cluster if isinstance(self.server, Server) else None
-        waiting = cluster.shards.tasks.by_client if cluster is not None and cluster.shards is not None else {}
-        if client in waiting:
+        shards = self.server.engine.backends.shards
+        if shards is not None and shards.is_waiting(client):
             if self.is_paused:
                 raise TimeoutError("this command needs the other shards, so the node must not be paused")
             was_executing, self.is_executing = self.is_executing, False
             try:
-                self.runtime.wait_for(lambda: client not in waiting, FIXED_TIMEOUTS_S, "the other shards")
+                self.runtime.wait_for(
+                    lambda: not shards.is_waiting(client), FIXED_TIMEOUTS_S, "the other shards"
+                )
             finally:
                 self.is_executing = was_executing
 
