@@ -176,6 +176,8 @@ FAST_MODULES: Final = (
     "gossamer.engine.dispatch.lookup",
     "gossamer.engine.memory",
     "gossamer.engine.dispatch.prefetching",
+    "gossamer.engine.scripts.function_commands",
+    "gossamer.engine.scripts.functions",
     "gossamer.engine.scripts.lua",
     "gossamer.engine.clients.pubsub",
     "gossamer.engine.dispatch.request_flags",
@@ -249,6 +251,7 @@ FAST_MODULES: Final = (
     "gossamer.server.network.outgoing",
     "gossamer.server.network.poller",
     "gossamer.server.network.acceptor",
+    "gossamer.server.network.listener",
     "gossamer.server.network.tls_transport",
 )
 

@@ -25,9 +25,16 @@ def runs_script_on_key(argv: list[bytes]) -> bool:
 
 def prefetch_keys(db: Database, first: list[bytes], requests: list[list[bytes]]) -> None:
     """Prefetch each request's first argument as a key, and the first key of each script."""
-    db.prefetch_requests(first, requests)
-    keys = [argv[_FIRST_SCRIPT_KEY] for argv in requests if runs_script_on_key(argv)]
-    if runs_script_on_key(first):
+    keys: list[bytes] = []
+    has_others = not runs_script_on_key(first)
+    if not has_others:
         keys.append(first[_FIRST_SCRIPT_KEY])
+    for argv in requests:
+        if runs_script_on_key(argv):
+            keys.append(argv[_FIRST_SCRIPT_KEY])
+        elif argv:
+            has_others = True
+    if has_others:
+        db.prefetch_requests(first, requests)
     if keys:
         db.prefetch(keys, 0, 1)

@@ -145,7 +145,7 @@ class LuaHost:
         raise NotImplementedError
 
     def double_text(self, number: object) -> bytes:
-        """The digits of a `{double=number}` reply."""
+        """The digits of a `{double=number}` reply, or of a command's argument."""
         raise NotImplementedError
 
     def tick(self) -> int:
@@ -229,6 +229,7 @@ class LuaSandbox:
         replies = self.run_source("replies")
         bounds = self.run_source("bounds", *self.run_source("patterns"), self.run_source("conversions"))
         self.bridge: Any = None
+        self.run_by_bridge: Any = None
         bridge_arguments = self.build_bridge(luajit)
         made = self.run_source(
             "sandbox",
@@ -287,10 +288,12 @@ class LuaSandbox:
             self.runtime,
             self.host.command,
             self.host.command_of,
+            self.host.double_text,
             self.error_type,
             MEMORY_MAX_BYTES // 1024,
             self.host.may_use_signals(),
         )
+        self.run_by_bridge = self.bridge.run
         return self.bridge.open(opener)
 
     def compile(self, body: bytes) -> LuaFunction:
@@ -361,7 +364,7 @@ class LuaSandbox:
             else:
                 if function.number is None:
                     function.number = self.number_of(function.lupa_object)
-                result = self.bridge.run(runner, function.number, reply.protocol, keys_count, argv)
+                result = self.run_by_bridge(runner, function.number, reply.protocol, keys_count, argv)
         except self.error_type as error:  # not a script error: out of memory or C stack
             text = str(error) or "not enough memory"
             reply.error(b"ERR " + text.encode("utf-8", "replace"))
@@ -430,7 +433,8 @@ class LuaSandbox:
 
     def memory_bytes(self) -> i64:
         used: int = self.used_bytes()
-        return i64(used)
+        small: int = 0 if self.bridge is None else self.bridge.block_bytes()
+        return i64(used + small)
 
 
 def error_text(name: bytes, text: bytes, source: Any, line: Any, compat: Compat) -> bytes:
@@ -449,7 +453,7 @@ def integer_of(number: Any) -> i64:
             return INT64_MIN
         return i64(int(number))
     whole: int = number
-    if -(1 << 63) <= whole < 1 << 63:
+    if -(1 << 61) < whole < 1 << 61 or -(1 << 63) <= whole < 1 << 63:  # the first test needs no objects
         return i64(whole)
     return INT64_MIN
 

@@ -7,6 +7,7 @@
 
 typedef struct lua_State lua_State;
 typedef int (*lua_CFunction)(lua_State *L);
+typedef void *(*lua_Alloc)(void *owner, void *block, size_t old_size, size_t new_size);
 typedef void (*lua_Hook)(lua_State *L, void *record);
 
 enum { REGISTRY = -10000, FIRST_UPVALUE = -10003, SECOND_UPVALUE = -10004 };
@@ -16,14 +17,15 @@ enum { GC_COLLECT = 2, GC_COUNT = 3, HOOK_COUNT = 8, ALL_RESULTS = -1 };
 /* Lua 5.1's C API, which LuaJIT also provides. */
 #define LUA_FUNCTIONS(API) \
     API(int, checkstack, (lua_State *, int)) \
-    API(int, cpcall, (lua_State *, lua_CFunction, void *)) \
     API(int, error, (lua_State *)) \
     API(int, gc, (lua_State *, int, int)) \
+    API(lua_Alloc, getallocf, (lua_State *, void **)) \
     API(lua_Hook, gethook, (lua_State *)) \
     API(int, gethookmask, (lua_State *)) \
     API(int, getmetatable, (lua_State *, int)) \
     API(int, gettop, (lua_State *)) \
     API(int, next, (lua_State *, int)) \
+    API(int, pcall, (lua_State *, int, int, int)) \
     API(int, rawequal, (lua_State *, int, int)) \
     API(int, sethook, (lua_State *, lua_Hook, int, int)) \
     API(int, toboolean, (lua_State *, int)) \
@@ -44,6 +46,7 @@ enum { GC_COLLECT = 2, GC_COUNT = 3, HOOK_COUNT = 8, ALL_RESULTS = -1 };
     API(void, rawgeti, (lua_State *, int, int)) \
     API(void, rawset, (lua_State *, int)) \
     API(void, rawseti, (lua_State *, int, int)) \
+    API(void, setallocf, (lua_State *, lua_Alloc, void *)) \
     API(void, setfield, (lua_State *, int, const char *)) \
     API(void, settop, (lua_State *, int))
 

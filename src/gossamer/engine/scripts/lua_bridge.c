@@ -14,28 +14,40 @@
 #include <math.h>
 
 #include "lua_api.h"
+#include "lua_blocks.h"
 #include "lua_buffer.h"
 #include "lua_json.h"
 #include "lua_msgpack.h"
 #include "lua_struct.h"
 #include "lua_watch.h"
 
-enum { FIRST_WORD = 3, NESTED_MAX = 50, KNOWN = 64, WORD_MAX = 40, SLOTS = 10 };
+enum { FIRST_WORD = 3, NESTED_MAX = 50, KNOWN = 64, WORD_MAX = 40, WORDS_KEPT = 16, SLOTS = 10 };
+
+typedef struct {
+    PyObject *words; /* the request; keys and arguments start at index 3 */
+    PyObject *result;
+    Py_ssize_t keys_count;
+    int runner, function, protocol;
+} Job;
 
 typedef struct {
     PyObject_HEAD
-    PyObject *runtime;      /* lupa's runtime, which keeps `state` alive */
+    PyObject *arguments;    /* the constructor's: they keep `state` and the next four objects alive */
     PyObject *command;      /* callback: list of bytes -> RESP */
     PyObject *other;        /* callback: tuple of any values -> RESP */
+    PyObject *double_text;  /* callback: float -> bytes */
     PyObject *error_type;   /* raised for non-script errors (out of memory) */
     PyObject *reply;        /* the reply being passed to a script */
-    PyObject *words;        /* the last command's argv, reused if unreferenced */
+    PyObject *words;        /* an empty list with room for WORDS_KEPT words, or NULL */
+    Job *job;               /* the argument of run_job() */
+    Blocks *blocks;         /* they belong to `state` */
     Buffer buffer;          /* for a script's result, and for the libraries */
     const char *null;       /* null reply in the caller's protocol */
     PyObject *known[KNOWN]; /* cache of recent command names and keys */
     lua_State *state;       /* NULL until the bridge is open */
     void **box;             /* redis.call's pointer to this bridge; cleared when it is freed */
     int table;              /* registry reference to the table filled by sandbox.lua */
+    int run_job;            /* and to run_job() as a Lua function */
     int may_signal;         /* the watchdog may install its signal handler */
     int most_kb;            /* Lua's memory limit */
     int running;            /* nesting depth of its scripts; the GIL is held if > 0 */
@@ -112,52 +124,46 @@ static PyObject *values_from(lua_State *L, int first, int count)
     return values;
 }
 
+/* The string or number at a stack index as a word of a command. */
+static PyObject *word_at(lua_State *L, Bridge *bridge, int place, int type)
+{
+    if (type == TYPE_STRING) {
+        size_t size;
+        const char *text = lua.tolstring(L, place, &size);
+        return place <= 2 ? word_of(bridge, text, size) : PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
+    }
+    double number = lua.tonumber(L, place);
+    if (!is_whole(number))
+        return PyObject_CallFunction(bridge->double_text, "d", number);
+    char buffer[DIGITS_MAX], *digits = digits_of((long long)number, buffer);
+    return PyBytes_FromStringAndSize(digits, buffer + DIGITS_MAX - digits);
+}
+
 /* Run the command given by the `count` values on the stack, and return its reply. */
 static PyObject *ask(lua_State *L, Bridge *bridge, int count)
 {
-    PyObject *words = bridge->words;
-    bridge->words = NULL;
-    if (words != NULL && PyList_GET_SIZE(words) != count)
-        Py_CLEAR(words);
-    if (words == NULL && (words = PyList_New(count)) == NULL)
+    PyObject *words = bridge->words, *reply = NULL, *word, *values;
+    if (words != NULL && count <= WORDS_KEPT)
+        bridge->words = NULL;
+    else if ((words = PyList_New(Py_MAX(count, WORDS_KEPT))) == NULL)
         return NULL;
-    int i;
-    for (i = 0; i < count; i++) {
-        PyObject *word;
-        int type = lua.type(L, i + 1);
-        if (type == TYPE_STRING) {
-            size_t size;
-            const char *text = lua.tolstring(L, i + 1, &size);
-            word = i < 2 ? word_of(bridge, text, size) : PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
-        } else if (type == TYPE_NUMBER && is_whole(lua.tonumber(L, i + 1))) {
-            char buffer[DIGITS_MAX], *digits = digits_of((long long)lua.tonumber(L, i + 1), buffer);
-            word = PyBytes_FromStringAndSize(digits, buffer + DIGITS_MAX - digits);
-        } else {
-            break;
-        }
-        if (word == NULL) {
-            Py_DECREF(words);
-            return NULL;
-        }
-        PyObject *old = PyList_GET_ITEM(words, i);
-        PyList_SET_ITEM(words, i, word);
-        Py_XDECREF(old);
-    }
-    PyObject *reply = NULL;
+    int i = 0, type;
+    while (i < count && ((type = lua.type(L, i + 1)) == TYPE_STRING || type == TYPE_NUMBER) && (word = word_at(L, bridge, i + 1, type)))
+        ((PyListObject *)words)->ob_item[i++] = word;
+    Py_SET_SIZE(words, i);
     if (i == count && count > 0) {
         reply = PyObject_CallOneArg(bridge->command, words);
-        if (Py_REFCNT(words) == 1)
-            Py_XSETREF(bridge->words, words);
-        else
-            Py_DECREF(words);
-        return reply;
-    }
-    Py_DECREF(words);
-    PyObject *values = values_from(L, 1, count);
-    if (values != NULL) {
+    } else if (!PyErr_Occurred() && (values = values_from(L, 1, count)) != NULL) {
         reply = PyObject_CallOneArg(bridge->other, values);
         Py_DECREF(values);
     }
+    if (Py_REFCNT(words) > 1 || ((PyListObject *)words)->allocated != WORDS_KEPT) {
+        Py_DECREF(words);
+        return reply;
+    }
+    for (; Py_SIZE(words) > 0; Py_SET_SIZE(words, Py_SIZE(words) - 1))
+        Py_DECREF(PyList_GET_ITEM(words, Py_SIZE(words) - 1));
+    Py_XSETREF(bridge->words, words);
     return reply;
 }
 
@@ -352,14 +358,6 @@ static int encode(lua_State *L)
 
 /* -- from the engine to Lua ------------------------------------------------------------------------------------- */
 
-typedef struct {
-    Bridge *bridge;
-    PyObject *words; /* the request; keys and arguments start at index 3 */
-    PyObject *result;
-    Py_ssize_t keys_count;
-    int runner, function, protocol;
-} Job;
-
 static void push_words(lua_State *L, PyObject *words, Py_ssize_t first, Py_ssize_t end)
 {
     lua.createtable(L, (int)(end - first), 0);
@@ -370,24 +368,23 @@ static void push_words(lua_State *L, PyObject *words, Py_ssize_t first, Py_ssize
     }
 }
 
-/* Runs inside lua_cpcall, which catches any Lua error. */
+/* Runs inside lua_pcall, which catches any Lua error. */
 static int run_job(lua_State *L)
 {
-    Job *job = lua.touserdata(L, 1);
+    Job *job = latest->job;
     Py_ssize_t count = PyList_GET_SIZE(job->words), wanted = 0;
     for (Py_ssize_t i = FIRST_WORD; i < count; i++)
         wanted += PyBytes_GET_SIZE(PyList_GET_ITEM(job->words, i)) + 64;
-    make_room(L, job->bridge->most_kb - (int)(wanted / 1024));
-    lua.rawgeti(L, REGISTRY, job->bridge->table);
-    lua.rawgeti(L, 2, FUNCTIONS);
-    lua.rawgeti(L, 2, job->runner);
-    lua.rawgeti(L, 3, job->function);
+    make_room(L, latest->most_kb - (int)(wanted / 1024));
+    lua.rawgeti(L, SECOND_UPVALUE, FUNCTIONS);
+    lua.rawgeti(L, SECOND_UPVALUE, job->runner);
+    lua.rawgeti(L, 1, job->function);
     lua.pushnumber(L, job->protocol);
     push_words(L, job->words, FIRST_WORD, FIRST_WORD + job->keys_count);
     push_words(L, job->words, FIRST_WORD + job->keys_count, count);
     lua.call(L, 4, ALL_RESULTS);
-    int results = lua.gettop(L) - 3;
-    job->result = results == 1 ? value_at(L, 4) : values_from(L, 4, results);
+    int results = lua.gettop(L) - 1;
+    job->result = results == 1 ? value_at(L, 2) : values_from(L, 2, results);
     return 0;
 }
 
@@ -398,7 +395,7 @@ static PyObject *bridge_run(Bridge *bridge, PyObject *const *arguments, Py_ssize
         PyErr_SetString(PyExc_TypeError, "run() takes four numbers and a list");
         return NULL;
     }
-    Job job = {.bridge = bridge, .words = arguments[4]};
+    Job job = {.words = arguments[4]};
     job.runner = (int)PyLong_AsLong(arguments[0]);
     job.function = (int)PyLong_AsLong(arguments[1]);
     job.protocol = (int)PyLong_AsLong(arguments[2]);
@@ -414,7 +411,9 @@ static PyObject *bridge_run(Bridge *bridge, PyObject *const *arguments, Py_ssize
     Running outer = begin_watch(L, bridge->table, bridge->may_signal);
     latest = bridge;
     bridge->running++;
-    int status = lua.cpcall(L, run_job, &job);
+    bridge->job = &job;
+    lua.rawgeti(L, REGISTRY, bridge->run_job);
+    int status = lua.pcall(L, 0, 0, 0);
     bridge->running--;
     watch.running = outer;
     if (status != 0) {
@@ -428,7 +427,6 @@ static PyObject *bridge_run(Bridge *bridge, PyObject *const *arguments, Py_ssize
     }
     lua.settop(L, top);
     Py_CLEAR(bridge->reply);
-    Py_CLEAR(bridge->words);
     return job.result;
 }
 
@@ -500,6 +498,13 @@ __attribute__((visibility("default"))) int gossamer_lua_bridge(lua_State *L)
     push_codecs(L);
     lua.pushvalue(L, 1);
     bridge->table = lua.ref(L, REGISTRY);
+    push_function(L, run_job);
+    bridge->run_job = lua.ref(L, REGISTRY);
+    if ((bridge->blocks = malloc(sizeof(Blocks))) != NULL) {
+        memset(bridge->blocks, 0, offsetof(Blocks, rows));
+        bridge->blocks->allocate = lua.getallocf(bridge->blocks->state = L, &bridge->blocks->owner);
+        lua.setallocf(L, allocate_block, bridge->blocks);
+    }
     bridge->box = box;
     bridge->state = L;
     return 6;
@@ -513,21 +518,21 @@ static PyObject *bridge_open(Bridge *bridge, PyObject *opener)
     return made;
 }
 
+static PyObject *bridge_block_bytes(Bridge *bridge, PyObject *unused)
+{
+    return PyLong_FromSize_t(bridge->blocks == NULL ? 0 : bridge->blocks->bytes);
+}
+
 static PyObject *bridge_new(PyTypeObject *type, PyObject *arguments, PyObject *named)
 {
-    PyObject *runtime, *command, *other, *error_type;
-    int most_kb, may_signal;
-    if (!PyArg_ParseTuple(arguments, "OOOOip", &runtime, &command, &other, &error_type, &most_kb, &may_signal))
-        return NULL;
     Bridge *bridge = (Bridge *)type->tp_alloc(type, 0);
-    if (bridge != NULL) {
-        bridge->runtime = Py_NewRef(runtime);
-        bridge->command = Py_NewRef(command);
-        bridge->other = Py_NewRef(other);
-        bridge->error_type = Py_NewRef(error_type);
-        bridge->most_kb = most_kb;
-        bridge->may_signal = may_signal;
-    }
+    PyObject *runtime;
+    if (bridge == NULL)
+        return NULL;
+    bridge->arguments = Py_NewRef(arguments);
+    if (!PyArg_ParseTuple(arguments, "OOOOOip", &runtime, &bridge->command, &bridge->other, &bridge->double_text,
+                          &bridge->error_type, &bridge->most_kb, &bridge->may_signal))
+        Py_CLEAR(bridge);
     return (PyObject *)bridge;
 }
 
@@ -542,16 +547,14 @@ static void bridge_dealloc(Bridge *bridge)
     Py_CLEAR(bridge->reply);
     Py_CLEAR(bridge->words);
     free(bridge->buffer.text);
-    Py_CLEAR(bridge->command);
-    Py_CLEAR(bridge->other);
-    Py_CLEAR(bridge->error_type);
-    Py_CLEAR(bridge->runtime);
+    Py_CLEAR(bridge->arguments);
     Py_TYPE(bridge)->tp_free((PyObject *)bridge);
 }
 
 static PyMethodDef bridge_methods[] = {
     {"run", (PyCFunction)(void (*)(void))bridge_run, METH_FASTCALL, NULL},
     {"open", (PyCFunction)bridge_open, METH_O, NULL},
+    {"block_bytes", (PyCFunction)bridge_block_bytes, METH_NOARGS, NULL},
     {NULL, NULL, 0, NULL},
 };
 

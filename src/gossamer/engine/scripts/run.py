@@ -6,7 +6,7 @@ know how a script runs.
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError
@@ -37,6 +37,7 @@ REPLICATE_ALL: Final = 3  # TARGET_AOF | TARGET_REPLICAS of engine/interfaces.py
 
 
 @final
+@mypyc_attr(acyclic=True)
 class ScriptRun:
     """The state of the script that is currently running."""
 

@@ -67,6 +67,7 @@ from gossamer.engine.server_flags import (
 from gossamer.resp.errors import GUARDED, OUT_OF_MEMORY, PRIMARY_DOWN, READ_ONLY_REPLICA, TOO_FEW_REPLICAS
 
 CACHED_BY_EVAL_MAX: Final = 500  # since Valkey 8: beyond this, the oldest EVAL scripts are evicted
+NO_REQUEST: Final[list[bytes]] = []
 
 # RESP type bytes.
 BULK_MARK: Final = 36
@@ -427,7 +428,7 @@ class Scripts:
         assert running is not None
         self.running = None
         self.client.caller = None
-        self.client.caller_request = []
+        self.client.caller_request = NO_REQUEST
         self.calls.statistics.nested_us += self.loop_state.leave_unit(running.started_us)
         running.caller.commands_processed += self.client.commands_processed
         self.client.commands_processed = 0
@@ -514,7 +515,7 @@ class Scripts:
             if unsupported is not None:
                 return b"-" + unsupported + b"\r\n"
         if (
-            self.server_flags.bits == 0
+            self.server_flags.bits & ~SERVER_MAXMEMORY == 0
             and not running.out_of_memory
             and not running.caller.flags & CLIENT_ACL_RESTRICTED
         ):

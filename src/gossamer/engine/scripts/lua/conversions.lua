@@ -50,7 +50,8 @@ function conversions.tonumber(...)
     return in_base(match(value, "^%Z*"), base)
   elseif kind == "string" then
     local number = tonumber(value)
-    if number and (byte(value) > 48 or #value < 3) then
+    local first = number and byte(value)
+    if first and (first > 48 or #value < 3 or first == 48 and byte(value, 2) < 58) then
       return number
     end
     return not find(value, "^%s*[-+]?0[bB]") and (number or tonumber(match(value, "^%Z*"))) or nil
