@@ -19,7 +19,7 @@ from gossamer.engine.engine import Engine
 from gossamer.server.command_table import all_commands
 from gossamer.server.host import Host
 from gossamer.server.loop import AFTER_BUG_MS, EARLY_FLUSH_BYTES, GROUP_CLIENTS, Loop, LoopHooks
-from gossamer.server.network.connection import READ_BYTES, Transport, adopt
+from gossamer.server.network.connection import LONG_READS, READ_BYTES, Transport, adopt
 from gossamer.server.network.listener import Listener
 from gossamer.server.network.poller import READ
 from support.engines import BugsKept
@@ -241,6 +241,40 @@ def test_a_reply_leaves_although_the_input_ends_within_the_next_argument() -> No
     assert peer.recv(100) == b":1\r\n"
     world.loop.iterate()
     assert world.connection.closed and world.bugs() == []
+
+
+def test_a_client_that_sends_long_values_gets_long_reads_until_it_stops() -> None:
+    world = World()
+    peer, _ = world.connect()
+    peer.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * READ_BYTES)
+    for seed in range(3):
+        value = random.Random(seed).randbytes(100_000)
+        assert world.ask(peer, encode([b"SET", b"k", value])) == b"+OK\r\n"
+        assert world.connection.client.db.get_string(b"k") == value
+    assert world.connection.client.read_events == 2 + 1 + 1
+    for _ in range(LONG_READS):
+        assert world.ask(peer) == b"+PONG\r\n"
+    assert world.connection.next_read_bytes() == READ_BYTES
+
+
+def test_the_local_address_is_asked_of_the_system_when_it_is_needed() -> None:
+    world = World()
+
+    def welcome(sock: socket.socket, peer: bytes, local: bytes, over_tls: bool) -> None:
+        assert local == b""
+        world.connection = adopt(world.loop, sock, peer, local)
+
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        listening.setblocking(False)
+        world.loop.add(listening.fileno(), Listener(listening, False, welcome, names_local=False))
+        with socket.create_connection(listening.getsockname(), 60) as peer:
+            world.loop.iterate()
+            addresses = b" addr=127.0.0.1:%d laddr=127.0.0.1:%d " % (
+                peer.getsockname()[1],
+                peer.getpeername()[1],
+            )
+            assert addresses in world.ask(peer, b"CLIENT INFO\r\n")
+            world.connection.close()
 
 
 @pytest.mark.parametrize("length", [8000, 8200, 65_000, 66_000, 200_000])

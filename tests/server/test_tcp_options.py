@@ -5,7 +5,6 @@ import socket
 import pytest
 
 from gossamer.server.network.listener import Listener
-from gossamer.server.network.tcp_options import has_inherited, tune, tune_listener
 
 
 @pytest.mark.parametrize("keepalive_s", [0, 120])
@@ -14,8 +13,6 @@ def test_options_of_an_accepted_socket(keepalive_s, connects_first):
     found = []
 
     def accept(sock, peer, local, over_tls):
-        if not has_inherited(sock, keepalive_s):
-            tune(sock, keepalive_s)
         found.append(bool(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)))
         found.append(bool(sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)))
         if keepalive_s and hasattr(socket, "TCP_KEEPIDLE"):
@@ -26,11 +23,32 @@ def test_options_of_an_accepted_socket(keepalive_s, connects_first):
         listening.setblocking(False)
         if connects_first:
             client.connect(listening.getsockname())
-        tune_listener(listening, 300)
-        tune_listener(listening, keepalive_s)
+        listener = Listener(listening, False, accept)
+        listener.tune_clients(300)
+        listener.tune_clients(keepalive_s)
         if not connects_first:
             client.connect(listening.getsockname())
-        listener = Listener(listening, False, accept)
         while not found:
             listener.on_readable()
     assert found == [True, keepalive_s > 0]
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_KEEPIDLE"), reason="the keepalive time cannot be set")
+def test_a_connection_that_waits_while_the_keepalive_changes_gets_the_new_one():
+    found = []
+
+    def accept(sock, peer, local, over_tls):
+        found.append(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE))
+        sock.close()
+
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        listening.setblocking(False)
+        listener = Listener(listening, False, accept)
+        listener.tune_clients(300)
+        for count, change in enumerate((None, None, 120, None, None), 1):
+            with socket.create_connection(listening.getsockname()):
+                if change:
+                    listener.tune_clients(change)
+                while len(found) < count:
+                    listener.on_readable()
+    assert found == [300, 300, 120, 120, 120]

@@ -84,6 +84,10 @@ class ClientTransport:
         """Whether the client uses TLS."""
         return False
 
+    def local_address(self) -> bytes:
+        """The address to which the client has connected, from the system."""
+        return b""
+
 
 class Watch:
     """One WATCHed key of one client."""
@@ -192,7 +196,7 @@ class Client(Session):
         self.library_name: bytes = b""
         self.library_version: bytes = b""
         self.address: bytes = b""
-        self.local_address: bytes = b""
+        self.local_address: bytes = b""  # empty until it is known: read it through server_address()
         self.descriptor: i64 = -1
         self.over_unix_socket: bool = False
         self.is_forwarded: bool = False  # it is connected to another member of the group
@@ -329,6 +333,12 @@ class Client(Session):
     def subscription_count(self) -> i64:
         """Channels plus patterns: the count in (P)SUBSCRIBE and (P)UNSUBSCRIBE replies."""
         return i64(len(self.channels)) + i64(len(self.patterns))
+
+    def server_address(self) -> bytes:
+        """The address to which the client has connected (`laddr`)."""
+        if not self.local_address:
+            self.local_address = self.transport.local_address()
+        return self.local_address
 
     def is_local(self) -> bool:
         """Whether the client is on this machine, as the `local` value of the enable-* directives requires."""

@@ -114,7 +114,7 @@ def write_client(out: BytesWriter, client: Client, now_us: i64) -> None:
         multi = client.executing
     write_count(out, b"id=", client.client_id)
     write_text(out, b" addr=", client.address)
-    write_text(out, b" laddr=", client.local_address)
+    write_text(out, b" laddr=", client.server_address())
     write_count(out, b" fd=", client.descriptor)
     write_text(out, b" name=", client.name)
     write_count(out, b" age=", (now_us - client.created_us) // 1_000_000)

@@ -117,7 +117,7 @@ def property_of(client: Client, kind: bytes) -> bytes:
         return client.address.rpartition(b":")[0].strip(b"[]")
     return {
         b"addr": client.address,
-        b"laddr": client.local_address,
+        b"laddr": client.server_address(),
         b"user": client.user.name,
         b"name": client.name,
         b"lib-name": client.library_name,

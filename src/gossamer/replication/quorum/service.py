@@ -595,7 +595,7 @@ class QuorumService(QuorumHooks):
             sender.address = as_word(client.address.rpartition(b":")[0]) + sender.address
         if not client.quorum_member:
             client.no_evict = True
-            self.local_host = client.local_address.rpartition(b":")[0]
+            self.local_host = client.server_address().rpartition(b":")[0]
             self.machine.address = own_address(self.link, self.local_host)
             self.start_timer()
         client.quorum_member = sender.member_id

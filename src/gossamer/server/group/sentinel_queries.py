@@ -35,7 +35,7 @@ def named_node(client: Caller, argv: list[bytes]) -> GroupNode:
 
 
 def primary_of(node: GroupNode, client: Caller) -> bytes:
-    return node.primary_address() or node.elector.own_address or client.local_address
+    return node.primary_address() or node.elector.own_address or client.server_address()
 
 
 def others_than(node: GroupNode, address: bytes) -> list[View]:

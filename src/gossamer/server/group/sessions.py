@@ -36,7 +36,7 @@ def take_session(connection: Connection) -> bytes:
     queued = client.queued
     fields = [b"user", client.user.name if client.has_logged_in else b""]
     fields += [b"name", client.name, b"lib-name", client.library_name, b"lib-ver", client.library_version]
-    fields += [b"addr", client.address, b"laddr", client.local_address]
+    fields += [b"addr", client.address, b"laddr", client.server_address()]
     for name, value in [
         (b"db", int(client.db.index)),
         (b"protocol", int(client.reply.protocol)),

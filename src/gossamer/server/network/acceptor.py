@@ -1,6 +1,6 @@
 """Turns accepted connections into clients, and applies the connection limits.
 
-Owns: maxclients, protected mode, TLS of accepted connections, keepalive, output buffer limits. Must not know
+Owns: maxclients, protected mode, TLS of accepted connections, output buffer limits. Must not know
 commands and data; a Sentinel uses it as well.
 """
 
@@ -19,7 +19,6 @@ from gossamer.server.loop import EARLY_FLUSH_BYTES, GATHER_BYTES, Loop
 from gossamer.server.network.certificate_reload import CertificateReload
 from gossamer.server.network.connection import FREE_REPLY_BYTES, TlsError, Transport, adopt
 from gossamer.server.network.output_limits import OutputLimits
-from gossamer.server.network.tcp_options import has_inherited, tune
 from gossamer.system.local_sockets import UNIX_FAMILY
 
 DESCRIPTORS_RESERVED: Final = 32
@@ -68,7 +67,6 @@ class Acceptor:
         self.config: Config = config
         self.log: Log = log
         self.maxclients: i64 = config.settings.maxclients
-        self.tcp_keepalive_s: int = 0
         self.certificates: dict[bytes, tuple[int, bytes]] = {}
         self.tls_context: object = None
         self.protected: bool = True
@@ -85,7 +83,6 @@ class Acceptor:
             (("protected-mode",), self.apply_access),
             (("maxclients",), self.apply_maxclients),
             (("client-output-buffer-limit",), self.apply_output_limits),
-            (("tcp-keepalive",), self.apply_keepalive),
             (TLS_DIRECTIVES, self.apply_tls),
             (("tls-auto-reload-interval",), CertificateReload(config, self.loop, self.log).start_if_wanted),
         ):
@@ -111,9 +108,6 @@ class Acceptor:
         smallest = max(FREE_REPLY_BYTES, self.output_limits.smallest_bytes())
         self.loop.gather_bytes = min(GATHER_BYTES, smallest)
         self.loop.reply_watch_bytes = min(EARLY_FLUSH_BYTES, smallest)
-
-    def apply_keepalive(self) -> None:
-        self.tcp_keepalive_s = self.config.settings.tcp_keepalive
 
     def raise_descriptor_limit(self) -> None:
         """Raise the open file limit for maxclients, or lower maxclients to what the system allows."""
@@ -148,8 +142,6 @@ class Acceptor:
                 sock.close()
                 return
         statistics.connections_received += 1
-        if not is_unix and not has_inherited(sock, self.tcp_keepalive_s):
-            tune(sock, self.tcp_keepalive_s)
         connection = adopt(self.loop, sock, peer, local)
         connection.tls = transport
         connection.client.over_unix_socket = is_unix

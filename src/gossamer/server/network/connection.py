@@ -33,6 +33,7 @@ from gossamer.resp.parser import RequestParser
 from gossamer.resp.writer import LIMIT_STEP_BYTES
 from gossamer.server.loop import EARLY_FLUSH_BYTES, Loop
 from gossamer.server.network.endpoint import ClientEndpoint
+from gossamer.server.network.listener import BARE_SOCKET, tcp_address
 from gossamer.server.network.poller import READ, WRITE
 from gossamer.server.network.send_queue import SendQueue
 
@@ -99,6 +100,10 @@ class Relay:
 READ_BYTES: Final = 65536
 READ_MAX_BYTES: Final = 1 << 20  # read size for an argument longer than one read
 READS_PER_ITERATION: Final = 4
+# After an argument of up to this size that took several reads, the next LONG_READS reads have room for all of another.
+WHOLE_MAX_BYTES: Final = 256 << 10
+LONG_READS: Final = 16
+HAS_SENDMSG: Final[bool] = hasattr(BARE_SOCKET, "sendmsg")
 # a longer request runs at once, while still in the CPU cache, instead of joining a prefetch group (server/loop.py)
 SINGLE_REQUEST_MAX_BYTES: Final = 4096
 FREE_REPLY_BYTES: Final = 16384  # exempt from output limits, like Redis's static reply buffer
@@ -150,6 +155,14 @@ class ConnectionTransport(ClientTransport):
     def is_encrypted(self) -> bool:
         return self.connection.tls is not None
 
+    def local_address(self) -> bytes:
+        if self.connection.direct < 0:
+            return b""
+        try:
+            return tcp_address(self.connection.socket.getsockname())
+        except OSError:
+            return b"?:0"  # as in Redis; some systems forget the address when the peer resets the connection
+
 
 @final
 class Connection(ClientEndpoint):
@@ -162,10 +175,8 @@ class Connection(ClientEndpoint):
         self.socket: socket.socket = sock
         self.descriptor: int = sock.fileno()
         # The descriptor for direct system calls; -1 for the test kit's sockets.
-        self.direct: i64 = (
-            self.descriptor if type(sock) is socket.SocketType or type(sock) is socket.socket else -1
-        )
-        self.has_sendmsg: bool = self.direct >= 0 and hasattr(sock, "sendmsg")
+        self.direct: i64 = self.descriptor if type(sock) is BARE_SOCKET or type(sock) is socket.socket else -1
+        self.has_sendmsg: bool = self.direct >= 0 and HAS_SENDMSG
         self.parser: RequestParser = RequestParser(engine.limits)
         self.unsent: SendQueue = SendQueue()
         self.gathered: list[bytes] = []  # replies with long strings; sent before the writer's buffer
@@ -175,6 +186,8 @@ class Connection(ClientEndpoint):
         self.closed: bool = False
         self.processing: bool = False
         self.read_was_full: bool = False
+        self.long_read_bytes: i64 = 0
+        self.long_reads_left: i64 = 0
         self.is_unwatched: bool = False  # its input has ended, and its output waits for a commit
         client.transport = ConnectionTransport(self)
         client.reply.set_limit(self.may_buffer)
@@ -206,7 +219,7 @@ class Connection(ClientEndpoint):
         if relay is not None and not relay.accepts_input():
             self.unwatch()
             return False
-        asked: i64 = max(i64(READ_BYTES), min(self.parser.missing, i64(READ_MAX_BYTES)))
+        asked = self.next_read_bytes()
         try:
             data = receive(self.socket, self.direct, asked)
         except (BlockingIOError, InterruptedError):
@@ -224,7 +237,9 @@ class Connection(ClientEndpoint):
             elif is_first:
                 self.close()
             return False
-        self.read_was_full = len(data) == READ_BYTES
+        if len(data) > READ_BYTES and self.long_reads_left > 0:
+            self.long_reads_left = LONG_READS
+        self.read_was_full = len(data) == asked and asked <= max(i64(READ_BYTES), self.long_read_bytes)
         if self.tls is not None:
             data = self.receive_tls(self.tls, data)
             if not data:
@@ -234,6 +249,18 @@ class Connection(ClientEndpoint):
             relay.on_input(data)
             return False
         return self.take_input(data)
+
+    def next_read_bytes(self) -> i64:
+        """The size of the next read. One of more than READ_BYTES is not copied, but allocates all that it asks for."""
+        parser = self.parser
+        if parser.missing > 0 and READ_BYTES // 2 < parser.bulk_bytes <= WHOLE_MAX_BYTES:
+            self.long_read_bytes = parser.bulk_bytes + READ_BYTES
+            self.long_reads_left = LONG_READS
+        elif self.long_reads_left > 0:
+            self.long_reads_left -= 1
+        else:
+            return max(i64(READ_BYTES), min(parser.missing, i64(READ_MAX_BYTES)))
+        return max(self.long_read_bytes, min(parser.missing, i64(READ_MAX_BYTES)))
 
     def take_input(self, data: bytes) -> bool:
         """Give received plaintext to the parser; False if that has closed the connection."""

@@ -7,13 +7,17 @@ from collections.abc import Callable
 from typing import Final, cast
 
 from gossamer.base.errors import GossamerError
+from gossamer.base.intrinsics import find_byte
+from gossamer.base.numbers import format_int
 from gossamer.server.network.endpoint import Endpoint
+from gossamer.server.network.tcp_options import has_inherited, tune, tune_listener
 from gossamer.system.local_sockets import UNIX_FAMILY, is_local_socket, listen_local
 from gossamer.system.sockets import allow_rebinding
 
 ACCEPTS_PER_ITERATION: Final = 1000
 BARE_SOCKET: Final = socket.SocketType  # the base class of socket.socket, written in C
 STREAM: Final = int(socket.SOCK_STREAM)
+COLON: Final = 58
 EVERYWHERE: Final = {"0.0.0.0": "*", "::": "-::*"}  # as written in the `bind` directive
 
 
@@ -22,13 +26,17 @@ class ListenError(GossamerError):
 
 
 class Listener(Endpoint):
-    """One listening socket; each accepted socket goes to `accept_connection(sock, peer, local, over_tls)`."""
+    """One listening socket; each accepted socket goes to `accept_connection(sock, peer, local, over_tls)`.
+
+    Without `names_local`, `local` is empty for a TCP socket of the system, which saves a system call.
+    """
 
     def __init__(
         self,
         sock: socket.socket,
         over_tls: bool,
         accept_connection: Callable[[socket.socket, bytes, bytes, bool], None],
+        names_local: bool = True,
     ) -> None:
         self.socket = sock
         self.descriptor = sock.fileno()
@@ -40,8 +48,15 @@ class Listener(Endpoint):
         if type(sock) is socket.socket:
             self.accept_descriptor = getattr(sock, "_accept", None)
             self.family = int(sock.family)
-        self.local: object = None  # the last connection's local address, and its text
-        self.local_text = b""
+        self.names_local = names_local or self.accept_descriptor is None or self.family == UNIX_FAMILY
+        self.keepalive_s: int = 0
+        self.must_tune = False  # until an accepted socket has inherited its options: all later ones then have
+
+    def tune_clients(self, keepalive_s: int) -> None:
+        """Give the sockets accepted from now on TCP_NODELAY and this keepalive."""
+        tune_listener(self.socket, keepalive_s)
+        self.keepalive_s = keepalive_s
+        self.must_tune = True
 
     def on_readable(self) -> None:
         for _ in range(ACCEPTS_PER_ITERATION):
@@ -58,17 +73,22 @@ class Listener(Endpoint):
                 continue  # this peer is gone already
             except OSError:
                 return  # out of descriptors: the next iteration retries
+            if self.must_tune:
+                self.must_tune = not has_inherited(accepted, self.keepalive_s)
+                if self.must_tune:
+                    tune(accepted, self.keepalive_s)
+            if not self.names_local:
+                self.accept_connection(accepted, tcp_address(peer), b"", self.over_tls)
+                continue
             family = accepted.family
             try:
                 local = accepted.getsockname()
             except OSError:
                 accepted.close()
                 continue
-            if local != self.local:
-                self.local = local
-                self.local_text = printable_address(family, local, local)
+            local_text = printable_address(family, local, local)
             self.accept_connection(
-                accepted, printable_address(family, peer, local), self.local_text, self.over_tls
+                accepted, printable_address(family, peer, local), local_text, self.over_tls
             )
 
     def close(self) -> None:
@@ -98,10 +118,14 @@ def printable_address(family: int, address: object, local: object) -> bytes:
     if family == UNIX_FAMILY:
         path = local if isinstance(local, str) else ""
         return path.encode() + b":0"
+    return tcp_address(address)
+
+
+def tcp_address(address: object) -> bytes:
     assert isinstance(address, tuple)
-    host = str(address[0])
-    port = int(address[1])
-    return f"[{host}]:{port}".encode() if ":" in host else f"{host}:{port}".encode()
+    host = str(address[0]).encode()
+    port = format_int(int(address[1]))
+    return b"".join([b"[", host, b"]:", port] if find_byte(host, COLON) >= 0 else [host, b":", port])
 
 
 def listen_tcp(host: str, port: int, backlog: int, ipv6: bool) -> socket.socket:

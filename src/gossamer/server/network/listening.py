@@ -15,7 +15,6 @@ from gossamer.server.log import Log
 from gossamer.server.loop import Loop
 from gossamer.server.network.listener import Listener, ListenError, listen_unix, set_group
 from gossamer.server.network.resolver import Resolver, family_of
-from gossamer.server.network.tcp_options import tune_listener
 
 AcceptCallback = Callable[[socket.socket, bytes, bytes, bool], None]
 BindPoint = tuple[str, int, bool]  # address as written in `bind`, port, whether TLS
@@ -122,15 +121,14 @@ class Listening:
             # As in Redis, a duplicate address is bound twice, which the system rejects.
             numeric = with_ip_address(self.loop.resolver, address, port)
             sockets = self.loop.host.listen([numeric], port, self.config.settings.tcp_backlog)
-            for sock in sockets:
-                tune_listener(sock, self.config.settings.tcp_keepalive)
+            listeners = [self.add(sock, over_tls) for sock in sockets]
+            for listener in listeners:
+                listener.tune_clients(self.config.settings.tcp_keepalive)
             seen.add(bind_point)
-            self.by_bind_point.setdefault(bind_point, []).extend(
-                [self.add(sock, over_tls) for sock in sockets]
-            )
+            self.by_bind_point.setdefault(bind_point, []).extend(listeners)
 
     def add(self, sock: socket.socket, over_tls: bool) -> Listener:
-        listener = Listener(sock, over_tls, self.accept_connection)
+        listener = Listener(sock, over_tls, self.accept_connection, names_local=False)
         self.listeners.append(listener)
         self.loop.add(listener.descriptor, listener)
         return listener
@@ -143,7 +141,7 @@ class Listening:
     def apply_keepalive(self) -> None:
         for listeners in self.by_bind_point.values():
             for listener in listeners:
-                tune_listener(listener.socket, self.config.settings.tcp_keepalive)
+                listener.tune_clients(self.config.settings.tcp_keepalive)
 
     def apply_bind(self) -> None:
         self.apply("Failed to bind to specified addresses.")

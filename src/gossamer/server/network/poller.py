@@ -2,6 +2,7 @@
 
 import select
 import selectors
+from collections.abc import Callable
 from typing import Final
 
 from mypy_extensions import mypyc_attr
@@ -37,23 +38,25 @@ class EpollPoller(Poller):
 
     def __init__(self) -> None:
         self.epoll = vars(select)["epoll"]()  # looked up by name: the class is also compiled on other systems
+        self.register: Callable[[int, int], None] = self.epoll.register
+        self.unregister: Callable[[int], None] = self.epoll.unregister
+        self.wait: Callable[[float, int], list[tuple[int, int]]] = self.epoll.poll
         self.watched: int = 0
 
     def set(self, descriptor: int, mask: int, known: bool) -> None:
         if known:
             self.epoll.modify(descriptor, mask)
         else:
-            self.epoll.register(descriptor, mask)
+            self.register(descriptor, mask)
             self.watched += 1
 
     def remove(self, descriptor: int) -> None:
-        self.epoll.unregister(descriptor)
+        self.unregister(descriptor)
         self.watched -= 1
 
     def poll(self, timeout_s: float) -> list[tuple[int, int]]:
         # CPython allocates the event array on each call, and a small one is cheaper.
-        ready: list[tuple[int, int]] = self.epoll.poll(timeout_s, min(self.watched + 1, EVENTS_MAX))
-        return ready
+        return self.wait(timeout_s, min(self.watched + 1, EVENTS_MAX))
 
     def close(self) -> None:
         self.epoll.close()
