@@ -46,6 +46,18 @@ def test_every_handle_keeps_its_value_while_the_arena_grows_and_drains(sizes: ra
             )
 
 
+def test_values_that_grow_in_turn_keep_their_content_and_report_their_cells() -> None:
+    rng = random.Random(2)
+    arena = Arena()
+    model = {arena.add(value): value for value in (rng.randbytes(100) for _ in range(60))}
+    for _ in range(3000):
+        handle = rng.choice(list(model))
+        old, tail = model[handle], rng.randbytes(rng.choice([0, 1, 3, 8, 40]))
+        model[handle] = old + tail
+        assert arena.append(handle, tail) == cell_bytes(len(old + tail)) - cell_bytes(len(old))
+    assert {handle: arena.get(handle) for handle in model} == model
+
+
 def test_pages_are_freed_whichever_values_are_removed() -> None:
     arena = Arena()
     handles = [arena.add(bytes(500)) for _ in range(5000)]

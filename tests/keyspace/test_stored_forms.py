@@ -479,3 +479,14 @@ def test_an_update_converts_a_hash_that_is_over_a_lowered_limit(write: str) -> N
     server(*write.split())
     assert server("OBJECT", "ENCODING", "k") == b"hashtable"
     assert server("HLEN", "k") == 3 and server("HGET", "k", "c") == b"3"
+
+
+def test_memory_reserved_by_short_appends_is_counted_and_is_not_part_of_the_string() -> None:
+    server = Server()
+    empty = server.db.used_bytes()
+    content = b""
+    for number in range(800):
+        content += b"%100d" % number
+        assert server("APPEND", "log", b"%100d" % number) == len(content)
+        assert len(content) < server.db.used_bytes() - empty < len(content) * 1.5 + 1000
+    assert server("GET", "log") == content

@@ -172,6 +172,23 @@ class Arena:
             self.free_cell(location, old)
         return new - old
 
+    def append(self, handle: i64, tail: bytes) -> i64:
+        """Lengthen a value to at most VALUE_MAX_BYTES; returns by how many bytes its cell grew."""
+        location = self.location_of(handle)
+        length: i64 = location & VALUE_MAX_BYTES
+        added: i64 = len(tail)
+        old = cell_bytes(length)
+        new = cell_bytes(length + added)
+        cell: i64 = location & ~VALUE_MAX_BYTES if new == old else self.allocate_cell(handle, new)
+        at: i64 = cell >> OFFSET_SHIFT & OFFSET_MASK
+        copy_span(self.pages[cell >> 32], at + length, tail, 0, added)
+        store(self.locations, handle * LOCATION_BYTES, LOCATION_BYTES, cell | (length + added))
+        if new != old:
+            start: i64 = location >> OFFSET_SHIFT & OFFSET_MASK
+            copy_span(self.pages[cell >> 32], at, self.pages[location >> 32], start, start + length)
+            self.free_cell(location, old)
+        return new - old
+
     def remove(self, handle: i64) -> None:
         location = self.location_of(handle)
         self.free_cell(location, cell_bytes(location & VALUE_MAX_BYTES))

@@ -336,6 +336,11 @@ class PackedTable:
             self.splice_found(self.at_payload, self.at_end, payload)
         self.set_found_head(kind | where, expire_ms)
 
+    def append_found_in_arena(self, kind: i64, tail: bytes) -> None:
+        """replace_found() with `tail` added to a payload that is in the arena and still fits there."""
+        self.bytes_used += self.own_arena().append(self.found_reference(), tail)
+        self.set_found_head(kind | META_ARENA, self.at_expire)
+
     def replace_found_object(self, kind: i64, held: object, expire_ms: i64) -> i64:
         """As replace_found, for a payload held by reference; returns the object's number."""
         number: i64 = self.hold(held)

@@ -9,10 +9,11 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
-from gossamer.base.intrinsics import copy_span, cut
+from gossamer.base.intrinsics import copy_span, cut, prefetch_object, prefetch_span
 from gossamer.datatypes.value import OBJECT_BYTES, Value
 
 BUFFER_MIN_BYTES: Final = 2048
+ROOMY_MAX_BYTES: Final = 65536  # up to this length, short appends reserve half as much again
 _BYTEARRAY_BYTES: Final = 56
 
 
@@ -23,6 +24,7 @@ class StringBuffer(Value):
     def __init__(self, content: bytes) -> None:
         super().__init__()
         self.data: bytearray = bytearray(content)
+        self.room: i64 = 0  # what append() has reserved
 
     def type_name(self) -> bytes:
         return b"string"
@@ -34,7 +36,7 @@ class StringBuffer(Value):
         return len(self.data)
 
     def memory_bytes(self) -> i64:
-        return OBJECT_BYTES + _BYTEARRAY_BYTES + self.length() * 9 // 8
+        return OBJECT_BYTES + _BYTEARRAY_BYTES + max(self.room, self.length() * 9 // 8)
 
     def copy(self) -> "StringBuffer":
         return StringBuffer(self.value())
@@ -48,7 +50,20 @@ class StringBuffer(Value):
         stop = min(stop, i64(len(self.data)))
         return cut(self.data, start, stop) if start < stop else b""
 
+    def prefetch(self, step: i64, argv: list[bytes]) -> None:
+        if step == 0:
+            prefetch_object(self.data, _BYTEARRAY_BYTES)
+        elif step == 1:
+            prefetch_span(self.data, len(self.data) - 1, len(self.data))
+
     def append(self, tail: bytes) -> None:
+        length: i64 = len(self.data)
+        size: i64 = length + len(tail)
+        if self.room < size <= ROOMY_MAX_BYTES and len(tail) < length // 8:
+            # A bytearray grows by only an eighth, but keeps its memory until it has shrunk by half.
+            self.room = size + size // 2
+            self.data += bytes(self.room - length)
+            del self.data[length:]
         self.data += tail
 
     def overwrite(self, offset: i64, piece: bytes) -> None:

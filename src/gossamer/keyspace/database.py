@@ -444,7 +444,12 @@ class Database:
             self.check_cursor(key)
         size: i64 = self.found_string_length(key) + i64(len(tail))
         if size < BUFFER_MIN_BYTES:
-            value = self.table.found_payload() + tail
+            table = self.table
+            if table.at_meta & META_ARENA:
+                self.keep_access()
+                table.append_found_in_arena(KIND_STRING_RAW, tail)
+                return size
+            value = table.found_payload() + tail
             self.replace_found_string(key, KIND_STRING_RAW, value, self.table.at_expire)
             return size
         buffer = self.buffer_found(key)

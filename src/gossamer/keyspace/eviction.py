@@ -12,7 +12,7 @@ from typing import Final, final
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.clock import Clock
-from gossamer.base.intrinsics import prefetch_item
+from gossamer.base.intrinsics import prefetch_item, same_bytes
 from gossamer.base.limits import (
     POLICY_LFU,
     POLICY_LRU,
@@ -22,6 +22,7 @@ from gossamer.base.limits import (
     POLICY_VOLATILE,
     Limits,
 )
+from gossamer.datatypes.buckets import META_ARENA
 from gossamer.datatypes.packed_table import NEVER, find_random
 from gossamer.keyspace.access import lfu_decayed, lru_idle_seconds
 from gossamer.keyspace.database import Database
@@ -135,6 +136,11 @@ class Evictor:
         """Remove a key, expired or not, and report it to the listener."""
         before: i64 = database.used_bytes()
         database.locate(key)
+        table = database.table
+        if table.at_meta & META_ARENA:
+            table.own_arena().prefetch_value(
+                table.found_reference()
+            )  # the next value is likely to take its cell
         database.discard_found_timed(b"eviction-del")
         self.freed_bytes += before - database.used_bytes()
         state = self.keyspace.state
@@ -174,22 +180,29 @@ class Evictor:
         n: i64 = len(pool)
         if n >= POOL_SIZE and score <= pool[0].score:
             return
-        key = database.table.found_key()
+        table = database.table
+        key = table.found_key()
         if database.is_hidden(key):  # its slot is being imported, and the source node may still change it
             return
+        if table.at_meta & META_ARENA:
+            table.own_arena().prefetch_location(table.found_reference())
+        size: i64 = len(key)
         at: i64 = 0
-        i: i64 = 0
-        while i < n:
-            if pool[i].score < score:
-                at = i + 1
-            elif pool[i].score > score:
-                break
-            elif pool[i].key == key and pool[i].db_index == database.index:
-                return
+        while at < n and pool[at].score < score:
+            at += 1
+        i: i64 = at
+        while i < n and pool[i].score == score:
+            if len(pool[i].key) == size and same_bytes(pool[i].key, 0, key, 0, size):
+                if pool[i].db_index == database.index:
+                    return
             i += 1
-        pool.insert(at, Candidate(score, key, database.index))
-        if n >= POOL_SIZE:
-            del pool[0]
+        candidate = Candidate(score, key, database.index)
+        if n < POOL_SIZE:
+            pool.insert(at, candidate)
+            return
+        for i in range(i64(1), at):  # drop the worst
+            pool[i - 1] = pool[i]
+        pool[at - 1] = candidate
 
     # -- sampling -----------------------------------------------------------------------------------------
 
