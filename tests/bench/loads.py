@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import hashlib
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from bench.commands.scripts import SCRIPTS
 from bench.generator import AGAIN, CLIENT, NUMBER, ROUND, SERIAL, SKEWED, UNIFORM, text
 
 ANY, HOT, EACH, SAME, OWN = (f"application:{mark}" for mark in (UNIFORM, SKEWED, SERIAL, AGAIN, CLIENT))
@@ -27,6 +29,7 @@ class Load:
     clients: int = 50
     subscribers: int = 0
     tls: bool = False
+    reconnect: bool = False  # a connection for each request, whatever the pipeline depth
 
 
 def strings(size: int, key: str = EACH) -> list[str]:
@@ -151,6 +154,10 @@ def visitors(count: int) -> list[str]:
     return [f"PFADD {EACH} " + " ".join(f"{SERIAL}:{number}" for number in range(count))]
 
 
+def script(name: str, arguments: str) -> str:
+    return f"EVALSHA {hashlib.sha1(SCRIPTS[name].encode()).hexdigest()} 1 {arguments}"
+
+
 def groups(count: int) -> list[str]:
     calls = (f"redis.call('XGROUP','CREATE',KEYS[1],'group:{n}','$','MKSTREAM')" for n in range(count))
     return [f"EVAL {';'.join(calls)} 1 {EACH}"]
@@ -216,4 +223,18 @@ FURTHER_LOADS = (
     ),
     Load("dense PFMERGE", [f"PFMERGE {OWN}:all {ANY} {ANY}"], visitors(4000), 200),
     Load("dense PFCOUNT of three", [f"PFCOUNT {ANY} {ANY} {ANY}"], visitors(4000), 200),
+    Load("script: token bucket", [script("token_bucket", f"{ANY} 10 100")], keys=100_000),
+    Load(
+        "script: lock and unlock",
+        [f"SET {OWN} {text(32)} NX PX 30000", script("release_lock", f"{OWN} {text(32)}")],
+    ),
+    Load("script: one line", [f"EVAL return(redis.call('GET',KEYS[1])) 1 {ANY}"], strings(100), 100_000),
+    Load("GET, a connection for each request", [f"GET {ANY}"], strings(100), 100_000, reconnect=True),
+    Load("SET 100 KB", strings(100_000, ANY), strings(100_000), 2000),
+    Load(
+        "APPEND 100 B to logs of 3 KB on average",
+        [f"APPEND {ANY} {text(100)}"] * 29 + [f"DEL {ANY}"],
+        strings(3000),
+        20_000,
+    ),
 )

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from statistics import geometric_mean, median
 
+from bench.commands.scripts import SCRIPTS
 from bench.generator import Run, drive, fill
 from bench.loads import Load
 from bench.machine import SUBJECT, BenchmarkServer, two_cores
@@ -72,6 +73,10 @@ def prepared(name: str, command: list[str], load: Load) -> Iterator[tuple[Benchm
                     lambda: b"cluster_state:ok" in client.call("CLUSTER", "INFO").raw,
                     what="the cluster to serve",
                 )
+        if any(request.startswith("EVALSHA") for request in load.requests):
+            with server.client() as client:
+                for source in SCRIPTS.values():
+                    assert not client.call("SCRIPT", "LOAD", source).is_error
         if load.filling:
             fill(server, load.filling, load.filled_keys or load.keys)
         yield server, tls_port
@@ -90,7 +95,8 @@ def measure(
         for number, row in enumerate([rows[-1], *rows * turns]):
             for server, tls_port in servers:
                 run = drive(
-                    server, load.requests, load.keys, clients=load.clients, pipeline=row.pipeline,
+                    server, load.requests, load.keys, clients=load.clients, reconnect=load.reconnect,
+                    pipeline=1 if load.reconnect else row.pipeline,
                     seconds=RUN_S, run=number, tls_port=tls_port, subscribers=load.subscribers,
                 )  # fmt: skip
                 if number > 0:
