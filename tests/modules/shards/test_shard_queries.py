@@ -99,6 +99,8 @@ def test_nodes_log_in_as_the_replication_user():
         for line in (CREATE, "TS.QUERYINDEX a=b"):
             message = error_of(cluster.nodes[0], line, **login)
             assert "set masterauth" in message and "secret" not in message
+        cluster.nodes[0].execute("CONFIG", "SET", "masterauth", "outdated")
+        assert "WRONGPASS" in error_of(cluster.nodes[0], CREATE, **login)
         for node in cluster.nodes:
             node.execute("ACL", "SETUSER", "replica", "on", ">r", "+psync", "+replconf", "+ping")
             node.execute("CONFIG", "SET", "masteruser", "replica", "masterauth", "r")
@@ -215,6 +217,44 @@ def test_an_error_while_reading_a_cursor_skips_no_row():
         number = call(first, "FT.AGGREGATE i * WITHCURSOR COUNT 25")[1]
         assert call(last, "FT.CURSOR DEL i", number) == b"OK"
         assert "not found" in error_of(first, "FT.CURSOR READ i", number)
+
+
+def test_redis_py_routes_label_queries_and_hybrid_searches():
+    with cluster_of() as cluster:
+        client = cluster.client(protocol=2)
+        for number in range(9):
+            client.ts().add(f"s{number}", 1, number, labels={"a": "b"})
+        series = client.ts()
+        found = series.mget(["a=b"]), series.mrange("-", "+", ["a=b"]), series.queryindex(["a=b"])
+        assert list(map(len, found)) == [9] * 3
+        assert client.determine_slot("FT.HYBRID", "i", "SEARCH", "*") == client.keyslot("i")
+
+
+def test_the_open_bucket_of_a_separated_rule_is_an_error_and_not_left_out():
+    with cluster_of() as cluster:
+        source = cluster.get_node_from_key("{1}")
+        target = next(node for node in cluster.nodes if node is not source)
+        for line in (
+            "TS.CREATE {1}raw",
+            "TS.CREATE {1}sum LABELS a b",
+            "TS.CREATERULE {1}raw {1}sum AGGREGATION sum 10",
+        ):
+            call(source, line)
+        call(source, "TS.MADD {1}raw 5 1 {1}raw 15 2")
+        open_slot(source, target, "{1}")
+        migrate(source, target, "{1}raw")
+        for line in (
+            "TS.MGET LATEST FILTER a=b",
+            "TS.MRANGE - + LATEST FILTER a=b",
+            "TS.GET {1}sum LATEST",
+            "TS.RANGE {1}sum - + LATEST",
+        ):
+            assert "separated" in error_of(source, line)
+        assert call(source, "TS.MGET FILTER a=b") == [[b"{1}sum", [], [0, b"1"]]]
+        waiting = send(target, "TS.MGET LATEST FILTER a=b")
+        cluster.clock.shift(0.5)
+        assert call(source, f"MIGRATE 127.0.0.1 {target.port} {{1}}sum 0 1000") == b"OK"
+        assert waiting.read_response() == [[b"{1}sum", [], [10, b"2"]]]
 
 
 def test_the_test_kits_execute_spans_shards():

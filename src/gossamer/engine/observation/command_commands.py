@@ -27,6 +27,12 @@ HIDDEN_FLAGS: Final = frozenset(
     ("may_replicate", "touches_arbitrary_keys", "protected", "sentinel", "only_sentinel")
 )
 
+# Any cluster node answers these, but redis-py sends no command without a key unless it knows it. So in a cluster their
+# first argument is listed as the first key, though in no key specification.
+ROUTED_BY_ARGUMENT: Final = frozenset(
+    (b"ft.hybrid", b"ts.mget", b"ts.mrange", b"ts.mrevrange", b"ts.queryindex", b"ts.querylabels")
+)
+
 
 def command(client: Caller, argv: list[bytes]) -> None:
     """COMMAND: every command."""
@@ -84,7 +90,7 @@ def description(client: Caller, entry: Command, is_docs: bool) -> bytes:
             subs = [sub.full_name for sub in entry.subcommands.values()]
             write_docs(writer, entry.full_name, subs, client.limits.compat)
         else:
-            write_command(writer, entry)
+            write_command(writer, entry, client.engine.backends.shards is not None)
         forms[form] = writer.out.getvalue()
     return forms[form]
 
@@ -185,7 +191,7 @@ def write_names(reply: ReplyWriter, names: tuple[str, ...]) -> None:
     reply.simple_set([name.encode() for name in names])
 
 
-def write_command(reply: ReplyWriter, entry: Command) -> None:
+def write_command(reply: ReplyWriter, entry: Command, in_cluster: bool = False) -> None:
     """Write the ten elements that describe a command."""
     reply.array(10)
     reply.bulk(entry.full_name)
@@ -194,7 +200,8 @@ def write_command(reply: ReplyWriter, entry: Command) -> None:
     if reply.compat.names_commandlog:
         flags = tuple([flag.replace("slowlog", "commandlog") for flag in flags])
     write_names(reply, flags)
-    for number in legacy_range(entry):
+    is_routed = in_cluster and entry.name in ROUTED_BY_ARGUMENT
+    for number in [1, 1, 1] if is_routed else list(legacy_range(entry)):
         reply.integer(number)
     reply.simple_set([b"@" + name.encode() for name in entry.all_categories])
     reply.set(len(entry.tips))

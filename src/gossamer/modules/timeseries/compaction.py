@@ -35,7 +35,7 @@ def expire_partners(db: Database, series: Series) -> None:
 
 
 def require_partners(session: Session, key: bytes, series: Series) -> None:
-    """Refuse a write while slot migration may have put the other key of a rule on another node."""
+    """Refuse a command while slot migration may have put the other key of a rule on another node."""
     if (series.rules or series.source is not None) and slot_is_split(session, key):
         for partner in [series.source, *[rule.destination for rule in series.rules]]:
             if partner is not None and stored(session.db, partner) is None:
@@ -44,11 +44,14 @@ def require_partners(session: Session, key: bytes, series: Series) -> None:
                 )
 
 
-def open_bucket(db: Database, key: bytes, series: Series) -> bytes:
+def open_bucket(session: Session, key: bytes, series: Series) -> bytes:
     """The sample that a destination would get if its source's current bucket closed now (LATEST).
 
     As in Redis, there is such a sample only in database 0.
     """
+    db = session.db
+    if series.source is not None:
+        require_partners(session, key, series)
     rule = feeding_rule(db, key, series) if db.index == 0 else None
     if rule is None or rule.start == NO_TIME or rule.start < series.last_time():
         return b""

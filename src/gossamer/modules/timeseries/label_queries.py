@@ -151,7 +151,7 @@ class LastSamplesQuery(LabelQuery):
         if at == len(argv):
             raise arity_error(argv)
         options = argv[1:at]
-        self.db = session.db
+        self.session = session
         self.choice = LabelChoice(options)
         self.latest = _parse_flag(options, b"LATEST")
         if options:
@@ -159,7 +159,7 @@ class LastSamplesQuery(LabelQuery):
         self.filters = argv[at + 1 :]
 
     def samples(self, key: bytes) -> list[bytes]:
-        return [last_sample(self.db, key, _selected(self.db, key), self.latest)]
+        return [last_sample(self.session, key, _selected(self.session.db, key), self.latest)]
 
     def reply(self, reply: ReplyWriter, selected: dict[bytes, bytes], samples_of: SamplesOf) -> None:
         begin_entries(reply, len(selected))
@@ -202,7 +202,7 @@ class RangesQuery(LabelQuery):
         return not self.grouping or label_value(labels, self.grouping[1]) is not None
 
     def samples(self, key: bytes) -> list[bytes]:
-        return self.query.run(key, _selected(self.query.db, key))
+        return self.query.run(key, _selected(self.query.session.db, key))
 
     def reply(self, reply: ReplyWriter, selected: dict[bytes, bytes], samples_of: SamplesOf) -> None:
         if self.grouping:

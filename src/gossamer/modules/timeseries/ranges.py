@@ -43,7 +43,7 @@ def parse_duration(word: bytes) -> int:
 class RangeQuery:
     def __init__(self, session: Session, words: list[bytes], reverse: bool, key_count: int = 0) -> None:
         """`words` begins with the two timestamps. With `key_count`, each key has its own aggregators."""
-        self.db = session.db
+        self.session = session
         self.reverse = reverse
         self.start, self.end = parse_span(words, 0)
         self.latest = False
@@ -143,7 +143,7 @@ class RangeQuery:
     def _gather(self, key: bytes, series: Series, skips_nan: bool) -> bytes:
         """The samples that pass the filters, from as many chunks as COUNT needs."""
         start, end = max(self.start, series.horizon()), self.end
-        latest = open_bucket(self.db, key, series) if self.latest else b""
+        latest = open_bucket(self.session, key, series) if self.latest else b""
         if latest:
             end = min(end, time_at(latest, 0) - 1)
             latest = self._filtered(latest, start, self.end)

@@ -3,7 +3,7 @@
 import math
 
 from gossamer.base.numbers import INT64_MAX
-from gossamer.modules.api import Database, Session, lookup
+from gossamer.modules.api import Session, lookup
 from gossamer.modules.arguments import arity_error, at_least
 from gossamer.modules.timeseries.compaction import open_bucket
 from gossamer.modules.timeseries.declarations import SERIES
@@ -21,8 +21,8 @@ from gossamer.modules.timeseries.series import Series
 from gossamer.resp.writer import ReplyWriter
 
 
-def last_sample(db: Database, key: bytes, series: Series, latest: bool) -> bytes:
-    return (open_bucket(db, key, series) if latest else b"") or series.last_sample()
+def last_sample(session: Session, key: bytes, series: Series, latest: bool) -> bytes:
+    return (open_bucket(session, key, series) if latest else b"") or series.last_sample()
 
 
 def reply_last(reply: ReplyWriter, sample: bytes) -> None:
@@ -38,7 +38,7 @@ def get(session: Session, argv: list[bytes]) -> None:
     series: Series = required(session, argv[1], False).content
     if len(argv) == 3 and argv[2].upper() != b"LATEST":
         raise failure(b"wrong 3rd argument")
-    reply_last(session.reply, last_sample(session.db, argv[1], series, len(argv) == 3))
+    reply_last(session.reply, last_sample(session, argv[1], series, len(argv) == 3))
 
 
 def forward_range(session: Session, argv: list[bytes], reverse: bool = False) -> None:

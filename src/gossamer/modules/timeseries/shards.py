@@ -7,6 +7,7 @@ from gossamer.commands.table import Handler
 from gossamer.engine.engine import Caller
 from gossamer.modules.api import CommandError
 from gossamer.modules.shards.coverage import Share
+from gossamer.modules.shards.interfaces import UNAVAILABLE, Retry
 from gossamer.modules.shards.query import Query, retried
 from gossamer.modules.shards.service import ANSWER_MAX_BYTES, TOO_LARGE, Shards
 from gossamer.modules.shards.tasks import Steps
@@ -40,7 +41,12 @@ def find_series(shards: Shards, share: Share, argv: list[bytes]) -> dict[bytes, 
     size = 0
     for key, labels in select(shards.client, request.filters).items():
         if share.covers(key):
-            samples = request.samples(key) if request.needs_samples(labels) else []
+            try:
+                samples = request.samples(key) if request.needs_samples(labels) else []
+            except CommandError as error:
+                if error.message.startswith(b"TRYAGAIN"):
+                    raise Retry(UNAVAILABLE, error.message) from None
+                raise
             found[key] = labels, samples
             size += sum(map(len, samples))
             if size > ANSWER_MAX_BYTES:

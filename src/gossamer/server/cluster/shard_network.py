@@ -54,6 +54,7 @@ class ShardConnection(OutgoingHandler):
         self.awaited: deque[Callable[[bytes, Answer], None]] = deque()
         self.unsent: list[bytes] | None = [request_bytes(each) for each in login_requests(config)]
         self.awaits_login: bool = bool(self.unsent)
+        self.login_error: bytes = b""
         self.active_us: int = loop.engine.loop_state.now_us
         self.connection: OutgoingConnection = OutgoingConnection(loop, self)
         self.connection.reads_max = READS_MAX
@@ -83,6 +84,8 @@ class ShardConnection(OutgoingHandler):
                     return
                 if self.awaits_login:  # if it failed and matters, the requests fail too
                     self.awaits_login = False
+                    if isinstance(reply, ErrorReply) and reply.code() == b"WRONGPASS":
+                        self.login_error = reply.message
                     continue
                 answer = decode(reply) if isinstance(reply, bytes) else self.refusal(reply)
             except ProtocolError:
@@ -100,7 +103,7 @@ class ShardConnection(OutgoingHandler):
         reason = without_quoted_arguments(reply.message)
         if reply.code() in LOGIN_ERRORS or b"unauthenticated" in reason:
             text = b"ERR Node %b refuses this node's login; set masterauth (and masteruser) on all nodes: %b"
-            return FAILED, text % (self.address, reason)
+            return FAILED, text % (self.address, self.login_error or reason)
         return UNAVAILABLE, b"TRYAGAIN Node %b replied: %b" % (self.address, reason)
 
     def on_lost(self, reason: str) -> None:
