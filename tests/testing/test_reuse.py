@@ -11,6 +11,7 @@ import redis
 
 import gossamer
 import gossamer.fakeredis as fakeredis
+from gossamer.testing.clock import is_untouched
 from gossamer.testing.fakes import server_pool
 
 LIBRARY = "#!lua name=mine\nlocal n = 0 redis.register_function('%s', function(KEYS, ARGV) %s end)"
@@ -192,7 +193,7 @@ def test_a_server_with_other_changes_is_replaced(change):
         change(used)
         used.become()
         assert used.running() is not instance
-        assert used.clock.is_untouched()
+        assert is_untouched(used.clock)
         assert observe(used.client()) == observe(new.client())
 
 

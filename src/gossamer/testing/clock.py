@@ -109,10 +109,6 @@ class TestClock(Clock):
             if self.was_stepped:
                 self.start_stepping()
 
-    def is_untouched(self) -> bool:
-        """Whether it runs, and has never been moved."""
-        return self.stopped_at_us is None and not (self.shifted_us or self.skipped_us)
-
     def reset(self) -> None:
         """Undo all changes to the clock. Only for servers that are restarting, because the clock may go back."""
         self.system = SystemClock()
@@ -136,3 +132,8 @@ class TestClock(Clock):
             self.shifted_us += by_us
         else:
             self.stopped_at_us += by_us
+
+
+def is_untouched(clock: TestClock) -> bool:
+    """Whether the clock runs, and has never been moved."""
+    return clock.stopped_at_us is None and not (clock.shifted_us or clock.skipped_us)

@@ -19,7 +19,7 @@ from gossamer.config.config import SetError
 from gossamer.engine.interfaces import DebuggerBackend
 from gossamer.replication.primary_link import CONNECTED
 from gossamer.replication.quorum.messages import FOLLOWER, OFF, PENDING
-from gossamer.testing.clock import TestClock
+from gossamer.testing.clock import TestClock, is_untouched
 from gossamer.testing.directives import NEED_A_PROCESS, OF_ONE_SERVER, Options, Value
 from gossamer.testing.faults import Fault, commands_named
 from gossamer.testing.process.server import InChildProcess
@@ -77,7 +77,7 @@ class Server(Startable):
         self.runtime = Runtime(TestClock(), seed)
         self.own_seed = self.runtime.seed
         self.instance: DataInstance | None = None
-        self.baseline: Baseline | None = None  # lets reset() keep the instance
+        self._baseline: Baseline | None = None  # lets reset() keep the instance
         self.has_ended = False
         self.owner: object = None  # kept alive, because freeing it would stop this server
         self.keeps_connections = False  # idle TCP connections survive reset()
@@ -105,7 +105,7 @@ class Server(Startable):
         if self.instance is None:
             self.add_instance(self.options.new_directory())
             if self.options.is_plain() and not isinstance(self, Node):
-                self.baseline = Baseline(self.running())
+                self._baseline = Baseline(self.running())
             del self.replicas[self.options.replicas :]
             if self.options.replicas:
                 self.add_replicas()
@@ -180,7 +180,7 @@ class Server(Startable):
             atexit.unregister(self.stop)
         for server in (self, *self.replicas):
             server.end_faults()
-            instance, server.instance, server.baseline = server.instance, None, None
+            instance, server.instance, server._baseline = server.instance, None, None
             if instance is not None:
                 server.has_ended = True
                 instance.directory.remove()
@@ -231,13 +231,13 @@ class Server(Startable):
         self.check(wanted)
         self.start_fresh(wanted)
 
-    def restore_baseline(self) -> bool:
+    def _restore_baseline(self) -> bool:
         """Reset the instance, unless the test has done what only a new one undoes. Returns whether it did."""
-        runtime, baseline = self.runtime, self.baseline
+        runtime, baseline = self.runtime, self._baseline
         if baseline is None or not runtime.lock.acquire(timeout=BUSY_AFTER_S):
             return False
         try:
-            if self.faults or not (runtime.clock.is_untouched() and baseline.is_restorable()):
+            if self.faults or not (is_untouched(runtime.clock) and baseline.is_restorable()):
                 return False
             idle = handover.detach_idle(baseline.instance) if self.keeps_connections else []
             try:
@@ -251,7 +251,7 @@ class Server(Startable):
             runtime.lock.release()
 
     def start_fresh(self, options: Options) -> None:
-        if options is self.options and self.restore_baseline():
+        if options is self.options and self._restore_baseline():
             return
         runtime, instance, idle = self.runtime, self.instance, []
         runtime.stop_thread()

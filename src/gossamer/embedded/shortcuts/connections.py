@@ -100,7 +100,7 @@ class QuickConnection(redis.connection.UnixDomainSocketConnection):
         was_closed = self._sock is not sock or self._parser._sock is None  # by another thread
         self.disconnect()  # type: ignore[no-untyped-call]
         if isinstance(error, TimeoutError):
-            raise RedisTimeoutError("Timeout reading from socket") from error
+            raise RedisTimeoutError(f"Timeout reading from {self.path}") from error
         if isinstance(error, OSError) or (was_closed and isinstance(error, ValueError | AttributeError)):
             failure = RedisConnectionError(f"Error while reading from {self.path} : {error.args}")
             self.explain(failure)

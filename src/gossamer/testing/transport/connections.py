@@ -79,7 +79,7 @@ class InProcess(Mixin):  # type: ignore[misc]
 
     connect_to_server: Connect
     any_login = False
-    dialect: int | None = None
+    _dialect: int | None = None
 
     def __init__(self, *args: Any, connect: Connect | None = None, **options: Any) -> None:
         kept = {name: value for name, value in options.items() if name[:3] != "ssl" and name != "path"}
@@ -89,7 +89,7 @@ class InProcess(Mixin):  # type: ignore[misc]
 
     def set_parser(self, parser_class: type) -> None:
         super().set_parser(parser_class)
-        self.dialect = dialect_of(parser_class, redis.__version__)
+        self._dialect = dialect_of(parser_class, redis.__version__)
 
     def _should_enable_maint_notifications(self) -> bool:
         """Do not probe for maintenance notifications, unless they are required: the server has none."""
@@ -100,9 +100,9 @@ class InProcess(Mixin):  # type: ignore[misc]
         """No DNS lookup: the host is only a name."""
         return None
 
-    def pop_reply(self, source: ClientSocket | ClientReader, disable_decoding: bool) -> object:
+    def _pop_reply(self, source: ClientSocket | ClientReader, disable_decoding: bool) -> object:
         """A whole, ordinary reply, converted several times as fast as by the library's parser; else NOT_WHOLE."""
-        dialect, encoder = self.dialect, self.encoder
+        dialect, encoder = self._dialect, self.encoder
         if dialect is None or self.health_check_interval or type(encoder).__name__ != "Encoder":
             return NOT_WHOLE
         encoding = encoder.encoding if encoder.decode_responses and not disable_decoding else ""
@@ -143,7 +143,7 @@ class SyncInProcess(InProcess):
 
     def read_response(self, disable_decoding: bool = False, **options: Any) -> Any:
         sock: ClientSocket | None = self._sock
-        if sock is not None and (value := self.pop_reply(sock, disable_decoding)) is not NOT_WHOLE:
+        if sock is not None and (value := self._pop_reply(sock, disable_decoding)) is not NOT_WHOLE:
             return value
         try:
             return super().read_response(disable_decoding=disable_decoding, **options)
@@ -180,7 +180,7 @@ class AsyncInProcess(InProcess):
         reader, parser = self._reader, self._parser
         is_between_replies = not (getattr(parser, "_buffer", True) or getattr(parser, "_chunks", True))
         if reader is not None and is_between_replies:
-            if (value := self.pop_reply(reader, disable_decoding)) is not NOT_WHOLE:
+            if (value := self._pop_reply(reader, disable_decoding)) is not NOT_WHOLE:
                 return value
         return await super().read_response(disable_decoding, *args, **options)
 
