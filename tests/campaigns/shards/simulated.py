@@ -119,6 +119,7 @@ def run_seed(seed, rounds, documents=DOCUMENTS):
     """Returns what was counted. `rounds` is their number, or the name of each one's fault."""
     mode = MODES[seed % len(MODES)]
     options = mode | TOPOLOGIES[seed % len(TOPOLOGIES)]
+    options["cluster_migration_barrier"] = 9  # Faults relies on each replica staying in its shard
     cluster = gossamer.Cluster(3, seed=seed, real_time=False, **options)
     scheduler = Scheduler(cluster, random.Random(f"schedule {seed}"))
     with cluster, gossamer.Cluster(1, 0, seed=seed, real_time=False, **mode) as single:

@@ -1,6 +1,7 @@
 """Queries across shards: complete or an error, with the caller's rights."""
 
 import gc
+import itertools
 import random
 
 import pytest
@@ -217,6 +218,21 @@ def test_an_error_while_reading_a_cursor_skips_no_row():
         number = call(first, "FT.AGGREGATE i * WITHCURSOR COUNT 25")[1]
         assert call(last, "FT.CURSOR DEL i", number) == b"OK"
         assert "not found" in error_of(first, "FT.CURSOR READ i", number)
+
+
+def test_slop_matches_alike_on_every_shard_even_without_scores():
+    with cluster_of() as cluster, cluster_of(1) as single:
+        chance = random.Random(1)
+        for each in (cluster, single):
+            call(each.nodes[0], CREATE)
+        for number in range(200):
+            text = " ".join(chance.choices(["red", "reds", "cat", "cats", "dog", "x"], k=5))
+            for each in (cluster, single):
+                call(each.get_node_from_key(f"d:{number}"), f"HSET d:{number} t", text)
+        for words in itertools.combinations(["(red|cat)", "(cat|dog)", "(dog|reds)", "cats", "(red|x)"], 3):
+            for query, options in ((" ".join(words), ["SLOP", 0]), (f"({' '.join(words)})=>{{$slop:0}}", [])):
+                request = ("FT.SEARCH i", query, "LIMIT", 0, 0, "DIALECT", 2, *options)
+                assert call(cluster.nodes[0], *request) == call(single.nodes[0], *request)
 
 
 def test_redis_py_routes_label_queries_and_hybrid_searches():

@@ -119,10 +119,8 @@ def _rows(
     """A Part. But if `decided` is -1, a query whose matches or scores depend on other shards gives its hits."""
     options = QueryOptions(catalog)
     plan = Plan(argv, options, client.rng.below)
-    if (
-        plan.adds_scores
-        and (statistics := own_statistics(index, argv[2], options, totals, False)) is not None
-    ):
+    statistics = own_statistics(index, argv[2], options, totals, plan.adds_scores, False)
+    if statistics is not None:
         return statistics
     options.chosen_keys = keys
     result = run_query(client, index, argv[2], options, plan.adds_scores)

@@ -51,7 +51,7 @@ class Ranked:
 def gather_scored(
     query: Query, operation: bytes, context: Context, argv: list[bytes], options: tuple[Any, ...]
 ) -> Steps[tuple[Totals | None, list[Any]]]:
-    """The shards' answers to a query. If its scores need statistics, they first answer with those."""
+    """The shards' answers to a query. If it needs statistics, they first answer with those."""
     parts = yield from query.gather(operation, (context, argv, None) + options)
     if not isinstance(parts[0], list):
         return None, parts
@@ -136,15 +136,20 @@ def _write(client: Caller, request: Request, count: int, rows: list[bytes], warn
 
 
 def own_statistics(
-    index: Index, text: bytes, options: QueryOptions, totals: Totals | None, explains: bool
+    index: Index, text: bytes, options: QueryOptions, totals: Totals | None, scored: bool, explains: bool
 ) -> list[Totals] | None:
-    """Prepare a scored query. Returns the answer for gather_scored() if the statistics must be summed first."""
+    """Prepare a query. Returns the answer for gather_scored() if the statistics must be summed first."""
     if totals is not None:
         options.statistics = Statistics(totals, False)
         return None
-    node = parse_query(index, text, options)
-    if explains or needs_statistics(node, options):  # an explanation also has the parts that add nothing
-        return [collect_statistics(index, node, options)]
+    # With slop, the order of an intersection's children decides between words at the same position.
+    has_slop = options.slop >= 0 or text.lower().find(b"slop") >= 0
+    if scored or has_slop:
+        node = parse_query(index, text, options)
+        if (
+            has_slop or explains or needs_statistics(node, options)
+        ):  # an explanation has parts that add nothing
+            return [collect_statistics(index, node, options)]
     return None
 
 
@@ -171,9 +176,7 @@ def _hits(
     request.as_arrays = as_arrays
     request.parse(argv)
     scored = is_scored(request)
-    statistics = (
-        own_statistics(index, argv[2], request.options, totals, request.explain_scores) if scored else None
-    )
+    statistics = own_statistics(index, argv[2], request.options, totals, scored, request.explain_scores)
     if statistics is not None:
         return statistics
     request.options.chosen_keys = keys
@@ -183,7 +186,7 @@ def _hits(
         request.count = result.neighbours if result.is_knn else request.offset + page_rows
     request.offset = 0
     if keys is None:
-        is_final = totals is None or request.options.scorer != NORMALIZED
+        is_final = not scored or request.options.scorer != NORMALIZED
         wants_rows = wants_rows and is_final and request.count - page_rows <= SPARE_ROWS_MAX
     page = Page(client, index, request, result)
     order = page.order()
