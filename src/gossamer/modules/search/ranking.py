@@ -18,9 +18,8 @@ class Ranking:
     """
 
     def __init__(self, documents: Documents, hits: Hits, numbers: vec[float], descending: bool) -> None:
-        self.stamps: vec[i64] = documents.stamps
-        self.documents: Documents = documents
-        self.by_key: bool = documents.common_bytes >= 0
+        self.keys: list[bytes] = documents.keys
+        self.tie_order: vec[i64] = documents.heads if documents.common_bytes >= 0 else documents.stamps
         self.hits: Hits = hits
         self.numbers: vec[float] = numbers
         self.texts: list[bytes] = []
@@ -39,15 +38,12 @@ class Ranking:
             return math.isnan(right)
         if self.texts and self.texts[a] != self.texts[b]:
             return (self.texts[a] > self.texts[b]) == self.descending
-        if self.by_key:
-            return self.has_greater_key(self.hits.docs[a], self.hits.docs[b]) == self.newest_first
-        return (self.stamps[self.hits.docs[a]] > self.stamps[self.hits.docs[b]]) == self.newest_first
-
-    def has_greater_key(self, doc: i64, other: i64) -> bool:
-        documents = self.documents
-        left: i64 = documents.heads[doc] >> SLOT_BITS
-        right: i64 = documents.heads[other] >> SLOT_BITS
-        return left > right if left != right else documents.keys[doc] > documents.keys[other]
+        doc: i64 = self.hits.docs[a]
+        other: i64 = self.hits.docs[b]
+        order: i64 = (self.tie_order[doc] >> SLOT_BITS) - (
+            self.tie_order[other] >> SLOT_BITS
+        )  # never 0 for stamps
+        return (order > 0 if order != 0 else self.keys[doc] > self.keys[other]) == self.newest_first
 
     def sink(self, item: i64, at: i64, size: i64) -> None:
         heap = self.heap
