@@ -218,3 +218,12 @@ class Faults:
                 yield from self.scheduler.until(
                     lambda n=node: n.is_ok and not n.is_primary, "the old primary"
                 )
+                yield from self.rejoin(node)
+
+    def rejoin(self, node):
+        """An old primary follows whoever claims the last of its slots, which may have moved to another shard."""
+        primary = self.primary(next(at for at, shard in enumerate(self.shards) if node in shard))
+        if node.running().server.cluster.state.myself.primary.node_id.decode() != primary.node_id:
+            node.execute("CLUSTER", "REPLICATE", primary.node_id)
+            yield 1000
+            yield from self.scheduler.until(lambda: node.is_ok, "the old primary's own shard")

@@ -58,6 +58,16 @@ def test_a_missing_shard_is_an_error_or_on_request_a_warning():
             assert "needs a reply with warnings" in error_of(first, query)
 
 
+def test_a_shard_is_asked_as_soon_as_it_answers_again():
+    with cluster_of(cluster_require_full_coverage=False, cluster_node_timeout=10_000) as cluster:
+        first, _, last = prepared(cluster)
+        last.pause()
+        cluster.wait_for(lambda: b"master,fail " in first.execute("CLUSTER", "NODES"))
+        last.resume()
+        cluster.clock.shift(6)
+        assert b"master,fail " in first.execute("CLUSTER", "NODES") and count(first) == DOCUMENTS
+
+
 def test_other_clients_are_served_while_a_query_waits_and_a_closed_client_leaves_nothing():
     with cluster_of() as cluster:
         first, second, _ = prepared(cluster)

@@ -144,6 +144,11 @@ class SystemShardNetwork(ShardNetwork):
     def slot_owners(self) -> list[bytes]:
         return [node.node_id for node in self.state.order if node.votes()]
 
+    def is_down(self, node: Node) -> bool:
+        """A primary stays marked as failed for a while after it answers again."""
+        silent_ms = self.engine.loop_state.now_us // 1000 - node.data_received_ms
+        return is_suspect(node) and silent_ms > self.state.settings.node_timeout_ms
+
     def has_foreign_node(self) -> bool:
         for node in self.state.order:
             if node.definitions == NO_DEFINITIONS:
@@ -186,7 +191,7 @@ class SystemShardNetwork(ShardNetwork):
 
     def send(self, node: bytes, request: bytes, on_answer: Callable[[bytes, Answer], None]) -> None:
         member = self.state.nodes.get(node)
-        if member is None or is_suspect(member) or not member.has_address():
+        if member is None or self.is_down(member) or not member.has_address():
             on_answer(node, unreachable(node if member is None else address_of(member), "it is failing"))
             return
         known = self.connections.get(node)
@@ -206,7 +211,11 @@ class SystemShardNetwork(ShardNetwork):
         limit_us = (int(self.state.settings.node_timeout_ms) + SILENCE_MAX_MS) * 1000
         for name, each in list(self.connections.items()):
             is_gone = self.state.nodes.get(name) is not each.node or address_of(each.node) != each.address
-            if is_gone or is_suspect(each.node) or self.engine.loop_state.now_us - each.active_us > limit_us:
+            if (
+                is_gone
+                or self.is_down(each.node)
+                or self.engine.loop_state.now_us - each.active_us > limit_us
+            ):
                 if self.connections.get(name) is each:
                     del self.connections[name]
                 each.on_lost("timed out")
@@ -250,7 +259,7 @@ class SystemShardNetwork(ShardNetwork):
         return [
             node.node_id
             for node in self.state.order
-            if node.definitions not in (digest, b"", NO_DEFINITIONS) and not is_suspect(node)
+            if node.definitions not in (digest, b"", NO_DEFINITIONS) and not self.is_down(node)
         ]
 
     def record_digest(self, node: bytes, digest: bytes) -> None:
