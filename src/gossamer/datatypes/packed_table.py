@@ -975,9 +975,8 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> bool:
     first = vec[i64]([-1] * count)
     hashes = vec[i64]([0] * size)
     following = vec[i64]([0] * size)
-    marks = vec[i64](
-        [0] * count
-    )  # a bit for each key of a bucket: keys are compared only if theirs are the same
+    # A bit for each key of a bucket: keys are compared only if theirs are the same.
+    marks = vec[i64]([0] * count)
     i: i64 = size - 1
     while i >= 0:
         hashed: i64 = hash_of(keys[i])

@@ -138,9 +138,8 @@ class Evictor:
         database.locate(key)
         table = database.table
         if table.at_meta & META_ARENA:
-            table.own_arena().prefetch_value(
-                table.found_reference()
-            )  # the next value is likely to take its cell
+            # The next value is likely to take its cell.
+            table.own_arena().prefetch_value(table.found_reference())
         database.discard_found_timed(b"eviction-del")
         self.freed_bytes += before - database.used_bytes()
         state = self.keyspace.state

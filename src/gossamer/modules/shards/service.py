@@ -275,15 +275,14 @@ class Shards(ShardBackend):
 
     def exchange(self, nodes: list[bytes]) -> Steps[dict[bytes, Answer]]:
         """Leave this node with the newest definitions of these nodes, and send them to those that lack them."""
-        others = [node for node in nodes if node != self.network.own_id()]
-        answers = yield from self.offer(others, {}, False)
+        answers = yield from self.offer(nodes, {}, False)
         digest = self.definitions.digest
         behind = [node for node, answer in answers.items() if answer[0] == OK and answer[1][0] != digest]
         return answers | (yield from self.offer(behind, self.definitions.entries, False))
 
     def offer(self, nodes: list[bytes], entries: Entries, skips_scan: bool) -> Steps[dict[bytes, Answer]]:
         request = (b"merge", (self.definitions.digest, entries, skips_scan))
-        answers = yield {node: request for node in nodes}
+        answers = yield {node: request for node in nodes if node != self.network.own_id()}
         for node, (status, value) in answers.items():
             if status == OK:
                 self.network.record_digest(node, value[0])

@@ -69,9 +69,8 @@ class Applied(ModuleState):
         if db_index == 0 and running.last_command.name in (b"flushall", b"flushdb"):
             if shards.network.own_id() in shards.network.slot_owners():
                 entries = shards.definitions.entries
-                with suppress(
-                    CommandError
-                ):  # that the file cannot be saved is logged, and must not stop the flush
+                # A failure to save the file is logged, and must not stop the flush.
+                with suppress(CommandError):
                     record(shards, {name: b"" for name, (_, content) in entries.items() if content})
 
     def digest(self, definitions: Definitions, names: tuple[bytes, ...]) -> bytes:

@@ -100,9 +100,8 @@ def _check(shards: Shards, answers: dict[bytes, Answer], outcome: bytes) -> None
 def _define(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) -> Steps[None]:
     if handler is management.drop and catalog_of(client).find(argv[1]) is not None:
         index = find_index(client, argv, management.UNKNOWN_INDEX, for_write=True)
-        if management.deletes_documents(
-            index, argv
-        ):  # first, so that the command can be repeated after a failure
+        if management.deletes_documents(index, argv):
+            # The documents go first, so that the command can be repeated after a failure.
             yield from retried(shards, 0, partial(_delete_everywhere, client, argv))
             argv = [*argv[:2], b"_FORCEKEEPDOCS"]
     refusal = shards.network.refusal(True)
@@ -115,9 +114,8 @@ def _define(shards: Shards, client: Caller, argv: list[bytes], handler: Handler)
     out.truncate(start)
     options = argv[2 : next((at for at, word in enumerate(argv) if word.upper() == b"SCHEMA"), 4)]
     skips_scan = b"SKIPINITIALSCAN" in [word.upper() for word in options]
-    others = [node for node in shards.network.nodes() if node != shards.network.own_id()]
     if entries:
-        answers = yield from shards.offer(others, entries, skips_scan)
+        answers = yield from shards.offer(shards.network.nodes(), entries, skips_scan)
         _check(shards, answers, b"the change stands, and reaches the other shards when it can")
     client.reply.raw(reply)
 
@@ -190,6 +188,4 @@ def _expire(shards: Shards, index: Index) -> Steps[None]:
         return
     yield from retried(shards, 0, partial(_delete_everywhere, client, argv))
     entries = _change(shards, client, argv, lambda _, words: shards.execute(words))
-    yield from shards.offer(
-        [each for each in shards.network.nodes() if each != shards.network.own_id()], entries, False
-    )
+    yield from shards.offer(shards.network.nodes(), entries, False)
