@@ -6,6 +6,7 @@ import select
 import socket
 import sys
 import time
+from collections.abc import Callable
 from typing import Any, Final
 
 if sys.platform == "win32":
@@ -43,6 +44,15 @@ def is_ready(sock: socket.socket, timeout_s: float, reads: bool = True, writes: 
     poller = select.poll()  # select() cannot handle descriptors above 1,023
     poller.register(sock, (select.POLLIN if reads else 0) | (select.POLLOUT if writes else 0))
     return bool(poller.poll(max(0, timeout_s * 1000)))
+
+
+def poll_of(sock: Any) -> Callable[[int], object] | None:
+    """A poll() that waits for input on the socket; None if the system has none, or the socket has no descriptor."""
+    if sys.platform == "win32" or not hasattr(select, "poll") or sock.fileno() < 0:
+        return None
+    poller = select.poll()
+    poller.register(sock.fileno(), select.POLLIN)
+    return poller.poll
 
 
 def select_many(readers: list[int], writers: list[int], timeout_s: float) -> tuple[list[int], list[int]]:

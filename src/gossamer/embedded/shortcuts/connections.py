@@ -6,7 +6,6 @@ reply.
 
 from __future__ import annotations
 
-import select
 from collections.abc import Callable
 from functools import cache
 from typing import Any
@@ -17,6 +16,7 @@ from redis.exceptions import RedisError
 from redis.exceptions import TimeoutError as RedisTimeoutError
 
 from gossamer.resp.client_values import RESP3_WITHOUT_SETS, dialect_of, whole_reply
+from gossamer.system.sockets import poll_of
 
 PEEK_MAX_BYTES = 1 << 16  # of an asyncio stream's buffer, which is copied for each reply
 
@@ -105,15 +105,6 @@ class QuickConnection(redis.connection.UnixDomainSocketConnection):
             failure = RedisConnectionError(f"Error while reading from {self.path} : {error.args}")
             self.explain(failure)
             raise failure from error
-
-
-def poll_of(sock: Any) -> Callable[[int], object] | None:
-    """A poll() for the socket; None if the system has none, or the socket is the test kit's."""
-    if not hasattr(select, "poll") or sock.fileno() < 0:
-        return None
-    poller = select.poll()
-    poller.register(sock.fileno(), select.POLLIN)
-    return poller.poll
 
 
 @cache
