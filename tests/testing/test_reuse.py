@@ -56,7 +56,7 @@ return found
 # Fields of INFO that measure the process, or the passing of real time.
 OF_THE_PROCESS = re.compile(
     r"used_cpu|.*rss|allocator_|mem_fragmentation|server_time|uptime|lru_clock|rdb_last_save_time|used_memory_peak"
-    r"|used_memory_startup|eventloop|instantaneous|.*_duration|latency_percentiles|cmdstat_(hello|client)|used_active_time"
+    r"|used_memory_startup|eventloop|instantaneous|.*_duration|latency_percentiles|used_active_time"
 )
 # Attributes that no command shows: caches, cursors that are set before use, and times.
 UNOBSERVABLE = re.compile(
@@ -95,11 +95,18 @@ def work(client):
     return subscription
 
 
+def observe_all(server):
+    # INFO is the first command: on a busy machine, a client's handshake can enter the slow log.
+    sock = server.connect()
+    sock.sendall(b"INFO everything\r\n")
+    lines = sock.recv(1 << 20).decode().splitlines()[1:]  # without the length
+    sock.close()
+    assert "# Keyspace" in lines
+    return [line for line in lines if not OF_THE_PROCESS.match(line)] + observe(server.client())
+
+
 def observe(client):
-    info = {
-        name: value for name, value in client.info("everything").items() if not OF_THE_PROCESS.match(name)
-    }
-    found = [*info.items(), client.client_id(), client.function_list(), client.pubsub_numpat(), client.keys()]
+    found = [client.client_id(), client.function_list(), client.pubsub_numpat(), client.keys()]
     client.sadd("set", *range(100))
     found += [client.spop("set", 10), client.eval(OBSERVE_LUA, 0)]
     client.function_load(LIBRARY % ("observe", OBSERVE_LUA))
@@ -142,7 +149,7 @@ def test_a_reused_server_answers_as_a_new_one(compat):
         assert used.running() is instance and used.log == log and used.busy_clients() == []
         scripts = instance.server.engine.scripts
         assert scripts.spare_sandbox is not None
-        assert observe(used.client()) == observe(new.client())
+        assert observe_all(used) == observe_all(new)
         assert scripts.spare_sandbox is None
         subscription.close()
 
@@ -194,7 +201,7 @@ def test_a_server_with_other_changes_is_replaced(change):
         used.become()
         assert used.running() is not instance
         assert is_untouched(used.clock)
-        assert observe(used.client()) == observe(new.client())
+        assert observe_all(used) == observe_all(new)
 
 
 def test_a_script_of_the_last_test_is_unknown_to_a_new_fake_client():

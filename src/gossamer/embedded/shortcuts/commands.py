@@ -56,7 +56,9 @@ def execute(client: Redis, words: tuple[Any, ...], options: dict[str, Any]) -> A
         if connection.retry._retries or connection.health_check_interval:
             return DECLINED
         encoder = connection.encoder
-        request = packed_request(words, encoder.encoding, encoder.encoding_errors)
+        if encoder.encoding != "utf-8" or encoder.encoding_errors != "strict":
+            return DECLINED  # with hiredis, some versions of the library ignore these options when they send
+        request = packed_request(words, "utf-8", "strict")
         sock = connection._sock
         if request is None or sock is None or TRACKED in (name := words[0].upper()):
             return DECLINED
