@@ -55,7 +55,8 @@ def test_zintercard_stops_at_its_limit(monkeypatch, kind):
     else:
         client.call("ZADD", "a", *[word for n in range(2000) for word in (n, f"m{n}")])
     client.call("ZADD", "b", *[word for n in range(1500, 4000) for word in (n, f"m{n}")])
-    forbid(monkeypatch, Source, "collect")
+    forbid(monkeypatch, Source, "entries")
+    forbid(monkeypatch, Source, "collect_members")
     counts = [client.answer("ZINTERCARD", 2, "a", "b", "LIMIT", limit) for limit in (1, 5, 500, 501, 0)]
     assert counts == [1, 5, 500, 500, 500]
 
