@@ -18,9 +18,8 @@ class Faults:
         self.shards = [cluster.nodes[shard :: cluster.shards] for shard in range(cluster.shards)]
         self.owners = [shard for shard in range(cluster.shards) for _ in cluster.slots_of(shard)]
         self.targets = {}  # of the slots that are moving key by key
-        self.copied = (
-            set()
-        )  # keys on both sides. Deleting one would uncover its copy, also for other commands
+        # Keys on both sides. Deleting one would uncover its copy, also for other commands.
+        self.copied = set()
         self.outages = 0  # increases when one begins and when it ends
         self.history = []
 
@@ -203,9 +202,8 @@ class Faults:
         yield self.rng.choice([50, 3000 * bool(self.targets)])
         state = self.primary(shard).running().server.cluster.state
         for slot in sorted({*state.migrating, *state.importing} - self.targets.keys()):
-            yield from self.order(
-                shard, "CLUSTER", "SETSLOT", slot, "STABLE"
-            )  # it was open in the replica's snapshot
+            # It was open in the replica's snapshot.
+            yield from self.order(shard, "CLUSTER", "SETSLOT", slot, "STABLE")
         for slot, target in self.targets.items():  # as `gossamer cluster fix` would
             if shard in (self.owners[slot], target):
                 yield from self.open(slot)

@@ -40,9 +40,8 @@ class Ranking:
             return (self.texts[a] > self.texts[b]) == self.descending
         doc: i64 = self.hits.docs[a]
         other: i64 = self.hits.docs[b]
-        order: i64 = (self.tie_order[doc] >> SLOT_BITS) - (
-            self.tie_order[other] >> SLOT_BITS
-        )  # never 0 for stamps
+        # Stamps are never equal.
+        order: i64 = (self.tie_order[doc] >> SLOT_BITS) - (self.tie_order[other] >> SLOT_BITS)
         return (order > 0 if order != 0 else self.keys[doc] > self.keys[other]) == self.newest_first
 
     def sink(self, item: i64, at: i64, size: i64) -> None:

@@ -16,9 +16,8 @@ class Statistics:
         self.count: i64 = totals[0]  # of documents
         self.length: float = totals[1]  # of all documents
         self.sizes: dict[bytes, int] = totals[2]  # the estimated matches of each term and filter
-        self.patterns: dict[bytes, dict[bytes, int]] = totals[
-            3
-        ]  # the terms of each pattern, with their sizes
+        # The terms of each pattern, with their sizes.
+        self.patterns: dict[bytes, dict[bytes, int]] = totals[3]
         self.best: float = totals[4]  # what BM25STD.NORM divides by
         self.is_collecting: bool = is_collecting
 

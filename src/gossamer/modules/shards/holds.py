@@ -23,9 +23,8 @@ class MigrationHolds:
         self.waiting: dict[Client, set[int]] = {}  # the queries that each MIGRATE waits for
         self.has_timer: bool = False
         self.released: set[Client] = set()
-        self.open_cycle: int = (
-            -1
-        )  # the loop iteration that runs released commands, with those pipelined behind them
+        # The loop iteration that runs released commands, with those pipelined behind them.
+        self.open_cycle: int = -1
 
     def now_ms(self) -> int:
         return int(self.engine.loop_state.now_us) // 1000

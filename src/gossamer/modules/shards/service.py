@@ -152,9 +152,8 @@ class Shards(ShardBackend):
         if not isinstance(decoded, tuple) or len(decoded) != 2:
             raise CommandError(b"ERR Malformed request")
         client.propagate_nothing()
-        client.set_flag(
-            CLIENT_NO_DATA_ACCESS, False
-        )  # with `durability quorum`, the answer waits for a commit
+        # With `durability quorum`, the answer waits for a commit.
+        client.set_flag(CLIENT_NO_DATA_ACCESS, False)
         self.peer = client
         try:
             answer = encode(self.answer(decoded))

@@ -26,9 +26,8 @@ class Reusable:
             return
         with self.server.runtime.lock:
             self.baseline.restore()
-        self.server.running().server.engine.state.rng.seed(
-            int.from_bytes(os.urandom(7))
-        )  # as a new server has
+        # A new server has a random seed too.
+        self.server.running().server.engine.state.rng.seed(int.from_bytes(os.urandom(7)))
         server_pool.append(self)
         for surplus in server_pool[:-POOL_MAX]:
             if surplus.claim():

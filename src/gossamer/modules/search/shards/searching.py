@@ -146,9 +146,8 @@ def own_statistics(
     has_slop = options.slop >= 0 or text.lower().find(b"slop") >= 0
     if scored or has_slop:
         node = parse_query(index, text, options)
-        if (
-            has_slop or explains or needs_statistics(node, options)
-        ):  # an explanation has parts that add nothing
+        # An explanation has parts that add nothing.
+        if has_slop or explains or needs_statistics(node, options):
             return [collect_statistics(index, node, options)]
     return None
 
