@@ -56,8 +56,8 @@ def indexes(node):
     return sorted(call(node, "FT._LIST"))
 
 
-def fields(node, index="i"):
-    info = call(node, "FT.INFO", index, "LOCAL")
+def fields(node, index="i", scope=("LOCAL",), **options):
+    info = call(node, "FT.INFO", index, *scope, **options)
     return [each[1] for each in info[info.index(b"attributes") + 1]]
 
 

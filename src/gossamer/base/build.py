@@ -28,6 +28,7 @@ HOT_MODULES: Final = (
     "gossamer.modules.declaration",
     "gossamer.modules.shards.*",
     "gossamer.modules.search.shards.applying",
+    "gossamer.modules.search.shards.entries",
     "gossamer.modules.search.shards.searching",
     "gossamer.modules.search.shards.serving",
     "gossamer.modules.search.statistics",

@@ -1,12 +1,16 @@
 """Indexes, aliases, synonyms and dictionaries belong to the whole cluster."""
 
+import itertools
 import os
+import random
 from pathlib import Path
 
 import pytest
 
 from gossamer.base.errors import ProtocolError
+from gossamer.modules.search.shards.entries import dictionary_and_word, dictionary_prefix, joined
 from gossamer.modules.shards.definitions import DELETIONS_KEPT_MS, Definitions, read_file
+from gossamer.modules.shards.encoding import decode, encode
 from support.shards import (
     CREATE,
     DOCUMENTS,
@@ -168,13 +172,141 @@ def test_a_failover_that_loses_the_write_keeps_the_index():
         assert replica.is_primary and count(replica) == DOCUMENTS
 
 
-def test_a_minority_changes_nothing():
+def test_a_minority_creates_no_index():
     with cluster_of() as cluster:
         cluster.partition(cluster.nodes[0])
         assert "nothing was changed" in error_of(cluster.nodes[0], CREATE)
         cluster.heal()
         cluster.clock.shift(5)
         assert [indexes(node) for node in cluster.nodes] == [[]] * 3
+
+
+def call_in_transaction(node, line):
+    with raw_client(node).pipeline() as transaction:
+        return transaction.execute_command(*line.split()).execute()[0]
+
+
+def change_apart(nodes, call=call, **login):
+    """Changes on three nodes, each of which may be unaware of the others'."""
+    for number, node in enumerate(nodes):
+        assert call(node, f"FT.ALTER i SCHEMA ADD f{number} TEXT", **login) == b"OK"
+        assert call(node, f"FT.SYNUPDATE i g{number} cat cat{number}", **login) == b"OK"
+        assert call(node, f"FT.ALIASADD a{number} i", **login) == b"OK"
+        assert call(node, f"FT.DICTADD words word{number}", **login) == 1
+    assert call(nodes[1], "FT.DICTDEL words old", **login) == 1
+
+
+def prepare_changes(cluster, **login):
+    call(cluster.nodes[0], CREATE, **login)
+    call(cluster.nodes[0], "FT.DICTADD words old kept", **login)
+    fill(cluster, **login)
+
+
+def check_changes(nodes, **login):
+    """A query brings the nodes up to date."""
+    for node in nodes:
+        assert [count(node, f"a{number}", f"cat{number}", **login) for number in range(3)] == [45] * 3
+        corrections = call(node, "FT.SPELLCHECK i word9 TERMS INCLUDE words", **login)
+        assert [word for _, word in corrections[0][2]] == b"word0 word1 word2".split()
+        assert call(node, "FT.DICTDUMP words", **login) == b"kept word0 word1 word2".split()
+    schemas = [fields(node, **login) for node in nodes]
+    assert schemas[0] == schemas[1] == schemas[2] and sorted(schemas[0]) == b"f0 f1 f2 n t".split()
+
+
+def test_changes_on_both_sides_of_a_partition_are_all_kept():
+    with cluster_of() as cluster:
+        prepare_changes(cluster)
+        for node in cluster.nodes:
+            cluster.partition(node)
+        change_apart(cluster.nodes)
+        cluster.heal()
+        cluster.wait_until_ok()
+        check_changes(cluster.nodes)
+
+
+def test_changes_beside_a_node_that_cannot_take_part_are_all_kept():
+    with cluster_of() as cluster:
+        nodes = list(cluster.nodes)
+        prepare_changes(cluster)
+        foreign = add_node(cluster, builtin_modules=False)
+        change_apart(nodes)
+        foreign.kill()
+        for node in nodes:
+            node.execute("CLUSTER", "FORGET", foreign.node_id)
+        check_changes(nodes)
+
+
+@pytest.mark.parametrize("password", ["", "outdated"])
+def test_changes_while_the_nodes_cannot_log_in_are_all_kept(password):
+    login = {"password": "secret"}
+    with cluster_of(requirepass="secret") as cluster:
+        prepare_changes(cluster, **login)
+        for node in cluster.nodes:
+            node.execute("CONFIG", "SET", "masterauth", password)
+            node.execute("CLIENT", "KILL", "TYPE", "normal")
+        change_apart(cluster.nodes, **login)
+        cluster.clock.shift(30)
+        first = cluster.nodes[0]
+        assert call(first, "FT.DICTDUMP words", **login) == [b"kept", b"old", b"word0"]
+        assert fields(first, scope=(), **login) == [b"t", b"n", b"f0"]
+        assert "set masterauth" in error_of(first, "FT.SEARCH i *", **login)
+        warnings = [line for line in first.log if "set masterauth" in line]
+        assert len(warnings) == 2 and "secret" not in "".join(warnings)  # one for each other node
+        for node in cluster.nodes:
+            node.execute("CONFIG", "SET", "masterauth", "secret")
+        cluster.clock.shift(12)
+        assert len(call(first, "FT.DICTDUMP words", **login)) == 4
+        check_changes(cluster.nodes, **login)
+
+
+def test_a_shard_with_all_slots_needs_no_login_on_a_primary_without_any():
+    login = {"password": "secret"}
+    with cluster_of(1, requirepass="secret") as cluster:
+        only = cluster.nodes[0]
+        add_node(cluster, requirepass="another")
+        for change in (CREATE, *CHANGES):
+            call(only, change, **login)
+        fill(cluster, **login)
+        assert count(only, "a", "kitten", **login) == 45
+        assert call(only, "FT.DROPINDEX i DD", **login) == b"OK" and call(only, "DBSIZE", **login) == 0
+
+
+def test_a_drop_prevails_over_a_later_change_on_a_node_that_has_not_heard_of_it():
+    with cluster_of() as cluster:
+        first, _, apart = cluster.nodes
+        for name in ("dropped", "replaced"):
+            call(first, f"FT.CREATE {name} SCHEMA t TEXT")
+        cluster.partition(apart)
+        for change in (
+            "FT.DROPINDEX dropped",
+            "FT.DROPINDEX replaced",
+            "FT.CREATE replaced SCHEMA n NUMERIC",
+        ):
+            call(first, change)
+        for name in ("dropped", "replaced"):
+            call(apart, f"FT.ALTER {name} SCHEMA ADD late TAG")
+        cluster.heal()
+        cluster.clock.shift(5)
+        for node in cluster.nodes:
+            assert indexes(node) == [b"replaced"] and fields(node, "replaced") == [b"n"]
+
+
+def test_the_text_field_that_sets_maxtextfields_rebuilds_nothing():
+    with cluster_of() as cluster:
+        fill(cluster)
+        schema = " ".join(f"t{number} TEXT" for number in range(32))
+        call(cluster.nodes[0], f"FT.CREATE i SKIPINITIALSCAN SCHEMA {schema}")
+        call(cluster.get_node_from_key("new"), "HSET new t0 red")
+        call(cluster.nodes[1], "FT.ALTER i SKIPINITIALSCAN SCHEMA ADD t TEXT")
+        cluster.clock.shift(2)
+        assert [(len(fields(node)), count(node)) for node in cluster.nodes] == [(33, 1)] * 3
+
+
+def test_changes_in_transactions_on_several_nodes_are_all_kept():
+    with cluster_of() as cluster:
+        prepare_changes(cluster)
+        change_apart(cluster.nodes, call_in_transaction)
+        check_changes(cluster.nodes)
 
 
 def test_changes_on_several_nodes_at_once_are_all_kept():
@@ -272,13 +404,43 @@ def test_a_damaged_file_stops_the_start_with_advice():
 
 def test_entries_merge_alike_in_any_order_and_old_deletions_are_forgotten():
     one, other = {b"a": (5, b"x"), b"b": (7, b"")}, {b"a": (5, b"y"), b"b": (6, b"z"), b"c": (1, b"w")}
-    merged = Definitions(one).merged(other, 10)
+    merged = Definitions(one).merged(other, 10, joined)
     assert merged.entries == {b"a": (5, b"y"), b"b": (7, b""), b"c": (1, b"w")}
-    assert merged.digest == Definitions(other).merged(one, 10).digest
+    assert merged.digest == Definitions(other).merged(one, 10, joined).digest
     assert merged.successors({b"a": b"", b"d": b"v"}, 3) == {b"a": (6, b""), b"d": (3, b"v")}
-    assert list(merged.merged({}, DELETIONS_KEPT_MS + 8).entries) == [b"a", b"c"]
+    assert list(merged.merged({}, DELETIONS_KEPT_MS + 8, joined).entries) == [b"a", b"c"]
     content = merged.file_content()
     assert read_file(content) == merged.entries
     for at in range(len(content)):
         with pytest.raises(ProtocolError):
             read_file(content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :])
+
+
+def test_copies_of_an_index_become_equal_in_any_order_of_merging():
+    rng = random.Random(1)
+    for _ in range(200):
+        copies = [
+            (
+                [b"FT.CREATE", b"i", *rng.choice([[], [b"MAXTEXTFIELDS"]]), b"SCHEMA"],
+                [[name, rng.choice([b"TAG", b"GEO"])] for name in rng.sample([b"a", b"b", b"c", b"d"], 2)],
+                [(word, b"g") for word in rng.sample([b"x", b"y", b"z"], rng.randrange(3))],
+            )
+            for _ in range(4)
+        ]
+        contents = [encode(copy) for copy in copies]
+        pairs = list(itertools.permutations(range(4), 2))
+        for _ in range(4):
+            for one, other in rng.sample(pairs, len(pairs)):
+                result = joined(b"index i", contents[one], contents[other])
+                assert result == joined(b"index i", contents[other], contents[one])
+                contents[one] = result
+        assert len(set(contents)) == 1
+        _, all_fields, synonyms = decode(contents[0])
+        assert sorted(field[0] for field in all_fields) == sorted({f[0] for each in copies for f in each[1]})
+        assert sorted(synonyms) == sorted({pair for each in copies for pair in each[2]})
+
+
+@pytest.mark.parametrize("dictionary", [b"", b"a", b"a b", b"1 a ", b"\xff\0"])
+def test_the_name_of_a_words_entry_is_unambiguous(dictionary):
+    for word in (b"b", b" b", b"1 a b"):
+        assert dictionary_and_word(dictionary_prefix(dictionary) + word) == (dictionary, word)

@@ -128,7 +128,7 @@ def test_a_node_that_cannot_take_part_turns_queries_off_until_it_is_forgotten():
     with cluster_of(2) as cluster:
         first, second = prepared(cluster)
         foreign = add_node(cluster, builtin_modules=False)
-        for line in ("FT.SEARCH i *", "TS.QUERYINDEX a=b", "FT.CREATE j SCHEMA t TEXT", "FT.DICTADD d w"):
+        for line in ("FT.SEARCH i *", "TS.QUERYINDEX a=b", "FT.CREATE j SCHEMA t TEXT"):
             assert "serves all slots" in error_of(first, line)
         foreign.kill()
         for node in (first, second):

@@ -1,18 +1,21 @@
 """The definitions that belong to the whole cluster, such as search indexes. Every node has a copy.
 
 An entry has a name, a version and a content, which is empty after a deletion. Copies merge entry by entry: the greater
-version wins, and between equal ones the greater content. A version is a Unix time in milliseconds, raised above the
+version wins, and the contents of equal versions are joined. A version is a Unix time in milliseconds, raised above the
 version that it replaces.
 
 file:  "GOSSAMER-DEFINITIONS 1\\n" | digest of the rest, 8 bytes | the entries (encoding.py)
 """
 
+from collections.abc import Callable
 from typing import Final, TypeAlias, final
 
 from gossamer.base.errors import ProtocolError
 from gossamer.modules.shards.encoding import decode, encode
 
 Entries: TypeAlias = dict[bytes, tuple[int, bytes]]
+# Makes one content from two of a named entry. The result must not depend on their order.
+Join: TypeAlias = Callable[[bytes, bytes, bytes], bytes]
 
 SIGNATURE: Final = b"GOSSAMER-DEFINITIONS 1\n"
 DIGEST_BYTES: Final = 8
@@ -46,10 +49,14 @@ class Definitions:
     def file_content(self) -> bytes:
         return SIGNATURE + self.digest + encode(self.entries) if self.entries else b""
 
-    def merged(self, others: Entries, now_ms: int) -> "Definitions":
+    def merged(self, others: Entries, now_ms: int, join: Join) -> "Definitions":
         entries = dict(self.entries)
         for name, entry in others.items():
-            entries[name] = max(entry, entries.get(name, entry))
+            own = entries.get(name)
+            if own is None or own[0] < entry[0]:
+                entries[name] = entry
+            elif own[0] == entry[0] and own[1] != entry[1]:
+                entries[name] = own[0], join(name, own[1], entry[1])
         oldest_ms = now_ms - DELETIONS_KEPT_MS
         entries = {name: entry for name, entry in entries.items() if entry[1] or entry[0] > oldest_ms}
         return self if entries == self.entries else Definitions(entries)

@@ -9,6 +9,8 @@ from typing import Any, Final, TypeAlias
 
 from mypy_extensions import mypyc_attr
 
+from gossamer.base.errors import CommandError
+
 Request: TypeAlias = tuple[Any, ...]
 Answer: TypeAlias = tuple[int, Any]
 
@@ -18,6 +20,11 @@ UNAVAILABLE: Final = 2  # the node is down, or cannot answer for its slots now
 MOVING: Final = 3  # keys are moving one by one
 STALE: Final = 4  # the node has other definitions
 BUILDING: Final = 5  # the node is still indexing
+DENIED: Final = 6  # the node refuses this node's login
+
+
+class LoginRefused(CommandError):
+    """Another node has answered DENIED."""
 
 
 class Retry(Exception):

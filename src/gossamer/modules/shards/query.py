@@ -21,12 +21,14 @@ from gossamer.modules.shards.coverage import (
 )
 from gossamer.modules.shards.interfaces import (
     BUILDING,
+    DENIED,
     FAILED,
     MOVING,
     OK,
     STALE,
     UNAVAILABLE,
     Answer,
+    LoginRefused,
     Request,
     Retry,
 )
@@ -44,6 +46,8 @@ def value_of(answer: Answer) -> Any:
         return answer[1]
     if answer[0] == FAILED:
         raise CommandError(answer[1])
+    if answer[0] == DENIED:
+        raise LoginRefused(answer[1])
     raise Retry(answer[0], answer[1])
 
 

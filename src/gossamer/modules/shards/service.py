@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, Final, final
 
 from gossamer.base.crc16 import SLOT_COUNT
-from gossamer.base.errors import CommandError, MissingExtra, ProtocolError
+from gossamer.base.errors import CommandError, ProtocolError
 from gossamer.base.lazy import Lazy
 from gossamer.engine.client import CLIENT_NO_DATA_ACCESS, Client
 from gossamer.engine.engine import Caller, Engine
@@ -20,6 +20,7 @@ from gossamer.modules.shards.definitions import Definitions, Entries
 from gossamer.modules.shards.encoding import decode, encode
 from gossamer.modules.shards.holds import MigrationHolds
 from gossamer.modules.shards.interfaces import (
+    DENIED,
     FAILED,
     MOVING,
     OK,
@@ -37,6 +38,8 @@ MOVING_KEYS_MAX: Final = 1_000_000
 KEYS_MOVING: Final = b"TRYAGAIN Keys are moving between shards"
 LOCK_LEASE_MS: Final = 30_000
 EXCHANGE_PERIOD_MS: Final = 1000
+DENIED_PERIOD_MS: Final = 10_000  # longer, because each refused login counts as an error on the other node
+WARNING_PERIOD_MS: Final = 3_600_000
 
 
 def _of_search(path: str) -> Lazy:
@@ -65,7 +68,13 @@ ON_NODES: Final = {
     b"advance": _of_search("cursors:advance"),
 }
 APPLY: Final = _of_search("applying:apply")
+JOIN: Final = _of_search("entries:joined")
 MAINTAIN: Final = _of_search("changing:maintain")
+
+
+def _joined(name: bytes, one: bytes, other: bytes) -> bytes:
+    content: bytes = JOIN.get()(name, one, other)
+    return content
 
 
 @final
@@ -83,7 +92,7 @@ class Shards(ShardBackend):
         self.lock_until_ms: int = 0
         self.peer: Client | None = None  # whose request is being answered
         self.next_exchange_ms: int | None = 0  # None during one
-        self.has_warned: bool = False
+        self.warned_ms: dict[bytes, int] = {}  # when each recent warning was logged
         self.operations: dict[bytes, Callable[..., Any]] = {
             b"read": self.read,
             b"hold": self.hold,
@@ -100,6 +109,14 @@ class Shards(ShardBackend):
 
     def new_number(self) -> int:
         return 1 + int(self.engine.state.rng.below(2**61))
+
+    def warn(self, message: bytes) -> None:
+        """Log a lasting problem, once an hour."""
+        now_ms = self.now_ms()
+        self.warned_ms = {each: at for each, at in self.warned_ms.items() if at > now_ms - WARNING_PERIOD_MS}
+        if message not in self.warned_ms:
+            self.warned_ms[message] = now_ms
+            self.engine.backends.log.warning("Search definitions: " + message.decode(errors="replace"))
 
     def is_sharded(self) -> bool:
         """Whether there are other primaries to share definitions and queries with."""
@@ -247,7 +264,7 @@ class Shards(ShardBackend):
     def store(self, entries: Entries) -> None:
         """Merge entries into this node's copy. Raises CommandError if that cannot be saved."""
         if len(self.network.primaries()) > 1:
-            self.replace(self.definitions.merged(entries, int(self.engine.state.now_ms)))
+            self.replace(self.definitions.merged(entries, int(self.engine.state.now_ms), _joined))
 
     def replace(self, definitions: Definitions) -> None:
         if definitions is self.definitions:
@@ -287,6 +304,8 @@ class Shards(ShardBackend):
                 self.network.record_digest(node, value[0])
                 if value[1]:
                     self.store(value[1])
+            elif status == DENIED or status == FAILED:
+                self.warn(value)
         self.apply(False)
         return answers
 
@@ -298,10 +317,8 @@ class Shards(ShardBackend):
             if self.definitions.entries and len(self.network.primaries()) <= 1:
                 self.replace(Definitions({}))  # replication alone serves a single shard
             MAINTAIN.get()(self)
-        except (MissingExtra, CommandError) as error:
-            if not self.has_warned:
-                self.engine.backends.log.warning("Search indexes: " + error.message.decode(errors="replace"))
-            self.has_warned = True
+        except CommandError as error:
+            self.warn(error.message)
         due_ms = self.next_exchange_ms
         if self.definitions.entries and due_ms is not None and self.now_ms() >= due_ms:
             nodes = self.network.nodes_without(self.definitions.digest)
@@ -310,7 +327,10 @@ class Shards(ShardBackend):
                 self.tasks.start_in_background(self.exchange_in_background(nodes))
 
     def exchange_in_background(self, nodes: list[bytes]) -> Steps[None]:
+        period_ms = EXCHANGE_PERIOD_MS
         try:
-            yield from self.exchange(nodes)
+            answers = yield from self.exchange(nodes)
+            if all([answer[0] == DENIED for answer in answers.values()]):
+                period_ms = DENIED_PERIOD_MS
         finally:
-            self.next_exchange_ms = self.now_ms() + EXCHANGE_PERIOD_MS
+            self.next_exchange_ms = self.now_ms() + period_ms

@@ -20,7 +20,7 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.server_flags import SERVER_NO_QUORUM
 from gossamer.modules.shards.definitions import Entries, read_file
 from gossamer.modules.shards.encoding import decode
-from gossamer.modules.shards.interfaces import FAILED, UNAVAILABLE, Answer, ShardNetwork
+from gossamer.modules.shards.interfaces import DENIED, UNAVAILABLE, Answer, ShardNetwork
 from gossamer.modules.shards.service import ANSWER_MAX_BYTES
 from gossamer.resp.errors import without_quoted_arguments
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, ReplyReader
@@ -103,7 +103,7 @@ class ShardConnection(OutgoingHandler):
         reason = without_quoted_arguments(reply.message)
         if reply.code() in LOGIN_ERRORS or b"unauthenticated" in reason:
             text = b"ERR Node %b refuses this node's login; set masterauth (and masteruser) on all nodes: %b"
-            return FAILED, text % (self.address, self.login_error or reason)
+            return DENIED, text % (self.address, self.login_error or reason)
         return UNAVAILABLE, b"TRYAGAIN Node %b replied: %b" % (self.address, reason)
 
     def on_lost(self, reason: str) -> None:

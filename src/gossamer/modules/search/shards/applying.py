@@ -11,18 +11,26 @@ from typing import Any, Final, final
 
 from gossamer.modules.api import CommandError, Keyspace, ModuleState, Session, module_state
 from gossamer.modules.search.catalog import catalog_of, drop_command
-from gossamer.modules.search.definition import create_command, field_arguments, with_fields
-from gossamer.modules.search.dictionaries import WORDS_PER_COMMAND, Dictionaries
+from gossamer.modules.search.definition import with_fields
+from gossamer.modules.search.dictionaries import WORDS_PER_COMMAND
 from gossamer.modules.search.index import Index
-from gossamer.modules.search.schema import Schema
+from gossamer.modules.search.shards.entries import (
+    ALIAS,
+    INDEX,
+    WORD,
+    Contents,
+    all_contents,
+    definition_of,
+    dictionary_and_word,
+    is_known,
+    is_same,
+    options_of,
+)
 from gossamer.modules.shards.definitions import Definitions, digest_of
 from gossamer.modules.shards.encoding import decode, encode
 from gossamer.modules.shards.service import Shards
 
-INDEX: Final = b"index "
-ALIAS: Final = b"alias "
-DICTIONARY: Final = b"dictionary "
-ADOPTED_VERSIONS_END: Final = 1_000_000  # a command's version is a Unix time in milliseconds
+DIGESTS_MAX: Final = 1000
 
 Commands = list[list[bytes]]
 
@@ -68,21 +76,27 @@ class Applied(ModuleState):
             return
         if db_index == 0 and running.last_command.name in (b"flushall", b"flushdb"):
             if shards.network.own_id() in shards.network.slot_owners():
-                entries = shards.definitions.entries
+                dropped = {name: b"" for name, (_, content) in shards.definitions.entries.items() if content}
                 # A failure to save the file is logged, and must not stop the flush.
                 with suppress(CommandError):
-                    record(shards, {name: b"" for name, (_, content) in entries.items() if content})
+                    shards.store(shards.definitions.successors(dropped, int(shards.engine.state.now_ms)))
 
     def digest(self, definitions: Definitions, names: tuple[bytes, ...]) -> bytes:
-        """A digest of the contents of these entries."""
+        """A digest of the contents of the entries that these names select."""
         if names not in self.digests:
-            contents = [
-                definitions.entries[name][1] if name in definitions.entries else b"" for name in names
-            ]
-            if len(self.digests) > 2 * len(definitions.entries):
+            entries = definitions.entries
+            contents = [entries[name][1] if name in entries else b"" for name in names]
+            for prefix in [name for name in names if name.startswith(WORD)]:
+                contents += [name for name, entry in entries.items() if entry[1] and selects(prefix, name)]
+            if len(self.digests) >= DIGESTS_MAX:
                 self.digests = {}
             self.digests[names] = digest_of(encode(contents))
         return self.digests[names]
+
+
+def selects(needed: bytes, name: bytes) -> bool:
+    """A query names each index and alias that it needs, and the prefix of each dictionary."""
+    return name.startswith(needed) if needed.startswith(WORD) else name == needed
 
 
 def applied_of(shards: Shards) -> Applied:
@@ -91,49 +105,15 @@ def applied_of(shards: Shards) -> Applied:
     return applied
 
 
-def record(shards: Shards, contents: dict[bytes, bytes]) -> None:
-    shards.store(shards.definitions.successors(contents, int(shards.engine.state.now_ms)))
-
-
-def _definition(schema: Schema) -> tuple[list[bytes], Commands, list[tuple[bytes, bytes]]]:
-    """The start of FT.CREATE, the arguments of each field, and each synonym with its group."""
-    fields = [field_arguments(field, schema.on_json) for field in schema.fields]
-    synonyms = [(word, group) for word, groups in schema.synonyms.items() for group in groups]
-    return create_command(schema), fields, synonyms
-
-
-def index_contents(session: Session) -> dict[bytes, bytes]:
-    catalog = catalog_of(session)
-    contents = {INDEX + name: encode(_definition(index.schema)) for name, index in catalog.indexes.items()}
-    return contents | {ALIAS + alias: encode(name) for alias, name in catalog.aliases.items()}
-
-
-def dictionary_contents(session: Session, names: list[bytes] | None) -> dict[bytes, bytes]:
-    by_name = module_state(session, Dictionaries).by_name
-    return {DICTIONARY + name: encode(sorted(by_name[name])) for name in names or by_name if name in by_name}
-
-
-def _is_same(name: bytes, local: bytes, wanted: bytes) -> bool:
-    if local == wanted or not (local and wanted and name.startswith(INDEX)):
-        return local == wanted
-    one, other = decode(local), decode(wanted)  # synonyms may have been added in another order
-    return bool(one[:2] == other[:2] and set(one[2]) == set(other[2]))
-
-
-def _differences(shards: Shards) -> tuple[dict[bytes, bytes], dict[bytes, bytes]]:
+def _differences(shards: Shards) -> tuple[Contents, Contents]:
     """The contents to adopt, and the entries' contents that differ from the local ones."""
-    local = index_contents(shards.client) | dictionary_contents(shards.client, None)
+    local = all_contents(shards.client)
     entries = shards.definitions.entries
     unknown = {name: content for name, content in local.items() if name not in entries}
-    for name, content in local.items():  # each shard may have come with its own words
-        if name.startswith(DICTIONARY) and name in entries and entries[name][0] < ADOPTED_VERSIONS_END:
-            words = sorted({*decode(content), *decode(entries[name][1])})
-            if encode(words) != entries[name][1]:
-                unknown[name] = encode(words)
     return unknown, {
         name: content
         for name, (_, content) in entries.items()
-        if not _is_same(name, local.get(name, b""), content)
+        if not is_same(name, local.get(name, b""), content) and is_known(name)
     }
 
 
@@ -151,15 +131,14 @@ def apply(shards: Shards, skips_scan: bool) -> dict[bytes, bytes]:
     if unknown and may_write and network.refusal(False) is None:  # not a primary that is about to be demoted
         _adopt(shards, unknown)
         unknown, wanted = _differences(shards)
-    wanted = {name: content for name, content in wanted.items() if name not in unknown}
     if wanted and may_write:
         problems = _change(shards, wanted, skips_scan)
         wanted = _differences(shards)[1]
         applied.problems = {
             name: problems.get(name, b"ERR It conflicts with another definition") for name in wanted
         }
-        for name, problem in applied.problems.items():
-            shards.engine.backends.log.warning(f"Cannot apply the cluster's {name!r}: {problem!r}")
+        for problem, name in {problem: name for name, problem in applied.problems.items()}.items():
+            shards.warn(b"Cannot apply the cluster's %r: %b" % (name, problem))
     applied.behind = {*unknown, *wanted}
     applied.compared = shards.definitions
     applied.digests = {}
@@ -167,7 +146,7 @@ def apply(shards: Shards, skips_scan: bool) -> dict[bytes, bytes]:
     return applied.problems
 
 
-def _adopt(shards: Shards, contents: dict[bytes, bytes]) -> None:
+def _adopt(shards: Shards, contents: Contents) -> None:
     """Make local contents the cluster's, with versions below that of any command. A slot owner's take precedence."""
     has_slots = shards.network.own_id() in shards.network.slot_owners()
     for name, index in list(catalog_of(shards.client).indexes.items()):
@@ -178,27 +157,22 @@ def _adopt(shards: Shards, contents: dict[bytes, bytes]) -> None:
             for each in (INDEX + name, *(ALIAS + alias for alias in index.schema.aliases)):
                 contents.pop(each, None)
             shards.execute(drop_command(index))
-    entries = shards.definitions.entries
-    first = 2 if has_slots else 1
-    shards.store(
-        {name: (entries[name][0] + 1 if name in entries else first, each) for name, each in contents.items()}
-    )
+    version = 2 if has_slots else 1
+    shards.store({name: (version, content) for name, content in contents.items()})
 
 
-def _change(shards: Shards, wanted: dict[bytes, bytes], skips_scan: bool) -> dict[bytes, bytes]:
+def _change(shards: Shards, wanted: Contents, skips_scan: bool) -> dict[bytes, bytes]:
     session = shards.client
     entries = shards.definitions.entries
-    problems: dict[bytes, bytes] = {}
+    problems = _change_words(shards, wanted)
     aliases = [name for name in entries if name.startswith(ALIAS)]  # replacing an index drops its aliases
-    for name in [name for name in wanted if not name.startswith(ALIAS)] + aliases:
-        kind, _, own_name = name.partition(b" ")
+    for name in [name for name in wanted if name.startswith(INDEX)] + aliases:
+        own_name = name.partition(b" ")[2]
         value = decode(entries[name][1]) if entries[name][1] else None
         if name.startswith(INDEX):
             commands = _index_commands(session, own_name, value, [b"SKIPINITIALSCAN"] if skips_scan else [])
         else:
-            commands = (_alias_commands if kind == b"alias" else _dictionary_commands)(
-                session, own_name, value
-            )
+            commands = _alias_commands(session, own_name, value)
         try:
             for argv in commands:
                 shards.execute(argv)
@@ -209,18 +183,40 @@ def _change(shards: Shards, wanted: dict[bytes, bytes], skips_scan: bool) -> dic
     return problems
 
 
+def _change_words(shards: Shards, wanted: Contents) -> dict[bytes, bytes]:
+    by_command: dict[tuple[bytes, bytes], list[bytes]] = {}
+    for name, content in wanted.items():
+        if name.startswith(WORD):
+            start = (b"FT.DICTADD" if content else b"FT.DICTDEL", dictionary_and_word(name)[0])
+            by_command.setdefault(start, []).append(name)
+    problems: dict[bytes, bytes] = {}
+    for start, names in by_command.items():
+        words = [dictionary_and_word(name)[1] for name in names]
+        try:
+            for at in range(0, len(words), WORDS_PER_COMMAND):
+                shards.execute([*start, *words[at : at + WORDS_PER_COMMAND]])
+        except CommandError as error:
+            problems.update(dict.fromkeys(names, error.message))
+    return problems
+
+
 def _index_commands(session: Session, name: bytes, wanted: Any, flags: list[bytes]) -> Commands:
     index = catalog_of(session).indexes.get(name)
     dropping = [] if index is None else [drop_command(index)]
     if wanted is None:
         return dropping
     start, fields, synonyms = wanted
-    own_start, own_fields, own_synonyms = ([], [], []) if index is None else _definition(index.schema)
+    own_start, own_fields, own_synonyms = ([], [], []) if index is None else definition_of(index.schema)
     known = set(own_synonyms)
-    if own_start == start and own_fields == fields[: len(own_fields)] and known <= set(synonyms):
+    if (
+        options_of(own_start) == options_of(start)
+        and own_fields == fields[: len(own_fields)]
+        and known <= set(synonyms)
+    ):
         added = fields[len(own_fields) :]
         commands = with_fields([b"FT.ALTER", name, *flags, b"SCHEMA", b"ADD"], added) if added else []
     else:
+        flags = [] if dropping else flags  # the documents that were indexed stay so
         commands = dropping + with_fields([*start[:-1], *flags, start[-1]], fields)
         known = set()
     head: list[bytes] = []
@@ -238,13 +234,3 @@ def _alias_commands(session: Session, alias: bytes, target: Any) -> Commands:
     if catalog.aliases.get(alias) == target:
         return []
     return [[b"FT._ALIASDELIFX", alias] if target is None else [b"FT.ALIASUPDATE", alias, target]]
-
-
-def _dictionary_commands(session: Session, name: bytes, wanted: Any) -> Commands:
-    own = module_state(session, Dictionaries).by_name.get(name, set())
-    words = set(wanted or ())
-    return [
-        [command, name, *changed[at : at + WORDS_PER_COMMAND]]
-        for command, changed in ((b"FT.DICTADD", sorted(words - own)), (b"FT.DICTDEL", sorted(own - words)))
-        for at in range(0, len(changed), WORDS_PER_COMMAND)
-    ]

@@ -2,6 +2,8 @@
 
 The node that gets such a command takes a lock, fetches the newest definitions, runs the command as one server would,
 and sends the changed entries to all nodes. A node that misses them gets them later (modules/shards/service.py).
+
+Only FT.CREATE must reach other shards, since two indexes of one name cannot be merged.
 """
 
 from collections.abc import Callable
@@ -14,17 +16,12 @@ from gossamer.modules.api import CommandError, follows_others, require_all_slots
 from gossamer.modules.search import dictionaries, management
 from gossamer.modules.search.catalog import catalog_of, drop_command, find_index
 from gossamer.modules.search.index import Index
-from gossamer.modules.search.shards.applying import (
-    applied_of,
-    apply,
-    dictionary_contents,
-    index_contents,
-    record,
-)
+from gossamer.modules.search.shards.applying import applied_of, apply
+from gossamer.modules.search.shards.entries import changes, index_contents, word_contents
 from gossamer.modules.search.shards.serving import Context, index_of, open_everywhere, require_built
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.definitions import Entries
-from gossamer.modules.shards.interfaces import FAILED, OK, UNAVAILABLE, Answer, Retry
+from gossamer.modules.shards.interfaces import DENIED, FAILED, OK, UNAVAILABLE, Answer, Retry
 from gossamer.modules.shards.query import Query, retried
 from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import Steps
@@ -40,11 +37,10 @@ def define(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) 
         applied_of(shards).forget()
         handler(client, argv)
     elif shards.is_sharded() and not client.deny_blocking:
-        shards.tasks.start(client, argv, _locked(shards, partial(_define, shards, client, argv, handler)))
+        steps = partial(_define, shards, client, argv, handler)
+        shards.tasks.start(client, argv, _locked(shards, steps, handler is management.create))
     else:
-        # Unless they are sent on at once, changes on two shards would replace each other.
-        is_shared = len(shards.definitions.entries) > 0 and handler is not management.drop
-        if (is_shared or handler is management.create) and shards.network.has_foreign_node():
+        if handler is management.create and shards.network.has_foreign_node():
             require_all_slots(client, argv[0].upper())
         _change(shards, client, argv, handler)
 
@@ -54,21 +50,20 @@ def _change(shards: Shards, client: Caller, argv: list[bytes], handler: Handler)
     if shards.is_sharded() or (shards.definitions.entries and len(shards.network.primaries()) > 1):
         apply(shards, False)
         is_dictionary = handler in (dictionaries.dictadd, dictionaries.dictdel)
-        contents = partial(dictionary_contents, names=argv[1:2]) if is_dictionary else index_contents
+        contents = (
+            partial(word_contents, dictionary=argv[1], words=argv[2:]) if is_dictionary else index_contents
+        )
         before = contents(client)
         handler(client, argv)
-        after = contents(client)
-        changed = {
-            name: after.get(name, b"") for name in before | after if before.get(name) != after.get(name)
-        }
-        record(shards, changed)
-        return {name: shards.definitions.entries[name] for name in changed}
+        entries = changes(shards.definitions, before, contents(client), int(shards.engine.state.now_ms))
+        shards.store(entries)
+        return {name: shards.definitions.entries[name] for name in entries}
     handler(client, argv)
     applied_of(shards).forget()
     return {}
 
 
-def _locked(shards: Shards, steps: Callable[[], Steps[None]]) -> Steps[None]:
+def _locked(shards: Shards, steps: Callable[[], Steps[None]], creates: bool) -> Steps[None]:
     """Run steps while holding the lock of the first slot owner that answers, with the newest definitions."""
     network = shards.network
     number = shards.new_number()
@@ -80,20 +75,24 @@ def _locked(shards: Shards, steps: Callable[[], Steps[None]]) -> Steps[None]:
                 yield 1 + int(shards.engine.state.rng.below(LOCK_PAUSE_MAX_MS))
             if answer[0] == OK:
                 break
-        _check(shards, (yield from shards.exchange(network.nodes())), b"nothing was changed")
+        _check(shards, (yield from shards.exchange(network.nodes())), creates, b"nothing was changed")
         yield from steps()
     finally:
         shards.tasks.notify(asked, (b"unlock", (number,)))
 
 
-def _check(shards: Shards, answers: dict[bytes, Answer], outcome: bytes) -> None:
+def _check(shards: Shards, answers: dict[bytes, Answer], creates: bool, outcome: bytes) -> None:
     for status, value in answers.values():
         if status == FAILED:
             raise CommandError(b"%b; %b" % (value, outcome))
         if status == OK and value[2] is not None:
             raise CommandError(b"ERR A shard cannot apply the change (%b); %b" % (value[2], outcome))
     owners = shards.network.slot_owners()
-    if 2 * sum(answers[node][0] != OK for node in owners if node in answers) > len(owners):
+    missed = [answers[node] for node in owners if creates and node in answers and answers[node][0] != OK]
+    for status, value in missed:
+        if status == DENIED:
+            raise CommandError(b"%b; %b" % (value, outcome))
+    if 2 * len(missed) > len(owners):
         raise CommandError(NO_MAJORITY + outcome)
 
 
@@ -116,7 +115,8 @@ def _define(shards: Shards, client: Caller, argv: list[bytes], handler: Handler)
     skips_scan = b"SKIPINITIALSCAN" in [word.upper() for word in options]
     if entries:
         answers = yield from shards.offer(shards.network.nodes(), entries, skips_scan)
-        _check(shards, answers, b"the change stands, and reaches the other shards when it can")
+        outcome = b"the change stands, and reaches the other shards when it can"
+        _check(shards, answers, handler is management.create, outcome)
     client.reply.raw(reply)
 
 
@@ -165,7 +165,7 @@ def maintain(shards: Shards) -> None:
         ):
             applied.next_checks_ms[name] = now_ms + EXPIRY_RETRY_MS
             if shards.network.refusal(True) is None:
-                shards.tasks.start_in_background(_locked(shards, partial(_expire, shards, index)))
+                shards.tasks.start_in_background(_locked(shards, partial(_expire, shards, index), False))
 
 
 def _expire(shards: Shards, index: Index) -> Steps[None]:

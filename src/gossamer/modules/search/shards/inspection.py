@@ -13,7 +13,7 @@ from gossamer.modules.search.management import UNKNOWN_INDEX
 from gossamer.modules.search.query import run_query
 from gossamer.modules.search.request import Request
 from gossamer.modules.search.shards.aggregating import aggregate_steps
-from gossamer.modules.search.shards.applying import DICTIONARY
+from gossamer.modules.search.shards.entries import dictionary_prefix
 from gossamer.modules.search.shards.searching import search_steps
 from gossamer.modules.search.shards.serving import (
     Context,
@@ -27,6 +27,7 @@ from gossamer.modules.search.shards.serving import (
 from gossamer.modules.search.valkey_clients import expects_valkey
 from gossamer.modules.search.valkey_queries import with_dialect
 from gossamer.modules.shards.coverage import Share
+from gossamer.modules.shards.interfaces import LoginRefused
 from gossamer.modules.shards.query import Query
 from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import Steps
@@ -67,7 +68,10 @@ def _summed(name: str, values: list[Any]) -> Any:
 def _info_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Writer]:
     scope = inspection.info_scope(client, argv)
     index, context = yield from open_everywhere(query, client, argv, 1, UNKNOWN_INDEX, [])
-    entries = _summed("", (yield from query.gather(b"info", (context,))))
+    try:
+        entries = _summed("", (yield from query.gather(b"info", (context,))))
+    except LoginRefused:  # as beside nodes that cannot take part
+        return partial(inspection.info, client, argv)
     return partial(inspection.write_info, client, index.schema, entries, scope)
 
 
@@ -113,7 +117,7 @@ def _documents(client: Caller, catalog: Catalog, index: Index, argv: list[bytes]
 
 def _spellcheck_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Writer]:
     dictionaries = [
-        DICTIONARY + argv[at + 2] for at in range(3, len(argv) - 2) if argv[at].upper() == b"TERMS"
+        dictionary_prefix(argv[at + 2]) for at in range(3, len(argv) - 2) if argv[at].upper() == b"TERMS"
     ]
     _, context = yield from open_for_query(query, client, argv, 1, dictionaries)
     parts = yield from query.gather(b"spellings", (context, argv))

@@ -13,7 +13,8 @@ from gossamer.engine.engine import Caller
 from gossamer.modules.search.catalog import COMMAND_WORK, catalog_of, find_index, needs_scan
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.options import QueryOptions
-from gossamer.modules.search.shards.applying import ALIAS, INDEX, Opened, applied_of, apply
+from gossamer.modules.search.shards.applying import Opened, applied_of, apply, selects
+from gossamer.modules.search.shards.entries import ALIAS, INDEX
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.encoding import decode, encode
 from gossamer.modules.shards.interfaces import BUILDING, STALE, Retry
@@ -50,11 +51,12 @@ def _digest(shards: Shards, names: list[bytes]) -> bytes:
     """The digest of these definitions. Raises unless this node has applied them."""
     problems = apply(shards, False)
     applied = applied_of(shards)
-    for name in names:
+    behind = [name for name in applied.behind if any([selects(needed, name) for needed in names])]
+    for name in behind:
         if name in problems:
             raise CommandError(b"ERR A shard cannot apply the %b: %b" % (name, problems[name]))
-        if name in applied.behind:
-            raise Retry(STALE, OTHER_DEFINITION)
+    if behind:
+        raise Retry(STALE, OTHER_DEFINITION)
     return applied.digest(shards.definitions, tuple(names))
 
 

@@ -1,0 +1,118 @@
+"""Indexes, aliases and dictionaries as entries of the cluster's definitions (modules/shards/definitions.py).
+
+Changes that nodes make without hearing of each other are all kept: each word of a dictionary is an entry, and an index
+keeps its version when it gains fields or synonyms, so that such copies are joined.
+"""
+
+from collections.abc import Iterable
+from typing import Final, TypeAlias
+
+from gossamer.modules.api import Session, module_state
+from gossamer.modules.search.catalog import catalog_of
+from gossamer.modules.search.definition import create_command, field_arguments
+from gossamer.modules.search.dictionaries import Dictionaries
+from gossamer.modules.search.schema import Schema
+from gossamer.modules.shards.definitions import Definitions, Entries
+from gossamer.modules.shards.encoding import decode, encode
+
+Contents: TypeAlias = dict[bytes, bytes]  # by the name of the entry
+# The start of FT.CREATE, the arguments of each field, and each synonym with its group.
+Definition: TypeAlias = tuple[list[bytes], list[list[bytes]], list[tuple[bytes, bytes]]]
+
+INDEX: Final = b"index "
+ALIAS: Final = b"alias "
+WORD: Final = b"word "
+_PRESENT: Final = encode(True)
+
+
+def is_known(name: bytes) -> bool:
+    """Entries of other kinds are passed on, but not applied."""
+    return name.startswith(WORD) or name.startswith(INDEX) or name.startswith(ALIAS)
+
+
+def definition_of(schema: Schema) -> Definition:
+    fields = [field_arguments(field, schema.on_json) for field in schema.fields]
+    synonyms = [(word, group) for word, groups in schema.synonyms.items() for group in groups]
+    return create_command(schema), fields, synonyms
+
+
+def options_of(start: list[bytes]) -> list[bytes]:
+    """The part of FT.CREATE that no later command changes. FT.ALTER sets MAXTEXTFIELDS when it is needed."""
+    return [word for word in start if word != b"MAXTEXTFIELDS"]
+
+
+def index_contents(session: Session) -> Contents:
+    catalog = catalog_of(session)
+    contents = {INDEX + name: encode(definition_of(index.schema)) for name, index in catalog.indexes.items()}
+    return contents | {ALIAS + alias: encode(name) for alias, name in catalog.aliases.items()}
+
+
+def dictionary_prefix(dictionary: bytes) -> bytes:
+    """What the names of a dictionary's entries begin with. The word follows."""
+    return b"%b%d %b " % (WORD, len(dictionary), dictionary)
+
+
+def dictionary_and_word(name: bytes) -> tuple[bytes, bytes]:
+    length, _, rest = name[len(WORD) :].partition(b" ")
+    return rest[: int(length)], rest[int(length) + 1 :]
+
+
+def word_contents(session: Session, dictionary: bytes, words: Iterable[bytes]) -> Contents:
+    """The entries of those words that the dictionary has."""
+    known = module_state(session, Dictionaries).by_name.get(dictionary, set())
+    prefix = dictionary_prefix(dictionary)
+    return {prefix + word: _PRESENT for word in words if word in known}
+
+
+def all_contents(session: Session) -> Contents:
+    contents = index_contents(session)
+    for dictionary, words in module_state(session, Dictionaries).by_name.items():
+        contents.update(word_contents(session, dictionary, words))
+    return contents
+
+
+def is_same(name: bytes, local: bytes, wanted: bytes) -> bool:
+    if local == wanted or not (local and wanted and name.startswith(INDEX)):
+        return local == wanted
+    one, other = decode(local), decode(wanted)  # synonyms may have been added in another order
+    return bool(
+        options_of(one[0]) == options_of(other[0]) and one[1] == other[1] and set(one[2]) == set(other[2])
+    )
+
+
+def changes(definitions: Definitions, before: Contents, after: Contents, now_ms: int) -> Entries:
+    """The entries that record a command's effect on this node."""
+    changed = {name: after.get(name, b"") for name in before | after if before.get(name) != after.get(name)}
+    entries = definitions.successors(changed, now_ms)
+    for name, content in changed.items():
+        if name.startswith(INDEX) and content and name in before:
+            version, shared = definitions.entries.get(name, (0, b""))
+            if shared and options_of(decode(shared)[0]) == options_of(decode(content)[0]):
+                entries[name] = version, content
+            else:  # the cluster has yet to adopt this index, or has replaced it
+                del entries[name]
+    return entries
+
+
+def _field_name(arguments: list[bytes]) -> bytes:
+    return arguments[2] if arguments[1] == b"AS" else arguments[0]
+
+
+def _precedence(definition: Definition) -> tuple[list[bytes], int, int, Definition]:
+    return options_of(definition[0]), len(definition[1]), len(definition[2]), definition
+
+
+def joined(name: bytes, one: bytes, other: bytes) -> bytes:
+    """One content from two of the same version: an index with the fields and synonyms of both, or else the greater.
+
+    The result never has a lower precedence than either, so all copies end up equal.
+    """
+    if not (one and other and name.startswith(INDEX)):
+        return max(one, other)
+    lesser, greater = sorted([decode(one), decode(other)], key=_precedence)
+    start, fields, synonyms = greater
+    if options_of(start) == options_of(lesser[0]):
+        names = {_field_name(field) for field in fields}
+        fields += [field for field in lesser[1] if _field_name(field) not in names]
+        synonyms = list(dict.fromkeys(synonyms + lesser[2]))
+    return encode((start, fields, synonyms))
