@@ -466,6 +466,7 @@ class ClusterNode:
             for export in list(self.export_links.exports):
                 export.settle()
         self.group.before_flush()
+        self.shard_network.flush()
         core = self.machine.core
         if core.state_check_due or (core.unsaved and not core.save_failed):
             self.bus.wake()

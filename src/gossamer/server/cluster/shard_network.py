@@ -52,7 +52,8 @@ class ShardConnection(OutgoingHandler):
         self.address: bytes = address_of(node)
         self.reader: ReplyReader = ReplyReader(ANSWER_MAX_BYTES + 64)
         self.awaited: deque[Callable[[bytes, Answer], None]] = deque()
-        self.unsent: list[bytes] | None = [request_bytes(each) for each in login_requests(config)]
+        self.unsent: list[bytes] = [request_bytes(each) for each in login_requests(config)]
+        self.is_connected: bool = False
         self.awaits_login: bool = bool(self.unsent)
         self.login_error: bytes = b""
         self.active_us: int = loop.engine.loop_state.now_us
@@ -60,19 +61,22 @@ class ShardConnection(OutgoingHandler):
         self.connection.reads_max = READS_MAX
 
     def send(self, request: bytes, on_answer: Callable[[bytes, Answer], None]) -> None:
-        if not self.awaited:
-            self.active_us = self.loop.engine.loop_state.now_us
+        """An idle node gets the request at once. For a busy one, requests are collected until flush()."""
         self.awaited.append(on_answer)
-        data = request_bytes([b"REPLCONF", b"SHARD", self.node.node_id, request])
+        self.unsent.append(request_bytes([b"REPLCONF", b"SHARD", self.node.node_id, request]))
+        if len(self.awaited) == 1:
+            self.active_us = self.loop.engine.loop_state.now_us
+            self.flush()
+
+    def flush(self) -> None:
         unsent = self.unsent
-        if unsent is None:
-            self.connection.send(data)
-        else:
-            unsent.append(data)
+        if unsent and self.is_connected:
+            self.unsent = []
+            self.connection.send(b"".join(unsent))
 
     def on_connected(self) -> None:
-        self.connection.send(b"".join(self.unsent or []))
-        self.unsent = None
+        self.is_connected = True
+        self.flush()
 
     def on_data(self, data: bytes) -> None:
         self.active_us = self.loop.engine.loop_state.now_us
@@ -205,6 +209,11 @@ class SystemShardNetwork(ShardNetwork):
             connect_to(fresh.connection, self.config, member)
         except (OSError, TlsError) as error:
             fresh.on_lost(str(error))
+
+    def flush(self) -> None:
+        """Called at the end of each iteration of the event loop."""
+        for each in self.connections.values():
+            each.flush()
 
     def tick(self) -> None:
         """Close the connections to nodes that are failing, forgotten, silent or at another address."""

@@ -83,7 +83,7 @@ def rank(
     """The hits of the requested page, in order."""
     answered = yield from gather_scored(query, b"hits", context, argv, (request.as_arrays, wants_rows, None))
     ranked = merged(answered[1], answered[0], request.options)
-    hits = ranked.hits
+    hits: list[Any] = ranked.hits  # untyped, since compiled code would copy each tuple
     present = [hit for hit in hits if not math.isnan(hit[0])]
     absent = [hit for hit in hits if math.isnan(hit[0])]
     descending = request.sort_by is not None and request.descending
