@@ -173,7 +173,7 @@ def test_a_cursor_skips_deleted_keys_and_belongs_to_its_index(client):
     assert shown(page) == "[4 [n 1]]"
     client.call("DEL", "d2")
     client.call("HSET", "new", "n", 99)
-    assert b"Cursor not found" in client.answer("FT.CURSOR", "READ", "j", cursor)
+    assert client.answer("FT.CURSOR", "READ", "j", cursor) == b"-Cursor not found, id: %d\r\n" % cursor
     assert shown(client.answer("FT.CURSOR", "READ", "i", cursor, "COUNT", 5)) == "[[4 [n 3] [n 4]] 0]"
     assert b"does not exist" in client.answer("FT.CURSOR", "DEL", "i", cursor)
 

@@ -227,7 +227,7 @@ def test_an_error_while_reading_a_cursor_skips_no_row():
         assert number == 0 and sorted(int(row[1]) for row in rows[1:]) == list(range(DOCUMENTS))
         number = call(first, "FT.AGGREGATE i * WITHCURSOR COUNT 25")[1]
         assert call(last, "FT.CURSOR DEL i", number) == b"OK"
-        assert "not found" in error_of(first, "FT.CURSOR READ i", number)
+        assert f"Cursor not found, id: {number}" in error_of(first, "FT.CURSOR READ i", number)
 
 
 def test_slop_matches_alike_on_every_shard_even_without_scores():
@@ -243,6 +243,20 @@ def test_slop_matches_alike_on_every_shard_even_without_scores():
             for query, options in ((" ".join(words), ["SLOP", 0]), (f"({' '.join(words)})=>{{$slop:0}}", [])):
                 request = ("FT.SEARCH i", query, "LIMIT", 0, 0, "DIALECT", 2, *options)
                 assert call(cluster.nodes[0], *request) == call(single.nodes[0], *request)
+
+
+def test_redis_py_routes_requests_for_documents_of_several_shards():
+    with cluster_of() as cluster:
+        client = cluster.client(protocol=2)
+        client.execute_command("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+        for key in "abc":
+            client.hset(key, "t", key)
+        assert len({cluster.get_node_from_key(key).port for key in "abc"}) == 3
+        expected = [[b"t", key.encode()] for key in "abc"]
+        for command in ("FT.GET", "FT.MGET"):
+            assert client.determine_slot(command, "i", "a") == client.keyslot("i")
+        assert client.execute_command("FT.MGET", "i", *"abc", "missing") == [*expected, None]
+        assert [client.execute_command("FT.GET", "i", key) for key in "abc"] == expected
 
 
 def test_redis_py_routes_label_queries_and_hybrid_searches():

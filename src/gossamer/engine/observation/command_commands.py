@@ -30,7 +30,7 @@ HIDDEN_FLAGS: Final = frozenset(
 # Any cluster node answers these, but redis-py sends no command without a key unless it knows it. So in a cluster their
 # first argument is listed as the first key, though in no key specification.
 ROUTED_BY_ARGUMENT: Final = frozenset(
-    (b"ft.hybrid", b"ts.mget", b"ts.mrange", b"ts.mrevrange", b"ts.queryindex", b"ts.querylabels")
+    b"ft.get ft.hybrid ft.mget ts.mget ts.mrange ts.mrevrange ts.queryindex ts.querylabels".split()
 )
 
 

@@ -68,6 +68,12 @@ def parse_cursor_command(argv: list[bytes]) -> tuple[bytes, int, int]:
     return action, int(number), page_rows
 
 
+def unknown_cursor(action: bytes, number: int) -> CommandError:
+    return CommandError(
+        b"Cursor not found, id: %d" % number if action == b"READ" else b"Cursor does not exist"
+    )
+
+
 def cursor(session: Session, argv: list[bytes]) -> None:
     action, number, page_rows = parse_cursor_command(argv)
     if waits_for_index(session, argv, at=2):
@@ -79,7 +85,7 @@ def cursor(session: Session, argv: list[bytes]) -> None:
     if action == b"GC":
         session.reply.integer(collected)
     elif found is None or found.table.index is not index:
-        raise CommandError(b"Cursor not found" if action == b"READ" else b"Cursor does not exist")
+        raise unknown_cursor(action, number)
     elif action == b"DEL":
         del cursors.open[number]
         session.reply.ok()

@@ -5,12 +5,17 @@ fetches the page, loads its fields from the shards, and only then advances the c
 """
 
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from gossamer.commands.table import Handler
 from gossamer.engine.engine import Caller
 from gossamer.modules.api import CommandError, module_state
-from gossamer.modules.search.aggregate.command import parse_cursor_command, write_page, write_result
+from gossamer.modules.search.aggregate.command import (
+    parse_cursor_command,
+    unknown_cursor,
+    write_page,
+    write_result,
+)
 from gossamer.modules.search.aggregate.cursors import NUMBER_BITS, Cursor, Cursors, Fields, Row, load_row
 from gossamer.modules.search.aggregate.table import Table
 from gossamer.modules.search.aggregate.values import Budget, Value
@@ -21,8 +26,6 @@ from gossamer.modules.shards.interfaces import MOVING, Retry
 from gossamer.modules.shards.query import Query, retried
 from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import Steps
-
-NOT_FOUND: Final = b"Cursor not found"
 
 
 class Page(NamedTuple):
@@ -152,7 +155,7 @@ def _continue(request: int, query: Query, client: Caller, argv: list[bytes]) -> 
                 return partial(
                     write_page, client, page.total, rows, query.warnings(), number if is_open else 0
                 )
-    raise CommandError(NOT_FOUND if action == b"READ" else b"Cursor does not exist")
+    raise unknown_cursor(action, number)
 
 
 def _find(shards: Shards, context: Context, number: int) -> Cursor | None:
