@@ -66,3 +66,9 @@ def test_sufficient_rights_are_accepted(rules, allowed):
     _, user = clients(rules)
     for line in allowed:
         assert not user.call(*line.split()).is_error, line
+
+
+def test_the_aliases_of_a_forbidden_index_are_not_listed():
+    owner, user = clients(APP)
+    owner.call("FT.ALIASADD", "mine", "app")
+    assert user.answer("FT._ALIASLIST") == [b"mine", b"app"]

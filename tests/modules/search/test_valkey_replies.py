@@ -54,6 +54,31 @@ def test_a_redis_library_keeps_the_replies_of_redis(library):
     assert valkey.call("FT.INFO", "i").raw.startswith(b"%")
 
 
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize("kind", ["SEARCH", "AGGREGATE"])
+def test_only_glide_gets_a_profile_of_numbers(protocol, kind):
+    client = filled(VALKEY_91, protocol)
+    profile = ["FT.PROFILE", "i", kind, "QUERY", "@n:[1 2]"]
+    assert b"Iterators profile" in client.call(*profile).raw
+    client.call("CLIENT", "SETINFO", "LIB-NAME", "GlidePy(adapter:1.0)")
+    rows, report = client.answer(*profile)
+    assert rows == client.answer("FT." + kind, "i", "@n:[1 2]")
+    numbers = {name: float(value) for name, value in report}
+    assert numbers.pop(b"Total profile time") >= 0
+    assert numbers == {b"Matches": 2}
+
+
+def test_all_aliases_are_one_array():
+    client = filled(VALKEY_91)
+    assert client.call("FT._ALIASLIST").raw == b"*0\r\n"
+    client.call(*"FT.CREATE j SCHEMA t TEXT".split())
+    for line in ("FT.ALIASADD a i", "FT.ALIASADD b i", "FT.ALIASADD c i", "FT.ALIASUPDATE b j"):
+        client.call(*line.split())
+    assert named(client.answer("FT._ALIASLIST")) == {b"a": b"i", b"b": b"j", b"c": b"i"}
+    client.call("FT.DROPINDEX", "i")
+    assert client.answer("FT._ALIASLIST") == [b"b", b"j"]
+
+
 def test_errors():
     client = filled(VALKEY_91)
     client.call("CLIENT", "SETINFO", "LIB-NAME", "valkey-py(some-redis-adapter)")

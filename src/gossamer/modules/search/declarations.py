@@ -72,6 +72,7 @@ _INDEX_COMMANDS = (
     _keyless("aliasdel", "management:alias_delete", 2, "write", "alias", "Removes an alias."),
     _keyless("_aliasdelifx", "management:alias_delete", 2, "write", "alias", "Removes an alias if it exists."),
     _keyless("aliaslist", "inspection:list_aliases", 2, "readonly", "index", "Lists the aliases of an index."),
+    _keyless("_aliaslist", "inspection:list_all_aliases", 1, "readonly", "", "Lists every alias with its index."),
     _keyless("synupdate", "management:synonym_update", -4, _ADDS, "index group [SKIPINITIALSCAN] word [word ...]",
              "Adds words to a synonym group."),
     _keyless("syndump", "inspection:synonym_dump", 2, "readonly", "index", "Lists words with their synonym groups."),

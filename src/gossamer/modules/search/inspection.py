@@ -181,6 +181,16 @@ def list_aliases(session: Session, argv: list[bytes]) -> None:
     session.reply.bulks(aliases)
 
 
+def list_all_aliases(session: Session, argv: list[bytes]) -> None:
+    """An array of aliases and indexes in turn, also in RESP3: GLIDE concatenates the replies of all primaries."""
+    catalog = catalog_of(session)
+    names: list[bytes] = []
+    for alias, name in catalog.aliases.items():
+        if may_access(session, argv, catalog.indexes[name].schema, False):
+            names += (alias, name)
+    session.reply.bulk_array(names)
+
+
 def tag_values(session: Session, argv: list[bytes]) -> None:
     find_index(session, argv, b"Unknown Index name")
     if not waits_for_index(session, argv, [b"", argv[2]]):

@@ -11,7 +11,7 @@ from gossamer.modules.search.query import Result
 from gossamer.modules.search.replies import flattened, write_tree
 from gossamer.modules.search.schema import load_part
 from gossamer.modules.search.searching import search
-from gossamer.modules.search.valkey_clients import expects_valkey
+from gossamer.modules.search.valkey_clients import expects_valkey, is_glide
 from gossamer.resp.writer import ReplyWriter
 
 _UNTIMED = 0.0  # steps are not timed, but clients read the reply by position and need the field
@@ -61,6 +61,7 @@ class Style:
         self.redis_8 = session.limits.compat.search_of_redis_8
         self.protocol = 2 if expects_valkey(session) else session.reply.protocol
         self.is_flat = self.protocol == 2 and not self.redis_8
+        self.only_numbers = is_glide(session)  # it rejects any other entry
 
     def begin(self, reply: ReplyWriter) -> int:
         """Write what precedes the query's own reply. Returns the position for finish()."""
@@ -79,6 +80,10 @@ class Style:
         }
 
     def finish(self, reply: ReplyWriter, start: int, shards: list[Counted], elapsed_ms: float) -> None:
+        matches = sum(count for _, count in shards)
+        if self.only_numbers:
+            write_tree(reply, [["Total profile time", elapsed_ms], ["Matches", float(matches)]])
+            return
         if self.protocol == 3:
             if not self.redis_8 and not reply.is_discarding:
                 reply.out[start + 1] += 1  # the profile is one more entry of the query's map
@@ -87,7 +92,7 @@ class Style:
             reports = [self.report(tree, count, elapsed_ms) for tree, count in shards]
             write_tree(reply, {"Shards": reports, "Coordinator": {}})
             return
-        report = self.report([tree for tree, _ in shards], sum(count for _, count in shards), elapsed_ms)
+        report = self.report([tree for tree, _ in shards], matches, elapsed_ms)
         rows = [
             [name, *value] if isinstance(value, list) else [name, value] for name, value in report.items()
         ]

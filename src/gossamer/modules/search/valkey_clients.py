@@ -16,6 +16,11 @@ def expects_valkey(session: Session) -> bool:
     return not (isinstance(session, Caller) and _REDIS_LIBRARY.match(session.library_name))
 
 
+def is_glide(session: Caller) -> bool:
+    """GLIDE's name is `Glide` followed by its language."""
+    return expects_valkey(session) and session.library_name.lower().startswith(b"glide")
+
+
 def not_found(session: Session, name: bytes, message: bytes) -> bytes:
     """The error for an unknown index. It always contains Redis's `message`, which programs also look for."""
     if not expects_valkey(session):
