@@ -62,7 +62,7 @@ def ask(servers, commands, clients):
 
 
 def measure(row, single, nodes, command, clients, calls=CALLS):
-    """Print and return the cost on the shards, relative to the single server."""
+    """Print the cost on the shards, relative to the single server. Returns both CPU times."""
     warming = [command() for _ in range(SHARDS)]
     for servers in (nodes, [single]):
         ask(servers, warming, 1)
@@ -76,9 +76,14 @@ def measure(row, single, nodes, command, clients, calls=CALLS):
             assert reply.items()[0] == wanted.items()[0], f"{row}: {reply!r} instead of {wanted!r}"
         sharded_us += sharded_ns / 1000 / calls
         single_us += single_ns / 1000 / calls
-    cost = sharded_us / single_us
-    print(f"| {row} | {sharded_us:.1f} us | {single_us:.1f} us | {cost:.2f}x | |", flush=True)
-    return cost
+    print_row(row, sharded_us, single_us)
+    return sharded_us, single_us
+
+
+def print_row(row, sharded_us, single_us):
+    print(
+        f"| {row} | {sharded_us:.1f} us | {single_us:.1f} us | {sharded_us / single_us:.2f}x | |", flush=True
+    )
 
 
 def vector(rng):
@@ -101,7 +106,7 @@ def fill(rng, words, size, single, nodes):
 
 def compare(rng, words, size, single, nodes, clients):
     case = f"{size:,}, {clients} client{'s' * (clients > 1)}"
-    costs = [
+    times = [
         measure(
             f"{case}: {name}",
             single,
@@ -111,13 +116,15 @@ def compare(rng, words, size, single, nodes, clients):
         )
         for name, query in search.queries(rng, words).items()
     ]
-    mean = statistics.geometric_mean(costs)
+    mean = statistics.geometric_mean(sharded_us / single_us for sharded_us, single_us in times)
     missed = " missed" * (mean > COST_MAX)
     print(f"| {case}: top ten, geometric mean | | | {mean:.2f}x | {COST_MAX}x{missed} |")
+    print_row(f"{case}: top ten, one of each", *map(sum, zip(*times, strict=True)))
     nearest = ["FT.SEARCH", "vectors", "*=>[KNN 10 @v $q AS d]", *"SORTBY d RETURN 1 d DIALECT 2".split()]
     grouping = "GROUPBY 1 @category REDUCE AVG 1 @price AS mean".split()
     ranges = "TS.MRANGE - + AGGREGATION avg 60000 FILTER site=a GROUPBY site REDUCE max".split()
     others = {
+        "FT.MGET of a missing key": lambda: ["FT.MGET", "docs", "missing"],
         f"KNN 10 of {size // 10:,}, FLAT": lambda: [*nearest, "PARAMS", 2, "q", vector(rng)],
         "common word, GROUPBY": lambda: [
             *("FT.AGGREGATE", "docs", words[rng.randrange(100)], "LOAD", 1, "@category"),

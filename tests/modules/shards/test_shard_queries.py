@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+import gossamer
 from gossamer.base.errors import ProtocolError
 from gossamer.modules.shards.encoding import MISSING, decode, encode
 from support.shards import (
@@ -243,6 +244,30 @@ def test_slop_matches_alike_on_every_shard_even_without_scores():
             for query, options in ((" ".join(words), ["SLOP", 0]), (f"({' '.join(words)})=>{{$slop:0}}", [])):
                 request = ("FT.SEARCH i", query, "LIMIT", 0, 0, "DIALECT", 2, *options)
                 assert call(cluster.nodes[0], *request) == call(single.nodes[0], *request)
+
+
+def test_ties_are_those_of_a_standalone_server_that_got_shorter_keys_first():
+    stems = ("d:", "d:same-head", "d:" + "z" * 251, "d:" + "y" * 252, "d:" + "x" * 300)
+    keys = sorted({f"{stem}{end}" for stem in stems for end in ("", "é", *range(12))}, key=str.encode)
+    keys.sort(key=lambda key: len(key.encode()))
+    create = CREATE + " v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2"
+    with cluster_of() as cluster, gossamer.Server() as single:
+        for node in (single, cluster.nodes[0]):
+            call(node, create)
+        for key in keys:
+            call(single, "HSET", key, "t", "cat", "n", 1, "v", bytes(4))
+        for key in random.Random(1).sample(keys, len(keys)):
+            call(cluster.get_node_from_key(key), "HSET", key, "t", "cat", "n", 1, "v", bytes(4))
+        for line in (
+            "FT.SEARCH i cat WITHSCORES LIMIT {} 7",
+            "FT.SEARCH i * SORTBY n LIMIT {} 7",
+            "FT.SEARCH i * SORTBY t DESC LIMIT {} 7",
+            "FT.AGGREGATE i * LOAD 1 @__key LIMIT {} 7",
+        ):
+            for offset in range(0, len(keys), 7):
+                assert call(cluster.nodes[1], line.format(offset)) == call(single, line.format(offset))
+        nearest = ("*=>[KNN 50 @v $q]", *"NOCONTENT LIMIT 0 50 DIALECT 2 PARAMS 2 q".split(), bytes(4))
+        assert call(cluster.nodes[2], "FT.SEARCH i", *nearest)[1:] == [key.encode() for key in keys[:50]]
 
 
 def test_redis_py_routes_requests_for_documents_of_several_shards():

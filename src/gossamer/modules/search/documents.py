@@ -23,11 +23,19 @@ BYTES_OVERHEAD: Final = 41  # size of a bytes object, with the allocator's avera
 _ROW_BYTES: Final = 80
 SLOT_BITS: Final = 14
 _SLOT_MASK: Final = 0x3FFF
-_HEAD_BYTES: Final = 6
+_HEAD_BYTES: Final = 5
+_LONG_KEY: Final = 255
 
 
 def _has_slot(bitmap: bytes, slot: i64) -> bool:
     return i64(bitmap[slot >> 3]) >> (slot & 7) & 1 != 0
+
+
+def key_order(keys: list[bytes]) -> list[int]:
+    """The positions of keys in the order of ties in a cluster: by length, then by bytes, so doc:2 precedes doc:12."""
+    order = sorted(range(len(keys)), key=keys.__getitem__)
+    order.sort(key=[len(key) for key in keys].__getitem__)
+    return order
 
 
 @final
@@ -75,11 +83,10 @@ class Documents:
         self.last_mark: i64 = 0
         self.total_length: float = 0.0
         self.key_bytes: i64 = 0
-        # Only on a cluster node, where ties are ordered by key:
+        # Only on a cluster node, where ties follow key_order():
         self.common_bytes: i64 = -1  # how many leading bytes all keys share; -1 on other servers
-        self.heads: vec[i64] = vec[
-            i64
-        ]()  # the key's next six bytes, which decide most comparisons, and its slot
+        # The key's length and its next five bytes, which decide most comparisons, and its slot.
+        self.heads: vec[i64] = vec[i64]()
         self.checked_slots: bytes = b""  # a bitmap that has the slots of all documents, if one is known
         self.hidden: bytes = b""  # 1 for each hidden document; empty if there is none
         self.hidden_count: i64 = 0
@@ -104,10 +111,11 @@ class Documents:
         return doc
 
     def set_head(self, doc: i64, key: bytes) -> None:
-        head: i64 = 0
+        size: i64 = len(key)
+        head: i64 = size if size < _LONG_KEY else _LONG_KEY
         for at in range(self.common_bytes, self.common_bytes + _HEAD_BYTES):
             head <<= 8
-            if at < len(key):
+            if at < size < _LONG_KEY:
                 head |= key[at]
         slot: i64 = key_slot(key)
         if doc == len(self.heads):

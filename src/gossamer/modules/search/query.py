@@ -6,7 +6,7 @@ from mypy_extensions import i64
 
 from gossamer.commands.session import Session
 from gossamer.modules.search import syntax
-from gossamer.modules.search.documents import ID_MASK, Documents, Hits
+from gossamer.modules.search.documents import ID_MASK, Documents, Hits, key_order
 from gossamer.modules.search.fields import FieldIndex
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.loading import load_payload
@@ -55,7 +55,7 @@ class Result:
         documents = self.root.documents
         docs = [int(hits.docs[at]) for at in range(hits.count)]
         if not self.is_knn and documents.common_bytes >= 0:
-            docs.sort(key=documents.keys.__getitem__)
+            docs = [docs[at] for at in key_order([documents.keys[doc] for doc in docs])]
         elif not self.is_knn:
             docs = [stamp & ID_MASK for stamp in sorted([int(documents.stamps[doc]) for doc in docs])]
         documents.mark(hits)
@@ -110,8 +110,8 @@ def _knn(
         if len(docs) < asked or distances[-1] != distances[count - 1]:
             break
         asked *= 4
-    order = sorted([(distances[at], documents.keys[doc], doc) for at, doc in enumerate(docs)])[:count]
-    return [each[2] for each in order], [each[0] for each in order]
+    order = sorted(key_order([documents.keys[doc] for doc in docs]), key=distances.__getitem__)[:count]
+    return [docs[at] for at in order], [distances[at] for at in order]
 
 
 def _nearest(planner: Planner, node: QueryNode, root: Operator, now_ms: i64) -> Hits:

@@ -14,7 +14,7 @@ from gossamer.modules.search.operators import Operator
 class Ranking:
     """Orders hits by `numbers`, then by `texts` if given, then by order of indexing. NaN (no value) sorts last.
 
-    On a cluster node the key takes the place of the order of indexing, which no other node shares.
+    On a cluster node key_order() takes the place of the order of indexing, which no other node shares.
     """
 
     def __init__(self, documents: Documents, hits: Hits, numbers: vec[float], descending: bool) -> None:
@@ -42,6 +42,8 @@ class Ranking:
         other: i64 = self.hits.docs[b]
         # Stamps are never equal.
         order: i64 = (self.tie_order[doc] >> SLOT_BITS) - (self.tie_order[other] >> SLOT_BITS)
+        if order == 0:
+            order = len(self.keys[doc]) - len(self.keys[other])
         return (order > 0 if order != 0 else self.keys[doc] > self.keys[other]) == self.newest_first
 
     def sink(self, item: i64, at: i64, size: i64) -> None:

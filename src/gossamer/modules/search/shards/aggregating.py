@@ -17,6 +17,7 @@ from gossamer.modules.search.aggregate.steps import Group, Load, SortAndLimit, S
 from gossamer.modules.search.aggregate.table import Table
 from gossamer.modules.search.aggregate.values import Budget, Value
 from gossamer.modules.search.catalog import Catalog, catalog_of
+from gossamer.modules.search.documents import key_order
 from gossamer.modules.search.hybrid import command as hybrid_command
 from gossamer.modules.search.hybrid.fusion import Fused, Ranked, fuse
 from gossamer.modules.search.hybrid.request import HybridRequest
@@ -182,7 +183,7 @@ def _finish(
         found = [key for part in parts for key in part.keys]
         rows: Sequence[int]
         if keys is None:
-            rows = sorted(range(len(found)), key=found.__getitem__)
+            rows = key_order(found)
         else:
             places = {key: row for row, key in enumerate(found)}
             rows = [places[key] for key in keys if key in places]

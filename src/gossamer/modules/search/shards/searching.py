@@ -12,6 +12,7 @@ from typing import Any, Final, TypeAlias, final
 from gossamer.base.errors import CommandError
 from gossamer.engine.engine import Caller
 from gossamer.modules.search.catalog import Catalog, catalog_of
+from gossamer.modules.search.documents import key_order
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.options import QueryOptions
 from gossamer.modules.search.query import Result, collect_statistics, needs_statistics, parse_query, run_query
@@ -30,9 +31,9 @@ Hit: TypeAlias = tuple[float, bytes, bytes, float, float, bytes]
 
 SPARE_ROWS_MAX: Final = 100  # that a shard sends beyond the size of a page
 NORMALIZED: Final = b"BM25STD.NORM"
-_BY_ORDER: Final = itemgetter(0, 1, 2)
-_BY_KEY: Final = itemgetter(2)
-_BY_DISTANCE: Final = itemgetter(3, 2)
+_BY_NUMBER: Final = itemgetter(0)
+_BY_ORDER: Final = itemgetter(0, 1)
+_BY_DISTANCE: Final = itemgetter(3)
 
 
 @final
@@ -42,7 +43,7 @@ class Ranked:
     def __init__(self, totals: Totals | None) -> None:
         self.totals: Totals | None = totals
         self.count: int = 0
-        self.hits: list[Hit] = []
+        self.hits: list[Any] = []  # each is a Hit; compiled code would copy a typed tuple at every use
 
 
 # -- on the coordinator -------------------------------------------------------------------------------------
@@ -59,6 +60,10 @@ def gather_scored(
     return totals, (yield from query.gather(operation, (context, argv, totals) + options))
 
 
+def _by_key(hits: list[Any]) -> list[Any]:
+    return [hits[at] for at in key_order([hit[2] for hit in hits])]
+
+
 def merged(parts: list[Any], totals: Totals | None, options: QueryOptions) -> Ranked:
     """Those of a KNN query are nearest first. For BM25STD.NORM, the best score is added to the totals."""
     ranked = Ranked(totals)
@@ -70,7 +75,7 @@ def merged(parts: list[Any], totals: Totals | None, options: QueryOptions) -> Ra
         ranked.hits += part[3]
     if neighbours >= 0:
         ranked.count = min(ranked.count, neighbours)
-        ranked.hits = sorted(ranked.hits, key=_BY_DISTANCE)[:neighbours]
+        ranked.hits = sorted(_by_key(ranked.hits), key=_BY_DISTANCE)[:neighbours]
         best = max([hit[4] for hit in ranked.hits], default=0.0)
     if totals is not None and options.scorer == NORMALIZED and best > 0.0:
         ranked.totals = (totals[0], totals[1], totals[2], totals[3], best)
@@ -83,19 +88,19 @@ def rank(
     """The hits of the requested page, in order."""
     answered = yield from gather_scored(query, b"hits", context, argv, (request.as_arrays, wants_rows, None))
     ranked = merged(answered[1], answered[0], request.options)
-    hits: list[Any] = ranked.hits  # untyped, since compiled code would copy each tuple
+    hits = _by_key(ranked.hits)
     present = [hit for hit in hits if not math.isnan(hit[0])]
     absent = [hit for hit in hits if math.isnan(hit[0])]
-    descending = request.sort_by is not None and request.descending
     if request.sort_by is None:
         totals = ranked.totals
         if totals is not None and totals[4] != 1.0:
             present = [(hit[0] / totals[4], hit[1], hit[2], hit[3], hit[4], hit[5]) for hit in present]
-        present.sort(key=_BY_KEY)
-        present.sort(key=itemgetter(0), reverse=True)
+        present.sort(key=_BY_NUMBER, reverse=True)
     else:
-        present.sort(key=_BY_ORDER, reverse=descending)
-    absent.sort(key=_BY_KEY, reverse=descending)
+        present.sort(key=_BY_ORDER)
+        if request.descending:  # ties are reversed too
+            present.reverse()
+            absent.reverse()
     ranked.hits = (present + absent)[int(request.offset) : int(request.offset + request.count)]
     return ranked
 
