@@ -201,9 +201,8 @@ class Faults:
     def reopen(self, shard):
         yield self.rng.choice([50, 3000 * bool(self.targets)])
         state = self.primary(shard).running().server.cluster.state
-        for slot in sorted({*state.migrating, *state.importing} - self.targets.keys()):
-            # It was open in the replica's snapshot.
-            yield from self.order(shard, "CLUSTER", "SETSLOT", slot, "STABLE")
+        stale = {*state.migrating, *state.importing} - self.targets.keys()
+        assert not stale, f"the new primary has slots open whose migration has ended: {sorted(stale)}"
         for slot, target in self.targets.items():  # as `gossamer cluster fix` would
             if shard in (self.owners[slot], target):
                 yield from self.open(slot)

@@ -3,6 +3,7 @@
 import gc
 import itertools
 import random
+from pathlib import Path
 
 import pytest
 
@@ -135,6 +136,31 @@ def test_a_node_that_cannot_take_part_turns_queries_off_until_it_is_forgotten():
         for node in (first, second):
             node.execute("CLUSTER", "FORGET", foreign.node_id)
         assert count(first) == DOCUMENTS
+
+
+@pytest.mark.parametrize("side", [0, 1])
+def test_a_replica_that_synchronized_during_a_migration_keeps_no_slot_open(side):
+    with cluster_of(replicas=1) as cluster:
+        prepared(cluster)
+        source = cluster.get_node_from_key("d:1")
+        target, third = (node for node in cluster.primaries if node is not source)
+        primary = (source, target)[side]
+        replica = cluster.nodes[cluster.nodes.index(primary) + 3]
+        slot = open_slot(source, target, "d:1")
+        replica.kill()
+        Path(replica.directory, "dump.rdb").unlink()
+        replica.restart()
+        cluster.clock.shift(10)
+        assert b"sync_full:2" in primary.execute("INFO", "stats")
+        for node in (source, target):
+            node.execute("CLUSTER", "SETSLOT", slot, "STABLE")
+        primary.kill()
+        cluster.wait_for_failover()
+        assert replica.is_primary and b"[" not in replica.execute("CLUSTER", "NODES")
+        owner = cluster.get_node_from_key("d:1")
+        open_slot(owner, third, "d:1")
+        migrate(owner, third, "d:1")
+        assert count(third) == DOCUMENTS
 
 
 def test_a_key_on_both_sides_of_a_migration_counts_where_clients_read_it():

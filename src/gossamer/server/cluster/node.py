@@ -348,8 +348,13 @@ class ClusterNode:
         return primary.ip, primary.port
 
     def moves(self) -> list[tuple[bytes, bytes]]:
-        """The slots being migrated, as aux fields of a snapshot for replicas."""
-        fields = [(OPEN_SLOTS, open_slots_text(self.state)), (IMPORTS, self.router.slot_jobs.imports_text())]
+        """The slots being migrated, as aux fields of a snapshot for replicas.
+
+        Open slots are included only if the replica will also learn when they close.
+        """
+        is_replicated = self.state.settings.compat.replicates_setslot or self.group.exists()
+        open_slots = open_slots_text(self.state) if is_replicated else b""
+        fields = [(OPEN_SLOTS, open_slots), (IMPORTS, self.router.slot_jobs.imports_text())]
         return [field for field in fields if field[1]]
 
     def inherit_moves(self, fields: dict[bytes, bytes]) -> None:
