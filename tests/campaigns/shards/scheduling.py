@@ -11,6 +11,7 @@ from support.wire import encode, parse_one, take_replies
 
 LOST = parse_one(b"-TRYAGAIN The connection was lost\r\n")
 DELAYS_MS = (0, 0, 0, 1, 1, 2, 5, 15)
+STEP_MAX_MS = 50  # a packet sent during a step waits for its end, and must arrive within the node timeout
 PATIENCE_MS = 60_000
 
 
@@ -57,10 +58,9 @@ class Scheduler:
             self.running += 1
             self.at(self.now_ms(), partial(self.resume, client))
         while self.running:
-            time_ms, _, call = heapq.heappop(self.events)
-            if time_ms > self.now_ms():
-                self.cluster.clock.shift((time_ms - self.now_ms()) / 1000)
-            call()
+            while (wait_ms := self.events[0][0] - self.now_ms()) > 0:
+                self.cluster.clock.shift(min(wait_ms, STEP_MAX_MS) / 1000)
+            heapq.heappop(self.events)[2]()
             self.cluster.runtime.iterate()
 
     def resume(self, client):
