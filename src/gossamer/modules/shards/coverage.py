@@ -19,7 +19,7 @@ def bits_of(bitmap: bytes) -> int:
     return int.from_bytes(bitmap, "little")
 
 
-def bitmap_of(bits: int) -> bytes:
+def as_bitmap(bits: int) -> bytes:
     return bits.to_bytes(SLOT_COUNT // 8, "little")
 
 

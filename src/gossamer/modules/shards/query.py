@@ -14,7 +14,7 @@ from gossamer.modules.shards.coverage import (
     ALL_SLOTS,
     Assignment,
     Layout,
-    bitmap_of,
+    as_bitmap,
     bits_of,
     first_slot,
     union_of,
@@ -146,7 +146,7 @@ class Query:
         self.check(assignment, answers)
         shared = {node: bits & assignment.shared for node, bits in assignment.owned.items()}
         answers = yield {
-            node: (b"keys", (self.db_index, bitmap_of(bits))) for node, bits in shared.items() if bits
+            node: (b"keys", (self.db_index, as_bitmap(bits))) for node, bits in shared.items() if bits
         }
         kept = [key for answer in answers.values() for key in value_of(answer)]
         shares: dict[bytes, Request] = {}
@@ -155,7 +155,7 @@ class Query:
             if owned or imported:
                 own = frozenset(answers[node][1]) if node in answers else frozenset()
                 copies = [key for key in kept if key not in own] if imported else []
-                shares[node] = (self.number, layouts[node][3], bitmap_of(owned | imported), copies)
+                shares[node] = (self.number, layouts[node][3], as_bitmap(owned | imported), copies)
         return shares
 
     def check(self, assignment: Assignment, answers: dict[bytes, Answer]) -> None:
