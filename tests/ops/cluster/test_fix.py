@@ -99,6 +99,19 @@ def test_two_values_of_one_key_are_both_kept(cluster: ClusterOfProcesses, journa
     assert cluster.call(1, "CLUSTER", "COUNTKEYSINSLOT", 0) == b":0\r\n"
 
 
+def test_check_warns_of_keys_that_no_client_can_reach(cluster: ClusterOfProcesses) -> None:
+    cluster.call(1, "CLUSTER", "SETSLOT", 0, "IMPORTING", cluster.node_id(0))
+    with cluster.nodes[1].client() as client:
+        assert asking(client, "SET", OTHER, "only here") == b"+OK\r\n"
+    assert "does not own" not in run(["check", at(cluster)])[1], "the slot is reported as open"
+    cluster.call(1, "CLUSTER", "SETSLOT", 0, "STABLE")
+    status, output, _ = run(["check", at(cluster)])
+    assert status == 0 and "has 1 keys in slots that it does not own: 0." in output
+    assert run(["fix", at(cluster), "--yes"])[0] == 0
+    assert value(cluster, OTHER) == b"$9\r\nonly here\r\n"
+    assert "WARNING" not in run(["check", at(cluster)])[1]
+
+
 def test_uncovered_slots_go_to_the_node_that_has_their_keys(cluster: ClusterOfProcesses) -> None:
     cluster.call(0, "SET", KEY, "found")
     for index in range(3):

@@ -44,6 +44,7 @@ def run_check(session: Session, search_multiple_owners: bool) -> int:
     with open_view(session) as view:
         report_keys(session, view)
         findings = check(session, view)
+        report_strays(session, view, findings)
         report_quorums(session, view, findings)
         if search_multiple_owners:
             report_multiple_owners(session, view, findings)
@@ -151,6 +152,22 @@ def report_open_slots(session: Session, view: ClusterView, findings: Findings) -
             findings.error(f"Node {member} has {fenced} slots in an unfinished handover.", "[WARNING]")
     if open_slots := view.open_slots():
         findings.error(f"The following slots are open: {','.join(map(str, open_slots))}.", "[WARNING]")
+
+
+def report_strays(session: Session, view: ClusterView, findings: Findings) -> None:
+    """Report keys that no client can reach. Only a warning, because a migration that is running has such keys too."""
+    for member in view.primaries():
+        foreign = sorted(set(range(SLOTS)) - member.slots() - set(view.open_slots()))
+        try:
+            counts = member.counts(foreign) if member.may_have_strays() else {}
+        except Refused as error:
+            session.print_line(f"*** The keys in the slots of {member} cannot be counted: {error}")
+            continue
+        if counts:
+            findings.warn(
+                f"{member} has {sum(counts.values())} keys in slots that it does not own: {ranges_text(counts)}. "
+                "Unless a migration is running, `gossamer cluster fix` returns them to their owners."
+            )
 
 
 def report_quorums(session: Session, view: ClusterView, findings: Findings) -> None:

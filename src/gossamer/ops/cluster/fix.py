@@ -123,10 +123,8 @@ class Fixer:
         owners = self.view.owners()
         strays: set[int] = set()
         for member in self.view.primaries():
-            before = sum(member.databases().values())
-            own = member.slots()
-            if sum(member.counts(sorted(own)).values()) < min(before, sum(member.databases().values())):
-                strays.update(self.count(member, sorted(set(owners) - own)))
+            if member.may_have_strays():
+                strays.update(self.count(member, sorted(set(owners) - member.slots())))
         if self.session.options.dry_run:
             strays.difference_update(self.view.open_slots())
         self.check_roles()

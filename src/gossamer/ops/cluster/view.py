@@ -148,6 +148,12 @@ class Member(ConnectedServer):
             total.update(found)
         return dict(total)
 
+    def may_have_strays(self) -> bool:
+        """Whether the node seems to have more keys than its own slots have. Writes can make it seem so."""
+        before = sum(self.databases().values())
+        own = sum(self.counts(sorted(self.slots())).values())
+        return own < min(before, sum(self.databases().values()))
+
     def counts_by_database(self, slots: Sequence[int]) -> dict[int, dict[int, int]]:
         """`counts` for each database that has keys in the slots."""
         databases: dict[int, dict[int, int]] = {}
