@@ -296,6 +296,22 @@ def test_ties_are_those_of_a_standalone_server_that_got_shorter_keys_first():
         assert call(cluster.nodes[2], "FT.SEARCH i", *nearest)[1:] == [key.encode() for key in keys[:50]]
 
 
+def test_a_far_page_is_chosen_again_if_a_row_changes_its_rank_meanwhile():
+    with cluster_of() as cluster:
+        first = cluster.nodes[0]
+        call(first, CREATE)
+        for number in range(150):
+            call(cluster.get_node_from_key(f"d:{number}"), "HSET", f"d:{number}", "n", number)
+        owner = cluster.get_node_from_key("d:141")
+        paused = next(node for node in cluster.nodes[1:] if node is not owner)
+        count(first)  # opens the connections
+        paused.pause()
+        waiting = send(first, "FT.SEARCH i * SORTBY n LIMIT 140 3 RETURN 1 n")
+        call(owner, "HSET d:141 n 1000")
+        paused.resume()
+        assert waiting.read_response()[2::2] == [[b"n", b"140"], [b"n", b"142"], [b"n", b"143"]]
+
+
 def test_redis_py_routes_requests_for_documents_of_several_shards():
     with cluster_of() as cluster:
         client = cluster.client(protocol=2)

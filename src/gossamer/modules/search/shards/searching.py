@@ -105,6 +105,10 @@ def rank(
     return ranked
 
 
+def _ranks_alike(one: Hit, other: Hit) -> bool:
+    return (one[0] == other[0] or (math.isnan(one[0]) and math.isnan(other[0]))) and one[1] == other[1]
+
+
 def search_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Writer]:
     catalog = catalog_of(client)
     request = Request(catalog)
@@ -123,10 +127,10 @@ def search_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Write
         parts = yield from query.gather(
             b"hits", (context, argv, ranked.totals, request.as_arrays, True, keys)
         )
-        found = {hit[2]: hit[5] for part in parts for hit in part[3]}
-        if len(found) < len(keys):
+        found = {hit[2]: hit for part in parts for hit in part[3]}
+        if not all([hit[2] in found and _ranks_alike(hit, found[hit[2]]) for hit in ranked.hits]):
             raise Retry(MOVING, b"TRYAGAIN The documents of this page keep changing")
-        rows = [found[key] for key in keys]
+        rows = [found[key][5] for key in keys]
     return partial(_write, client, request, ranked.count, rows, query.warnings())
 
 
