@@ -249,7 +249,8 @@ def test_changes_while_the_nodes_cannot_log_in_are_all_kept(password):
         first = cluster.nodes[0]
         assert call(first, "FT.DICTDUMP words", **login) == [b"kept", b"old", b"word0"]
         assert fields(first, scope=(), **login) == [b"t", b"n", b"f0"]
-        assert "set masterauth" in error_of(first, "FT.SEARCH i *", **login)
+        for line in ("FT.SEARCH i *", "FT.DROPINDEX i DD"):
+            assert "set masterauth" in error_of(first, line, **login)
         warnings = [line for line in first.log if "set masterauth" in line]
         assert len(warnings) == 2 and "secret" not in "".join(warnings)  # one for each other node
         for node in cluster.nodes:
@@ -289,6 +290,80 @@ def test_a_drop_prevails_over_a_later_change_on_a_node_that_has_not_heard_of_it(
         cluster.clock.shift(5)
         for node in cluster.nodes:
             assert indexes(node) == [b"replaced"] and fields(node, "replaced") == [b"n"]
+
+
+def test_a_later_change_prevails_even_if_it_has_changed_nothing_on_its_node():
+    with cluster_of() as cluster:
+        first, _, apart = cluster.nodes
+        for line in (CREATE, "FT.CREATE j SCHEMA t TEXT", "FT.ALIASADD a i", "FT.DICTADD words stays"):
+            call(first, line)
+        cluster.partition(apart)
+        for line in ("FT.ALIASUPDATE a j", "FT.DICTDEL words stays", "FT.DICTADD words goes"):
+            call(first, line)
+        cluster.clock.shift(1)
+        later = ("FT.ALIASUPDATE a i", "FT.DICTADD words stays", "FT.DICTDEL words goes")
+        assert [call(apart, line) for line in later] == [b"OK", 0, 0]
+        cluster.heal()
+        cluster.clock.shift(5)
+        for node in cluster.nodes:
+            assert call(node, "FT._ALIASLIST") == [b"a", b"i"] and call(node, "FT.DICTDUMP words") == [
+                b"stays"
+            ]
+
+
+def test_an_alias_ends_with_an_index_that_another_node_has_dropped():
+    with cluster_of() as cluster:
+        first, _, apart = cluster.nodes
+        call(first, CREATE)
+        cluster.partition(apart)
+        call(first, "FT.DROPINDEX i")
+        call(apart, "FT.ALIASADD a i")
+        cluster.heal()
+        cluster.clock.shift(5)
+        for line in ("PING", CREATE):
+            call(first, line)
+            for node in cluster.nodes:
+                assert (
+                    "no such index" in error_of(node, "FT.SEARCH a *") and call(node, "FT._ALIASLIST") == []
+                )
+
+
+@pytest.mark.parametrize("silent", range(6))
+def test_a_silent_node_delays_a_change_only_briefly_and_gets_it_later(silent):
+    with cluster_of(replicas=1, cluster_node_timeout=60_000) as cluster:
+        asked = cluster.nodes[0 if silent else 1]
+        call(asked, CREATE)
+        cluster.nodes[silent].pause()
+        for change in CHANGES:
+            began_us = cluster.clock.now_us()
+            call(asked, change)
+            assert cluster.clock.now_us() - began_us < 3_500_000  # simulated time
+        cluster.nodes[silent].resume()
+        cluster.clock.shift(2)
+        assert all(map(has_changes, cluster.nodes))
+        assert call(cluster.nodes[2], "FT.CREATE j SCHEMA t TEXT") == b"OK"
+
+
+def test_a_shard_with_too_few_replicas_applies_a_change():
+    with cluster_of() as cluster:
+        fill(cluster)
+        call(cluster.nodes[0], CREATE)
+        cluster.nodes[1].execute("CONFIG", "SET", "min-replicas-to-write", 1)
+        for change in CHANGES:
+            call(cluster.nodes[0], change)
+        assert count(cluster.nodes[0], "a", "kitten") == 45
+        assert "replicas" in error_of(cluster.nodes[1], "FT.DICTADD words more")
+
+
+def test_changing_a_word_compares_no_other_word():
+    with cluster_of(replicas=1) as cluster:
+        call(cluster.nodes[0], "FT.DICTADD words", *range(500))
+        cluster.clock.shift(1)
+        call(cluster.nodes[1], "FT.DICTADD words more")
+        assert all(len(node.running().server.cluster.shards.unchecked) <= 1 for node in cluster.nodes)
+        cluster.clock.shift(1)
+        assert all(node.running().server.cluster.shards.unchecked == set() for node in cluster.nodes)
+        assert [len(call(node, "FT.DICTDUMP words")) for node in cluster.nodes] == [501] * 6
 
 
 def test_the_text_field_that_sets_maxtextfields_rebuilds_nothing():
@@ -357,7 +432,7 @@ def test_documents_are_deleted_everywhere_or_the_index_stays():
         assert "does not answer" in error_of(first, "FT.DROPINDEX i DD")
         down.restart()
         cluster.wait_until_ok()
-        assert indexes(first) == [b"i"] and count(first) > 0
+        assert indexes(first) == [b"i"] and count(first) == DOCUMENTS
         assert call(first, "FT.DROPINDEX i DD") == b"OK"
         for node in cluster.nodes:
             node.restart()
@@ -404,11 +479,18 @@ def test_a_damaged_file_stops_the_start_with_advice():
 
 def test_entries_merge_alike_in_any_order_and_old_deletions_are_forgotten():
     one, other = {b"a": (5, b"x"), b"b": (7, b"")}, {b"a": (5, b"y"), b"b": (6, b"z"), b"c": (1, b"w")}
-    merged = Definitions(one).merged(other, 10, joined)
+    merged, reverse = Definitions(one), Definitions(other)
+    assert merged.merge(other, 10, joined) == [b"a", b"c"] and reverse.merge(one, 10, joined) == [b"b"]
     assert merged.entries == {b"a": (5, b"y"), b"b": (7, b""), b"c": (1, b"w")}
-    assert merged.digest == Definitions(other).merged(one, 10, joined).digest
+    assert merged.digest == reverse.digest == Definitions(merged.entries).digest != Definitions(one).digest
     assert merged.successors({b"a": b"", b"d": b"v"}, 3) == {b"a": (6, b""), b"d": (3, b"v")}
-    assert list(merged.merged({}, DELETIONS_KEPT_MS + 8, joined).entries) == [b"a", b"c"]
+    assert reverse.merge({}, DELETIONS_KEPT_MS + 6, joined) == []
+    assert reverse.merge({}, DELETIONS_KEPT_MS + 8, joined) == [b"b"] and sorted(reverse.entries) == [
+        b"a",
+        b"c",
+    ]
+    assert reverse.merge({b"b": (7, b""), b"c": (2, b"")}, DELETIONS_KEPT_MS + 8, joined) == [b"c"]
+    assert reverse.digest == Definitions({b"a": (5, b"y")}).digest
     content = merged.file_content()
     assert read_file(content) == merged.entries
     for at in range(len(content)):

@@ -20,6 +20,7 @@ Join: TypeAlias = Callable[[bytes, bytes, bytes], bytes]
 SIGNATURE: Final = b"GOSSAMER-DEFINITIONS 1\n"
 DIGEST_BYTES: Final = 8
 EMPTY_DIGEST: Final = b"\xff" * DIGEST_BYTES
+NEVER_MS: Final = 2**61
 DELETIONS_KEPT_MS: Final = 30 * 86_400_000  # a node that is down for longer brings back what was deleted
 
 
@@ -38,28 +39,63 @@ def read_file(data: bytes) -> Entries:
     return entries
 
 
+def _hash(name: bytes, entry: tuple[int, bytes]) -> int:
+    return int.from_bytes(digest_of(encode((name, entry))), "big")
+
+
 @final
 class Definitions:
-    """Never changed: merged() returns a new one."""
+    """Merging takes time for the given entries only, since a dictionary can have 100,000."""
 
     def __init__(self, entries: Entries) -> None:
-        self.entries: Entries = dict(sorted(entries.items()))
-        self.digest: bytes = digest_of(encode(self.entries)) if entries else EMPTY_DIGEST
+        self.entries: Entries = {}
+        self.hashes: int = 0  # those of all entries, combined by XOR
+        self.digest: bytes = EMPTY_DIGEST
+        self.oldest_deletion_ms: int = NEVER_MS  # or earlier
+        for name, entry in entries.items():
+            self.put(name, entry)
+
+    def put(self, name: bytes, entry: tuple[int, bytes] | None) -> None:
+        replaced = self.entries.pop(name, None)
+        if replaced is not None:
+            self.hashes ^= _hash(name, replaced)
+        if entry is not None:
+            self.entries[name] = entry
+            self.hashes ^= _hash(name, entry)
+            if not entry[1]:
+                self.oldest_deletion_ms = min(self.oldest_deletion_ms, entry[0])
+        self.digest = self.hashes.to_bytes(DIGEST_BYTES, "big") if self.entries else EMPTY_DIGEST
 
     def file_content(self) -> bytes:
-        return SIGNATURE + self.digest + encode(self.entries) if self.entries else b""
+        data = encode(self.entries)
+        return SIGNATURE + digest_of(data) + data if self.entries else b""
 
-    def merged(self, others: Entries, now_ms: int, join: Join) -> "Definitions":
-        entries = dict(self.entries)
-        for name, entry in others.items():
-            own = entries.get(name)
-            if own is None or own[0] < entry[0]:
-                entries[name] = entry
-            elif own[0] == entry[0] and own[1] != entry[1]:
-                entries[name] = own[0], join(name, own[1], entry[1])
+    def merge(self, others: Entries, now_ms: int, join: Join) -> list[bytes]:
+        """Returns the names of the entries that have changed."""
         oldest_ms = now_ms - DELETIONS_KEPT_MS
-        entries = {name: entry for name, entry in entries.items() if entry[1] or entry[0] > oldest_ms}
-        return self if entries == self.entries else Definitions(entries)
+        changed: list[bytes] = []
+        for name, entry in others.items():
+            own = self.entries.get(name)
+            if own is not None and own[0] >= entry[0]:
+                is_rival = own[0] == entry[0] and own[1] != entry[1]
+                entry = (own[0], join(name, own[1], entry[1])) if is_rival else own
+            kept = entry if entry[1] or entry[0] > oldest_ms else None
+            if kept != own:
+                self.put(name, kept)
+                changed.append(name)
+        if self.oldest_deletion_ms <= oldest_ms:
+            changed += self.forget_deletions(oldest_ms)
+        return changed
+
+    def forget_deletions(self, until_ms: int) -> list[bytes]:
+        deletions = {name: entry[0] for name, entry in self.entries.items() if not entry[1]}
+        names = [name for name, version in deletions.items() if version <= until_ms]
+        for name in names:
+            self.put(name, None)
+        self.oldest_deletion_ms = min(
+            [each for each in deletions.values() if each > until_ms], default=NEVER_MS
+        )
+        return names
 
     def successors(self, contents: dict[bytes, bytes], now_ms: int) -> Entries:
         """The entries that replace the present ones with these contents."""

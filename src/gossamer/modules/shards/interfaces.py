@@ -61,6 +61,10 @@ class ShardNetwork:
         """Why this node may not answer for its slots now or, with `for_write`, may not write at all."""
         raise NotImplementedError
 
+    def may_apply_definitions(self) -> bool:
+        """Whether this node may write now, or only lacks replicas: the other nodes have the definitions anyway."""
+        raise NotImplementedError
+
     def served_slots(self, for_write: bool) -> bytes:
         """The slots that this node owns and whose keys its clients may use."""
         raise NotImplementedError

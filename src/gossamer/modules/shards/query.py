@@ -33,7 +33,7 @@ from gossamer.modules.shards.interfaces import (
     Retry,
 )
 from gossamer.modules.shards.service import Shards
-from gossamer.modules.shards.tasks import Steps
+from gossamer.modules.shards.tasks import NO_LIMIT, Steps
 
 RETRY_MS: Final = 2000
 ATTEMPTS_MIN: Final = 10  # so that a slow query is retried too
@@ -70,7 +70,7 @@ def retried(shards: Shards, db_index: int, attempt: Callable[["Query"], Steps[No
             elif attempts > ATTEMPTS_MIN and shards.now_ms() >= deadline_ms:
                 raise CommandError(message + query.hint)
             if status == STALE:
-                yield from shards.exchange(shards.network.primaries())
+                yield from shards.exchange(shards.network.primaries(), NO_LIMIT)
             if status == MOVING or status == UNAVAILABLE:
                 query.assigns_shares = True
             if status != MOVING and attempts > 2:

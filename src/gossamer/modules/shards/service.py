@@ -30,7 +30,7 @@ from gossamer.modules.shards.interfaces import (
     Retry,
     ShardNetwork,
 )
-from gossamer.modules.shards.tasks import Steps, Tasks
+from gossamer.modules.shards.tasks import NO_LIMIT, Steps, Tasks
 
 ANSWER_MAX_BYTES: Final = 256 << 20
 TOO_LARGE: Final = b"ERR One shard's part of the result exceeds 256 MiB: narrow the query"
@@ -39,6 +39,7 @@ KEYS_MOVING: Final = b"TRYAGAIN Keys are moving between shards"
 LOCK_LEASE_MS: Final = 30_000
 EXCHANGE_PERIOD_MS: Final = 1000
 DENIED_PERIOD_MS: Final = 10_000  # longer, because each refused login counts as an error on the other node
+UNCHECKED_MAX: Final = 100_000
 WARNING_PERIOD_MS: Final = 3_600_000
 
 
@@ -87,6 +88,8 @@ class Shards(ShardBackend):
         self.holds: MigrationHolds = MigrationHolds(engine, network.add_timer)
         self.complete_bitmaps: list[bytes] | None = None  # the last that were found to cover each slot once
         self.definitions: Definitions = Definitions(entries)
+        # The entries that may differ from this node's indexes and dictionaries; None if any may.
+        self.unchecked: set[bytes] | None = None
         self.lock_number: int = 0  # of the command that is changing the definitions
         self.lock_peer: Client | None = None
         self.lock_until_ms: int = 0
@@ -252,27 +255,34 @@ class Shards(ShardBackend):
     def merge(self, digest: bytes, entries: Entries, skips_scan: bool) -> Request:
         """Take another node's entries, and apply them.
 
-        Returns this node's digest, its entries if the digest is not the given one, and why it cannot apply one of the
-        given entries.
+        Returns this node's digest, its entries if another digest is given, and why it cannot apply one of the given
+        entries.
         """
         self.store(entries)
         problems = self.apply(skips_scan)
         own = self.definitions
         problem = next((problems[name] for name in entries if name in problems), None)
-        return own.digest, {} if own.digest == digest else own.entries, problem
+        return own.digest, own.entries if digest and digest != own.digest else {}, problem
 
     def store(self, entries: Entries) -> None:
         """Merge entries into this node's copy. Raises CommandError if that cannot be saved."""
         if len(self.network.primaries()) > 1:
-            self.replace(self.definitions.merged(entries, int(self.engine.state.now_ms), _joined))
+            changed = self.definitions.merge(entries, int(self.engine.state.now_ms), _joined)
+            if changed:
+                self.mark_unchecked(changed)
+                self.save()
 
-    def replace(self, definitions: Definitions) -> None:
-        if definitions is self.definitions:
-            return
-        self.definitions = definitions
-        self.network.announce(definitions.digest)
+    def mark_unchecked(self, names: list[bytes]) -> None:
+        unchecked = self.unchecked
+        if unchecked is not None:
+            unchecked.update(names)
+            if len(unchecked) > UNCHECKED_MAX:
+                self.unchecked = None
+
+    def save(self) -> None:
+        self.network.announce(self.definitions.digest)
         try:
-            self.network.store_definitions(definitions.file_content())
+            self.network.store_definitions(self.definitions.file_content())
         except OSError as error:
             message = f"The cluster's definitions are in use, but a node cannot save them: {error.strerror}"
             self.engine.backends.log.warning(message)
@@ -289,16 +299,17 @@ class Shards(ShardBackend):
         problems: dict[bytes, bytes] = APPLY.get()(self, skips_scan) if self.has_search_data() else {}
         return problems
 
-    def exchange(self, nodes: list[bytes]) -> Steps[dict[bytes, Answer]]:
+    def exchange(self, nodes: list[bytes], limit_ms: int) -> Steps[dict[bytes, Answer]]:
         """Leave this node with the newest definitions of these nodes, and send them to those that lack them."""
-        answers = yield from self.offer(nodes, {}, False)
+        answers = yield from self.offer(nodes, (self.definitions.digest, {}, False), limit_ms)
         digest = self.definitions.digest
         behind = [node for node, answer in answers.items() if answer[0] == OK and answer[1][0] != digest]
-        return answers | (yield from self.offer(behind, self.definitions.entries, False))
+        return answers | (yield from self.offer(behind, (digest, self.definitions.entries, False), limit_ms))
 
-    def offer(self, nodes: list[bytes], entries: Entries, skips_scan: bool) -> Steps[dict[bytes, Answer]]:
-        request = (b"merge", (self.definitions.digest, entries, skips_scan))
-        answers = yield {node: request for node in nodes if node != self.network.own_id()}
+    def offer(self, nodes: list[bytes], arguments: Request, limit_ms: int) -> Steps[dict[bytes, Answer]]:
+        """Call merge() on the other nodes."""
+        request = (b"merge", arguments)
+        answers = yield {node: request for node in nodes if node != self.network.own_id()}, limit_ms
         for node, (status, value) in answers.items():
             if status == OK:
                 self.network.record_digest(node, value[0])
@@ -315,7 +326,8 @@ class Shards(ShardBackend):
             return
         try:
             if self.definitions.entries and len(self.network.primaries()) <= 1:
-                self.replace(Definitions({}))  # replication alone serves a single shard
+                self.definitions, self.unchecked = Definitions({}), None  # replication serves a single shard
+                self.save()
             MAINTAIN.get()(self)
         except CommandError as error:
             self.warn(error.message)
@@ -329,7 +341,7 @@ class Shards(ShardBackend):
     def exchange_in_background(self, nodes: list[bytes]) -> Steps[None]:
         period_ms = EXCHANGE_PERIOD_MS
         try:
-            answers = yield from self.exchange(nodes)
+            answers = yield from self.exchange(nodes, NO_LIMIT)
             if all([answer[0] == DENIED for answer in answers.values()]):
                 period_ms = DENIED_PERIOD_MS
         finally:

@@ -1,28 +1,38 @@
 """Runs commands that wait for other nodes, while the server goes on serving.
 
 Such a command is a generator. It yields requests by node ID and receives the answers by node ID, or it yields a number
-of milliseconds to sleep. Meanwhile its client is blocked.
+of milliseconds to sleep. Meanwhile its client is blocked. Requests can come with a time limit, after which a silent
+node counts as unavailable.
 
 Invariant: a client's generator runs only inside that client's command, so it can reply and raise CommandError.
 """
 
 from collections.abc import Callable, Generator
+from functools import partial
 from typing import Any, Final, TypeAlias, TypeVar, final
 
 from gossamer.base.errors import CommandError
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
 from gossamer.modules.shards.encoding import encode
-from gossamer.modules.shards.interfaces import Answer, Request, ShardNetwork
+from gossamer.modules.shards.interfaces import UNAVAILABLE, Answer, Request, ShardNetwork
 
 T = TypeVar("T")
-Steps: TypeAlias = Generator[dict[bytes, Request] | int, dict[bytes, Answer], T]
+Step: TypeAlias = dict[bytes, Request] | tuple[dict[bytes, Request], int] | int
+Steps: TypeAlias = Generator[Step, dict[bytes, Answer], T]
 
 BUSY_POLL_MS: Final = 10
+NO_LIMIT: Final = 0
 
 
 def ignore(node: bytes, answer: Answer) -> None:
     """For requests that only end a lease early."""
+
+
+def _give_up(nodes: list[bytes], on_answer: Callable[[bytes, Answer], None]) -> int:
+    for node in nodes:
+        on_answer(node, (UNAVAILABLE, b"TRYAGAIN A node has not answered in time"))
+    return -1
 
 
 @final
@@ -92,25 +102,35 @@ class Task:
         if client is not None:
             client.block([], 0)
 
-    def begin(self, step: dict[bytes, Request] | int) -> None:
+    def begin(self, step: Step) -> None:
         network = self.tasks.network
         self.answers = {}
         if isinstance(step, int):
             self.awaited = 1
             network.add_timer(step, self.on_slept)
             return
-        self.awaited = len(step)
+        requests, limit_ms = (step, NO_LIMIT) if isinstance(step, dict) else step
+        self.awaited = len(requests)
+        on_answer: Callable[[bytes, Answer], None] = self.on_answer
+        if limit_ms != NO_LIMIT and requests:
+            on_answer = partial(self.on_first_answer, self.answers)
+            network.add_timer(limit_ms, partial(_give_up, list(requests), on_answer))
         own_id = network.own_id()
         last: Request | None = None
         encoded = b""
-        for node, request in step.items():
+        for node, request in requests.items():
             if node != own_id:
                 if request is not last:
                     last = request
                     encoded = encode(request)
-                network.send(node, encoded, self.on_answer)
-        if own_id in step:  # last, so that the other nodes work meanwhile
-            self.on_answer(own_id, self.tasks.answer_locally(step[own_id]))
+                network.send(node, encoded, on_answer)
+        if own_id in requests:  # last, so that the other nodes work meanwhile
+            on_answer(own_id, self.tasks.answer_locally(requests[own_id]))
+
+    def on_first_answer(self, answers: dict[bytes, Answer], node: bytes, answer: Answer) -> None:
+        """Take a node's answer or the end of the time limit, whichever is first. `answers` belong to that step."""
+        if node not in answers:
+            self.on_answer(node, answer)
 
     def on_answer(self, node: bytes, answer: Answer) -> None:
         self.answers[node] = answer

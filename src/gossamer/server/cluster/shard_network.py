@@ -9,6 +9,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, final
 
+from mypy_extensions import i64
+
 from gossamer.base.errors import ConfigError, ProtocolError
 from gossamer.base.outgoing import OutgoingHandler
 from gossamer.cluster.nodes import Node, State, bitmap_of, is_suspect, without
@@ -17,7 +19,7 @@ from gossamer.cluster.wire import NO_DEFINITIONS, NO_SLOTS
 from gossamer.commands.table import READONLY, WRITE
 from gossamer.config.config import Config
 from gossamer.engine.engine import Engine
-from gossamer.engine.server_flags import SERVER_NO_QUORUM
+from gossamer.engine.server_flags import SERVER_NO_QUORUM, SERVER_TOO_FEW_REPLICAS
 from gossamer.modules.shards.definitions import Entries, read_file
 from gossamer.modules.shards.encoding import decode
 from gossamer.modules.shards.interfaces import DENIED, UNAVAILABLE, Answer, ShardNetwork
@@ -159,14 +161,20 @@ class SystemShardNetwork(ShardNetwork):
                 return True
         return False
 
+    def may_apply_definitions(self) -> bool:
+        return self.refusal_without(SERVER_TOO_FEW_REPLICAS, True) is None
+
     def refusal(self, for_write: bool) -> bytes | None:
+        return self.refusal_without(0, for_write)
+
+    def refusal_without(self, ignored_flags: i64, for_write: bool) -> bytes | None:
         engine, state = self.engine, self.state
         if not (for_write or state.is_ok or state.settings.allow_reads_when_down):
             return DOWN
         is_quorum_missing: bool = engine.server_flags.bits & SERVER_NO_QUORUM != 0
         if state.myself.is_replica() or engine.is_replica or is_quorum_missing:
             return b"CLUSTERDOWN Node %b does not serve its shard now" % address_of(state.myself)
-        if engine.server_flags.refusing(WRITE if for_write else READONLY) or (
+        if engine.server_flags.refusing(WRITE if for_write else READONLY) & ~ignored_flags or (
             for_write and engine.pausing.stops_writes()
         ):
             text = b"TRYAGAIN Node %b is loading, busy with a script, or accepts no writes now"

@@ -52,10 +52,12 @@ def share_definitions(inside: Server) -> None:
     """Make a cluster node's search indexes and dictionaries those of its cluster, which would else undo a rollback."""
     shards = inside.cluster.shards if inside.cluster is not None else None
     if shards is not None and shards.definitions.entries:
-        from gossamer.modules.search.shards.applying import dictionary_contents, index_contents, record
+        from gossamer.modules.search.shards.entries import all_word_names, index_contents, word_contents
 
-        local = index_contents(shards.client) | dictionary_contents(shards.client, None)
-        record(shards, dict.fromkeys(shards.definitions.entries, b"") | local)
+        client, definitions = shards.client, shards.definitions
+        local = index_contents(client) | word_contents(client, all_word_names(client))
+        contents = dict.fromkeys(definitions.entries, b"") | local
+        shards.store(definitions.successors(contents, int(inside.engine.state.now_ms)))
 
 
 def restore(inside: Server, execute: Execute, snapshot: Snapshot) -> None:

@@ -19,12 +19,14 @@ from gossamer.modules.search.shards.entries import (
     INDEX,
     WORD,
     Contents,
-    all_contents,
+    alias_target,
+    all_word_names,
     definition_of,
     dictionary_and_word,
-    is_known,
+    index_contents,
     is_same,
     options_of,
+    word_contents,
 )
 from gossamer.modules.shards.definitions import Definitions, digest_of
 from gossamer.modules.shards.encoding import decode, encode
@@ -53,7 +55,7 @@ class Applied(ModuleState):
     def __init__(self, keyspace: Keyspace) -> None:
         super().__init__(keyspace)
         self.shards: Shards | None = None
-        self.compared: Definitions | None = None  # None after a local change
+        self.compared: bytes | None = None  # the digest of the definitions; None after a local change
         self.behind: set[bytes] = set()  # the names of the entries that differ
         self.problems: dict[bytes, bytes] = {}  # why some of those cannot be applied
         self.digests: dict[tuple[bytes, ...], bytes] = {}
@@ -62,6 +64,8 @@ class Applied(ModuleState):
 
     def reloaded(self, db_index: int) -> None:
         self.forget()
+        if self.shards is not None:
+            self.shards.unchecked = None
 
     def forget(self) -> None:
         self.compared = None
@@ -69,7 +73,7 @@ class Applied(ModuleState):
 
     def flushed(self, db_index: int) -> None:
         """As on one server, flushing database 0 drops everything. Emptying a node without slots does not."""
-        self.forget()
+        self.reloaded(db_index)
         shards = self.shards
         running = None if shards is None else shards.engine.loop_state.running
         if shards is None or running is None or running.last_command is None or running.is_replay_source:
@@ -87,7 +91,7 @@ class Applied(ModuleState):
             entries = definitions.entries
             contents = [entries[name][1] if name in entries else b"" for name in names]
             for prefix in [name for name in names if name.startswith(WORD)]:
-                contents += [name for name, entry in entries.items() if entry[1] and selects(prefix, name)]
+                contents += sorted([name for name in entries if selects(prefix, name) and entries[name][1]])
             if len(self.digests) >= DIGESTS_MAX:
                 self.digests = {}
             self.digests[names] = digest_of(encode(contents))
@@ -101,19 +105,31 @@ def selects(needed: bytes, name: bytes) -> bool:
 
 def applied_of(shards: Shards) -> Applied:
     applied = module_state(shards.client, Applied)
-    applied.shards = shards
+    if applied.shards is None:  # it is new, as after a rollback in the test kit
+        applied.shards = shards
+        shards.unchecked = None
     return applied
 
 
 def _differences(shards: Shards) -> tuple[Contents, Contents]:
-    """The contents to adopt, and the entries' contents that differ from the local ones."""
-    local = all_contents(shards.client)
+    """The contents to adopt, and the entries' contents that differ from the local ones.
+
+    Entries of unknown kinds are ignored, and so are the words that have not changed.
+    """
     entries = shards.definitions.entries
-    unknown = {name: content for name, content in local.items() if name not in entries}
+    unchecked = shards.unchecked
+    names = {*entries, *all_word_names(shards.client)} if unchecked is None else unchecked
+    local = word_contents(shards.client, [name for name in names if name.startswith(WORD)])
+    local.update(index_contents(shards.client))
+    shared = {name: entries[name][1] for name in local if name in entries}
+    for name in entries:
+        if name.startswith(INDEX):
+            shared[name] = entries[name][1]
+        elif name.startswith(ALIAS):
+            shared[name] = b"" if alias_target(entries, name) is None else entries[name][1]
+    unknown = {name: content for name, content in local.items() if content and name not in entries}
     return unknown, {
-        name: content
-        for name, (_, content) in entries.items()
-        if not is_same(name, local.get(name, b""), content) and is_known(name)
+        name: content for name, content in shared.items() if not is_same(name, local.get(name, b""), content)
     }
 
 
@@ -121,10 +137,10 @@ def apply(shards: Shards, skips_scan: bool) -> dict[bytes, bytes]:
     """Bring a primary up to date, and find out whether a replica is. Returns the errors by entry."""
     applied = applied_of(shards)
     network = shards.network
-    if applied.compared is shards.definitions and len(applied.behind) == len(applied.problems):
+    if applied.compared == shards.definitions.digest and len(applied.behind) == len(applied.problems):
         return applied.problems
-    may_write = shards.is_sharded() and network.refusal(True) is None
-    if applied.compared is shards.definitions and not may_write:
+    may_write = shards.is_sharded() and network.may_apply_definitions()
+    if applied.compared == shards.definitions.digest and not may_write:
         return applied.problems
     unknown, wanted = _differences(shards)
     applied.problems = {}
@@ -140,7 +156,8 @@ def apply(shards: Shards, skips_scan: bool) -> dict[bytes, bytes]:
         for problem, name in {problem: name for name, problem in applied.problems.items()}.items():
             shards.warn(b"Cannot apply the cluster's %r: %b" % (name, problem))
     applied.behind = {*unknown, *wanted}
-    applied.compared = shards.definitions
+    applied.compared = shards.definitions.digest
+    shards.unchecked = set(applied.behind)
     applied.digests = {}
     applied.contexts = {}
     return applied.problems
@@ -168,10 +185,11 @@ def _change(shards: Shards, wanted: Contents, skips_scan: bool) -> dict[bytes, b
     aliases = [name for name in entries if name.startswith(ALIAS)]  # replacing an index drops its aliases
     for name in [name for name in wanted if name.startswith(INDEX)] + aliases:
         own_name = name.partition(b" ")[2]
-        value = decode(entries[name][1]) if entries[name][1] else None
         if name.startswith(INDEX):
+            value = decode(entries[name][1]) if entries[name][1] else None
             commands = _index_commands(session, own_name, value, [b"SKIPINITIALSCAN"] if skips_scan else [])
         else:
+            value = alias_target(entries, name)
             commands = _alias_commands(session, own_name, value)
         try:
             for argv in commands:

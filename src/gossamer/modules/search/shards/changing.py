@@ -3,7 +3,8 @@
 The node that gets such a command takes a lock, fetches the newest definitions, runs the command as one server would,
 and sends the changed entries to all nodes. A node that misses them gets them later (modules/shards/service.py).
 
-Only FT.CREATE must reach other shards, since two indexes of one name cannot be merged.
+Only FT.CREATE must reach other shards, since two indexes of one name cannot be merged. A dictionary's words are
+independent of each other, so changing them needs neither the lock nor the newest definitions.
 """
 
 from collections.abc import Callable
@@ -17,65 +18,86 @@ from gossamer.modules.search import dictionaries, management
 from gossamer.modules.search.catalog import catalog_of, drop_command, find_index
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.shards.applying import applied_of, apply
-from gossamer.modules.search.shards.entries import changes, index_contents, word_contents
+from gossamer.modules.search.shards.entries import ALIAS, changes, index_contents, word_contents, word_names
 from gossamer.modules.search.shards.serving import Context, index_of, open_everywhere, require_built
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.definitions import Entries
 from gossamer.modules.shards.interfaces import DENIED, FAILED, OK, UNAVAILABLE, Answer, Retry
 from gossamer.modules.shards.query import Query, retried
 from gossamer.modules.shards.service import Shards
-from gossamer.modules.shards.tasks import Steps
+from gossamer.modules.shards.tasks import NO_LIMIT, Steps
 
 LOCK_PAUSE_MAX_MS: Final = 20
+SILENCE_MAX_MS: Final = 1000  # in each round of a change that needs no other node
 NO_MAJORITY: Final = b"CLUSTERDOWN Fewer than half of the shards answer: "
 KEYS_PER_COMMAND: Final = 1000
 EXPIRY_RETRY_MS: Final = 10_000
+ON_WORDS: Final = (dictionaries.dictadd, dictionaries.dictdel)
 
 
 def define(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) -> None:
     if follows_others(client):
-        applied_of(shards).forget()
-        handler(client, argv)
+        _run_unrecorded(shards, client, argv, handler)
     elif shards.is_sharded() and not client.deny_blocking:
         steps = partial(_define, shards, client, argv, handler)
-        shards.tasks.start(client, argv, _locked(shards, steps, handler is management.create))
+        creates = handler is management.create
+        shards.tasks.start(client, argv, steps() if handler in ON_WORDS else _locked(shards, steps, creates))
     else:
         if handler is management.create and shards.network.has_foreign_node():
             require_all_slots(client, argv[0].upper())
         _change(shards, client, argv, handler)
 
 
-def _change(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) -> Entries:
-    """Run a command on this node, and record what it has changed."""
-    if shards.is_sharded() or (shards.definitions.entries and len(shards.network.primaries()) > 1):
-        apply(shards, False)
-        is_dictionary = handler in (dictionaries.dictadd, dictionaries.dictdel)
-        contents = (
-            partial(word_contents, dictionary=argv[1], words=argv[2:]) if is_dictionary else index_contents
-        )
-        before = contents(client)
-        handler(client, argv)
-        entries = changes(shards.definitions, before, contents(client), int(shards.engine.state.now_ms))
-        shards.store(entries)
-        return {name: shards.definitions.entries[name] for name in entries}
-    handler(client, argv)
+def _run_unrecorded(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) -> None:
     applied_of(shards).forget()
-    return {}
+    if handler in ON_WORDS:
+        shards.mark_unchecked(word_names(argv[1], argv[2:]))
+    handler(client, argv)
+
+
+def _change(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) -> Entries:
+    """Run a command on this node, and record what it has changed.
+
+    What it names is recorded even if it was so already, because another node may have changed it unnoticed.
+    """
+    if not (shards.is_sharded() or (shards.definitions.entries and len(shards.network.primaries()) > 1)):
+        _run_unrecorded(shards, client, argv, handler)
+        return {}
+    apply(shards, False)
+    before = {} if handler in ON_WORDS else index_contents(client)
+    handler(client, argv)
+    if handler is management.alias_update:
+        before.pop(ALIAS + argv[1], None)
+    after = (
+        word_contents(client, word_names(argv[1], argv[2:]))
+        if handler in ON_WORDS
+        else index_contents(client)
+    )
+    entries = changes(shards.definitions, before, after, int(shards.engine.state.now_ms))
+    shards.store(entries)
+    return entries
+
+
+def _limit_ms(creates: bool) -> int:
+    return NO_LIMIT if creates else SILENCE_MAX_MS
 
 
 def _locked(shards: Shards, steps: Callable[[], Steps[None]], creates: bool) -> Steps[None]:
     """Run steps while holding the lock of the first slot owner that answers, with the newest definitions."""
     network = shards.network
     number = shards.new_number()
+    limit_ms = _limit_ms(creates)
     asked: list[bytes] = []
     try:
         for node in sorted(network.slot_owners()):
             asked.append(node)
-            while (answer := (yield {node: (b"lock", (number,))})[node]) == (OK, False):
+            while (answer := (yield {node: (b"lock", (number,))}, limit_ms)[node]) == (OK, False):
                 yield 1 + int(shards.engine.state.rng.below(LOCK_PAUSE_MAX_MS))
             if answer[0] == OK:
                 break
-        _check(shards, (yield from shards.exchange(network.nodes())), creates, b"nothing was changed")
+        _check(
+            shards, (yield from shards.exchange(network.nodes(), limit_ms)), creates, b"nothing was changed"
+        )
         yield from steps()
     finally:
         shards.tasks.notify(asked, (b"unlock", (number,)))
@@ -114,24 +136,29 @@ def _define(shards: Shards, client: Caller, argv: list[bytes], handler: Handler)
     options = argv[2 : next((at for at, word in enumerate(argv) if word.upper() == b"SCHEMA"), 4)]
     skips_scan = b"SKIPINITIALSCAN" in [word.upper() for word in options]
     if entries:
-        answers = yield from shards.offer(shards.network.nodes(), entries, skips_scan)
-        outcome = b"the change stands, and reaches the other shards when it can"
-        _check(shards, answers, handler is management.create, outcome)
+        creates = handler is management.create
+        answers = yield from shards.offer(
+            shards.network.nodes(), (b"", entries, skips_scan), _limit_ms(creates)
+        )
+        _check(shards, answers, creates, b"the change stands, and reaches the other shards when it can")
     client.reply.raw(reply)
 
 
 def _delete_everywhere(client: Caller, argv: list[bytes], query: Query) -> Steps[None]:
     _, context = yield from open_everywhere(query, client, argv, 1, management.UNKNOWN_INDEX, [])
-    yield from query.gather(b"delete", (context,))
+    for is_dry_run in (True, False):  # no shard deletes unless all are able to
+        yield from query.gather(b"delete", (context, is_dry_run))
 
 
-def delete_documents(shards: Shards, share: Share, context: Context) -> None:
+def delete_documents(shards: Shards, share: Share, context: Context, is_dry_run: bool) -> None:
     shards.check_available(True)
     if shards.network.served_slots(True) != shards.network.served_slots(False):
         raise Retry(UNAVAILABLE, b"TRYAGAIN Slot handover in progress")
     with_copies = Share(share.slots, [])
     index = index_of(shards, context)
     require_built(shards, index, None)
+    if is_dry_run:
+        return
     keys = [key for key in index.documents.ids if with_copies.covers(key)]
     for at in range(0, len(keys), KEYS_PER_COMMAND):
         shards.execute([b"DEL", *keys[at : at + KEYS_PER_COMMAND]])
@@ -188,4 +215,4 @@ def _expire(shards: Shards, index: Index) -> Steps[None]:
         return
     yield from retried(shards, 0, partial(_delete_everywhere, client, argv))
     entries = _change(shards, client, argv, lambda _, words: shards.execute(words))
-    yield from shards.offer(shards.network.nodes(), entries, False)
+    yield from shards.offer(shards.network.nodes(), (b"", entries, False), SILENCE_MAX_MS)

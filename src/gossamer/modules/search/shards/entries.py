@@ -25,11 +25,6 @@ WORD: Final = b"word "
 _PRESENT: Final = encode(True)
 
 
-def is_known(name: bytes) -> bool:
-    """Entries of other kinds are passed on, but not applied."""
-    return name.startswith(WORD) or name.startswith(INDEX) or name.startswith(ALIAS)
-
-
 def definition_of(schema: Schema) -> Definition:
     fields = [field_arguments(field, schema.on_json) for field in schema.fields]
     synonyms = [(word, group) for word, groups in schema.synonyms.items() for group in groups]
@@ -57,18 +52,31 @@ def dictionary_and_word(name: bytes) -> tuple[bytes, bytes]:
     return rest[: int(length)], rest[int(length) + 1 :]
 
 
-def word_contents(session: Session, dictionary: bytes, words: Iterable[bytes]) -> Contents:
-    """The entries of those words that the dictionary has."""
-    known = module_state(session, Dictionaries).by_name.get(dictionary, set())
+def word_names(dictionary: bytes, words: Iterable[bytes]) -> list[bytes]:
     prefix = dictionary_prefix(dictionary)
-    return {prefix + word: _PRESENT for word in words if word in known}
+    return [prefix + word for word in words]
 
 
-def all_contents(session: Session) -> Contents:
-    contents = index_contents(session)
-    for dictionary, words in module_state(session, Dictionaries).by_name.items():
-        contents.update(word_contents(session, dictionary, words))
+def all_word_names(session: Session) -> list[bytes]:
+    dictionaries = module_state(session, Dictionaries).by_name
+    return [name for dictionary, words in dictionaries.items() for name in word_names(dictionary, words)]
+
+
+def word_contents(session: Session, names: Iterable[bytes]) -> Contents:
+    """This node's content for each of these words' entries."""
+    dictionaries = module_state(session, Dictionaries).by_name
+    contents: Contents = {}
+    for name in names:
+        dictionary, word = dictionary_and_word(name)
+        contents[name] = _PRESENT if word in dictionaries.get(dictionary, ()) else b""
     return contents
+
+
+def alias_target(entries: Entries, name: bytes) -> bytes | None:
+    """The index of an alias's entry. None if a node has dropped that index without having heard of the alias."""
+    target: bytes | None = decode(entries[name][1]) if entries[name][1] else None
+    is_dropped = target is not None and INDEX + target in entries and not entries[INDEX + target][1]
+    return None if is_dropped else target
 
 
 def is_same(name: bytes, local: bytes, wanted: bytes) -> bool:
@@ -83,6 +91,10 @@ def is_same(name: bytes, local: bytes, wanted: bytes) -> bool:
 def changes(definitions: Definitions, before: Contents, after: Contents, now_ms: int) -> Entries:
     """The entries that record a command's effect on this node."""
     changed = {name: after.get(name, b"") for name in before | after if before.get(name) != after.get(name)}
+    for name in [name for name in changed if name.startswith(INDEX) and name not in before]:
+        # Aliases of an earlier index of this name must not return.
+        target = encode(name[len(INDEX) :])
+        changed |= {each: b"" for each, entry in definitions.entries.items() if entry[1] == target}
     entries = definitions.successors(changed, now_ms)
     for name, content in changed.items():
         if name.startswith(INDEX) and content and name in before:

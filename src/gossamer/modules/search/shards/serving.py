@@ -20,7 +20,7 @@ from gossamer.modules.shards.encoding import decode, encode
 from gossamer.modules.shards.interfaces import BUILDING, STALE, Retry
 from gossamer.modules.shards.query import Query, retried
 from gossamer.modules.shards.service import Shards
-from gossamer.modules.shards.tasks import Steps
+from gossamer.modules.shards.tasks import NO_LIMIT, Steps
 
 # Encoded, so that a shard recognizes it: the index's name; the names of the definitions that matter, and their digest;
 # the coordinator's FT.CONFIG settings and default scorer; the client's protocol.
@@ -68,7 +68,7 @@ def open_everywhere(
     name = argv[at]
     catalog = catalog_of(client)
     if catalog.find(name) is None:  # this node may have been down
-        yield from shards.exchange(shards.network.primaries())
+        yield from shards.exchange(shards.network.primaries(), NO_LIMIT)
         catalog = catalog_of(client)
     names = [INDEX + name, ALIAS + name, *others]
     if name in catalog.aliases:
@@ -91,7 +91,7 @@ def open_for_query(
 def _opened(shards: Shards, context: Context) -> Opened:
     """On a shard: the index, if it is the coordinator's."""
     applied = applied_of(shards)
-    opened = applied.contexts.get(context) if applied.compared is shards.definitions else None
+    opened = applied.contexts.get(context) if applied.compared == shards.definitions.digest else None
     if opened is None or opened.index.dropped:
         name, names, digest, settings, scorer, protocol = decode(context)
         is_same = _digest(shards, names) == digest
