@@ -27,7 +27,7 @@ from gossamer.modules.search.postings import InvertedIndex, Postings, count_visi
 from gossamer.modules.search.schema import load_part
 from gossamer.modules.search.scoring import Scorer
 from gossamer.modules.search.statistics import Statistics
-from gossamer.modules.search.stemming import query_stem
+from gossamer.modules.search.stemming import stem
 from gossamer.modules.search.syntax import QueryNode
 from gossamer.modules.search.tokenizer import spellings, split_ideographs
 from gossamer.modules.search.vocabulary import Budget
@@ -216,12 +216,12 @@ class Planner:
             for group in synonym_terms(self.index.schema, known):
                 terms.append((group, True))
         if word and self.options.expands(b"SBSTEM") and not all(field.nostem for field in scope.fields):
-            root = query_stem(word, self.language)
+            root = stem(word, self.language)
             terms.append((b"+" + root, True))
             if root != word:
                 terms.append((root, False))
             if node.localized != word and self.language == b"turkish":
-                root = query_stem(node.localized, self.language)
+                root = stem(node.localized, self.language)
                 terms += [(b"+" + root, True), (root, False)]
         return terms
 

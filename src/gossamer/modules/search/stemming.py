@@ -1,6 +1,5 @@
 """Snowball stemmers, from PyStemmer."""
 
-from functools import lru_cache
 from typing import Any
 
 from gossamer.base.free_threading import import_with_lock
@@ -24,7 +23,3 @@ def stem(word: bytes, language: bytes) -> bytes:
     except UnicodeDecodeError:
         return word
     return result.encode()
-
-
-# Queries repeat words, and a shard plans each query twice. Indexing has its own record of stems.
-query_stem = lru_cache(maxsize=1024)(stem)

@@ -157,9 +157,10 @@ def report_open_slots(session: Session, view: ClusterView, findings: Findings) -
 def report_strays(session: Session, view: ClusterView, findings: Findings) -> None:
     """Report keys that no client can reach. Only a warning, because a migration that is running has such keys too."""
     for member in view.primaries():
-        foreign = sorted(set(range(SLOTS)) - member.slots() - set(view.open_slots()))
         try:
-            counts = member.counts(foreign) if member.may_have_strays() else {}
+            if not member.may_have_strays():
+                continue
+            counts = member.counts(sorted(set(range(SLOTS)) - member.slots() - set(view.open_slots())))
         except Refused as error:
             session.print_line(f"*** The keys in the slots of {member} cannot be counted: {error}")
             continue

@@ -135,6 +135,7 @@ class SystemShardNetwork(ShardNetwork):
         self.state: State = router.core.state
         self.file: NodesFile = NodesFile(loop.host, file_name)
         self.connections: dict[bytes, ShardConnection] = {}
+        self.may_have_unsent: bool = False
 
     # -- members and slots --------------------------------------------------------------------------------
 
@@ -209,6 +210,7 @@ class SystemShardNetwork(ShardNetwork):
         known = self.connections.get(node)
         if known is not None and not known.connection.is_closed():
             known.send(request, on_answer)
+            self.may_have_unsent = True
             return
         fresh = ShardConnection(self.loop, self.config, member)
         self.connections[node] = fresh
@@ -220,8 +222,10 @@ class SystemShardNetwork(ShardNetwork):
 
     def flush(self) -> None:
         """Called at the end of each iteration of the event loop."""
-        for each in self.connections.values():
-            each.flush()
+        if self.may_have_unsent:
+            self.may_have_unsent = False
+            for each in self.connections.values():
+                each.flush()
 
     def tick(self) -> None:
         """Close the connections to nodes that are failing, forgotten, silent or at another address."""
