@@ -3,12 +3,14 @@
 import gc
 import itertools
 import random
+import struct
 from pathlib import Path
 
 import pytest
 
 import gossamer
 from gossamer.base.errors import ProtocolError
+from gossamer.modules.search.vectors.index import VectorIndex
 from gossamer.modules.shards.encoding import MISSING, decode, encode
 from support.shards import (
     CREATE,
@@ -310,6 +312,24 @@ def test_a_far_page_is_chosen_again_if_a_row_changes_its_rank_meanwhile():
         call(owner, "HSET d:141 n 1000")
         paused.resume()
         assert waiting.read_response()[2::2] == [[b"n", b"140"], [b"n", b"142"], [b"n", b"143"]]
+
+
+def test_distances_may_be_rounded_differently_in_the_two_rounds(monkeypatch):
+    """An HNSW graph and a scan of the chosen keys use different arithmetic."""
+    knn = VectorIndex.knn
+
+    def rounded_differently(self, blob, k, candidates, attributes):
+        docs, distances = knn(self, blob, k, candidates, attributes)
+        return docs, distances if candidates is None else [each + 1e-6 for each in distances]
+
+    monkeypatch.setattr(VectorIndex, "knn", rounded_differently)
+    with cluster_of() as cluster:
+        call(cluster.nodes[0], "FT.CREATE i SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2")
+        for number in range(20):
+            call(cluster.get_node_from_key(f"d:{number}"), f"HSET d:{number} v", struct.pack("f", number))
+        options = "SORTBY d LIMIT 0 3 NOCONTENT DIALECT 2 PARAMS 2 q".split()
+        reply = call(cluster.nodes[0], "FT.SEARCH i", "*=>[KNN 200 @v $q AS d]", *options, bytes(4))
+        assert reply == [20, b"d:0", b"d:1", b"d:2"]
 
 
 def test_redis_py_routes_requests_for_documents_of_several_shards():

@@ -128,8 +128,11 @@ def search_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Write
             b"hits", (context, argv, ranked.totals, request.as_arrays, True, keys)
         )
         found = {hit[2]: hit for part in parts for hit in part[3]}
-        if not all([hit[2] in found and _ranks_alike(hit, found[hit[2]]) for hit in ranked.hits]):
-            raise Retry(MOVING, b"TRYAGAIN The documents of this page keep changing")
+        # Vector distances are not compared: an HNSW graph and a scan of the chosen keys round them differently.
+        by_distance = request.sort_by is not None and request.sort_by not in opened[0].schema.by_name
+        for hit in ranked.hits:
+            if hit[2] not in found or not (by_distance or _ranks_alike(hit, found[hit[2]])):
+                raise Retry(MOVING, b"TRYAGAIN The documents of this page keep changing")
         rows = [found[key][5] for key in keys]
     return partial(_write, client, request, ranked.count, rows, query.warnings())
 
