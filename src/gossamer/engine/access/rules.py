@@ -29,6 +29,7 @@ from gossamer.commands.table import (
     Command,
     needed_permission,
 )
+from gossamer.engine.access.command_sets import CommandSet
 
 READ: Final = KEY_READ
 WRITE: Final = KEY_WRITE
@@ -68,12 +69,36 @@ class Catalogue:
         self.database_count: i64 = DATABASE_MAX
         self.commands: dict[bytes, Command] = {}
         self.by_category: dict[bytes, list[Command]] = {}
+        numbers: dict[Command, int] = {}
+        self.numbers: dict[Command, int] = numbers  # of commands and subcommands
+        self.nothing: CommandSet = CommandSet(numbers, 0)
+        self.everything: CommandSet = CommandSet(numbers, 0)
+        self.category_sets: dict[bytes, CommandSet] = {}
 
     def add(self, commands: dict[bytes, Command]) -> None:
         """Add the commands of a table that are not known yet."""
         for command in commands.values():
-            self.commands.setdefault(command.name, command)
+            if command.name not in self.commands:
+                self.commands[command.name] = command
+                self.numbers[command] = len(self.numbers)
+                for subcommand in command.subcommands.values():
+                    self.numbers[subcommand] = len(self.numbers)
+        self.everything = CommandSet(self.numbers, 2 ** len(self.numbers) - 1)
         self.by_category = {}
+        self.category_sets = {}
+
+    def set_of(self, commands: list[Command]) -> CommandSet:
+        """These commands and their subcommands."""
+        mask = 0
+        for command in commands:
+            for each in [command, *command.subcommands.values()]:
+                mask |= 2 ** self.numbers[each]
+        return CommandSet(self.numbers, mask)
+
+    def category_set(self, name: bytes) -> CommandSet:
+        if name not in self.category_sets:
+            self.category_sets[name] = self.set_of(self.categories()[name])
+        return self.category_sets[name]
 
     def categories(self) -> dict[bytes, list[Command]]:
         """The commands of each category. Built on first use, because most servers never need them."""
@@ -136,7 +161,7 @@ class Selector:
         self.catalogue: Catalogue = catalogue
         self.all_commands: bool = False  # nothing was revoked since +@all
         self.future_commands: bool = False  # +@all was given more recently than -@all
-        self.allowed: set[Command] = set()
+        self.allowed: CommandSet = catalogue.nothing
         self.first_arguments: dict[Command, list[bytes]] = {}
         self.words: list[bytes] = []  # rules since the last +@all or -@all, for display
         self.all_keys: bool = False
@@ -149,7 +174,7 @@ class Selector:
         clone = Selector(self.catalogue, self.all_channels)
         clone.all_commands = self.all_commands
         clone.future_commands = self.future_commands
-        clone.allowed = set(self.allowed)
+        clone.allowed = self.allowed
         for command, arguments in self.first_arguments.items():
             clone.first_arguments[command] = list(arguments)
         clone.words = list(self.words)
@@ -228,13 +253,13 @@ class Selector:
         if word in (b"allcommands", b"+@all"):
             self.all_commands = True
             self.future_commands = True
-            self.allowed = everything(self.catalogue)
+            self.allowed = self.catalogue.everything
             self.first_arguments = {}
             self.words = []
         elif word in (b"nocommands", b"-@all"):
             self.all_commands = False
             self.future_commands = False
-            self.allowed = set()
+            self.allowed = self.catalogue.nothing
             self.first_arguments = {}
             self.words = []
         elif word in (b"allkeys", b"~*"):
@@ -269,15 +294,17 @@ class Selector:
             raise RuleError(SYNTAX)
 
     def apply_category(self, name: bytes, allow: bool) -> None:
-        members = self.catalogue.categories().get(name)
-        if members is None:
+        if name not in self.catalogue.categories():
             raise RuleError(NO_SUCH_COMMAND)
-        self.set_category(members, allow)
+        self.set_commands(self.catalogue.category_set(name), allow)
         self.remember(b"@" + name, allow)
 
-    def set_category(self, members: list[Command], allow: bool) -> None:
-        for command in members:
-            self.set_command(command, allow)
+    def set_commands(self, commands: CommandSet, allow: bool) -> None:
+        self.allowed = self.allowed.changed(commands, allow)
+        if commands.mask and not allow:
+            self.all_commands = False
+        for command in [each for each in self.first_arguments if each in commands]:
+            del self.first_arguments[command]
 
     def apply_allowed(self, name: bytes) -> None:
         """Apply a rule `+command`, `+container|subcommand` or `+command|first-argument`."""
@@ -311,14 +338,7 @@ class Selector:
 
     def set_command(self, command: Command, allow: bool) -> None:
         """Allow or deny a command, including its subcommands."""
-        if allow:
-            self.allowed.add(command)
-        else:
-            self.allowed.discard(command)
-            self.all_commands = False
-        self.first_arguments.pop(command, None)
-        for subcommand in command.subcommands.values():
-            self.set_command(subcommand, allow)
+        self.set_commands(self.catalogue.set_of([command]), allow)
 
     def remember(self, name: bytes, allow: bool) -> None:
         """Record a rule, replacing earlier rules for the same command, its subcommands or the same category."""
@@ -403,15 +423,6 @@ class Selector:
         return b" ".join(parts)
 
 
-def everything(catalogue: Catalogue) -> set[Command]:
-    """Every command and subcommand."""
-    found: set[Command] = set()
-    for command in catalogue.commands.values():
-        found.add(command)
-        found.update(command.subcommands.values())
-    return found
-
-
 def permission_of(letters: bytes) -> i64:
     """The permission between `%` and `~`: R, W, or both in any order; raises RuleError.
 
@@ -463,7 +474,7 @@ def compacted(selector: Selector) -> list[bytes]:
     new_selector = Selector(selector.catalogue, False)
     new_selector.apply(b"-@all" if adds else b"+@all")
     left = Selector(selector.catalogue, False)
-    left.allowed = set(selector.allowed)
+    left.allowed = selector.allowed
     while True:
         best = b""
         best_different: i64 = 1 << 30
@@ -484,8 +495,8 @@ def compacted(selector: Selector) -> list[bytes]:
                 best_same = same
         if not best:
             break
-        new_selector.set_category(categories[best], adds)
-        left.set_category(categories[best], not adds)
+        new_selector.set_commands(selector.catalogue.category_set(best), adds)
+        left.set_commands(selector.catalogue.category_set(best), not adds)
         words.append((b"+@" if adds else b"-@") + best)
     for command in selector.catalogue.commands.values():
         add_command_rule(selector, new_selector, command, words)
