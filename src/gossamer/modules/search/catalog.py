@@ -13,6 +13,7 @@ from gossamer.keyspace.keyspace import Keyspace
 from gossamer.modules.api import ModuleState, may_access_prefixes, module_state, require_all_slots
 from gossamer.modules.search.documents import LAST_SERIAL
 from gossamer.modules.search.index import Index
+from gossamer.modules.search.prefixes import PrefixTable
 from gossamer.modules.search.schema import VECTOR, Schema, load_part
 from gossamer.modules.search.valkey_clients import not_found
 
@@ -28,6 +29,9 @@ class Catalog(ModuleState):
         super().__init__(keyspace)
         self.indexes: dict[bytes, Index] = {}
         self.aliases: dict[bytes, bytes] = {}
+        self.prefixes: PrefixTable = PrefixTable()
+        self.counted_bytes: i64 = 0  # the sum of the indexes' `counted_bytes`
+        self.uncounted: dict[Index, None] = {}  # indexes whose size may have changed since
         self.unsettled: dict[Index, None] = {}  # indexes that may have background work, served round-robin
         self.checked_tick: i64 = 0  # TEMPORARY indexes are checked every 100 ms
         self.discarded: list[Any] = []  # containers of dropped indexes, which are emptied in slices
@@ -52,6 +56,7 @@ class Catalog(ModuleState):
         if self.keyspace.is_by_slot():
             index.documents.common_bytes = schema.common_bytes()
         self.indexes[schema.name] = index
+        self.prefixes.add(index)
         for alias in schema.aliases:
             self.aliases[alias] = schema.name
         self.watching = True
@@ -60,6 +65,7 @@ class Catalog(ModuleState):
 
     def revise(self, index: Index, rescan: bool) -> None:
         index.revise(rescan)
+        self.uncounted[index] = None
         self.unsettled[index] = None
 
     def follow_directives(self) -> None:
@@ -79,6 +85,9 @@ class Catalog(ModuleState):
         del self.indexes[index.schema.name]
         for alias in index.schema.aliases:
             del self.aliases[alias]
+        self.prefixes.remove(index)
+        self.counted_bytes -= index.counted_bytes
+        self.uncounted.pop(index, None)
         self.unsettled.pop(index, None)
         self.watching = len(self.indexes) > 0
         index.dropped = True
@@ -102,12 +111,12 @@ class Catalog(ModuleState):
         if db.index != 0:
             return
         deadline: i64 = db.found_expire(key) if db.expiring() and db.locate(key) else 0
-        for index in self.indexes.values():
-            if index.schema.covers(key):
-                index.update(key, value, deadline)
-                self.unsettled[index] = None
-                if value is not None:
-                    index.used_ms = db.state.now_ms
+        for index in self.prefixes.covering(key):
+            self.uncounted[index] = None
+            index.update(key, value, deadline)
+            self.unsettled[index] = None
+            if value is not None:
+                index.used_ms = db.state.now_ms
 
     def flushed(self, db_index: int) -> None:
         if db_index == 0:
@@ -131,6 +140,7 @@ class Catalog(ModuleState):
         while self.unsettled:
             index = next(iter(self.unsettled))
             del self.unsettled[index]
+            self.uncounted[index] = None
             if index.documents.serial > LAST_SERIAL // 2:
                 self.rebuild(index)
             elif index.building or index.maintain():
@@ -169,10 +179,13 @@ class Catalog(ModuleState):
                         db.expire_found(key)
 
     def memory_bytes(self) -> int:
-        total: i64 = 0
-        for index in self.indexes.values():
-            total += index.memory_bytes()
-        return total
+        """With maxmemory, this runs after every write."""
+        for index in self.uncounted:
+            self.counted_bytes += index.memory_bytes() - index.counted_bytes
+            index.counted_bytes = index.memory_bytes()
+        if self.uncounted:  # any command may continue a scan
+            self.uncounted = {index: None for index in self.uncounted if index.building}
+        return self.counted_bytes
 
     def info(self) -> list[tuple[str, int | str]]:
         indexes = list(self.indexes.values())

@@ -50,6 +50,7 @@ class Index:
         self.used_ms: i64 = 0
         self.dialects: set[int] = set()
         self.measured_bytes: i64 = -1  # -1 after a change
+        self.counted_bytes: i64 = 0  # its share of the catalog's total
 
     def add_fields(self, fields: list[Field]) -> None:
         self.schema.check_fields(fields)
