@@ -33,7 +33,7 @@ def add_text(
     field: Field,
     values: list[bytes],
     language: bytes,
-    splits_lines: bool,
+    classes: bytes,
 ) -> None:
     writer.field = field.text_number
     writer.bit = field_bit(field.text_number)
@@ -42,13 +42,13 @@ def add_text(
     for number, value in enumerate(values):
         if number:
             writer.position += VALUE_GAP
-        words: list[bytes] = [value] if field.index_empty and not value else tokenize(value, splits_lines)
+        words: list[bytes] = [value] if field.index_empty and not value else tokenize(value, classes)
         localized = words
         if len(value) and language == b"chinese":
             words = split_ideographs(words)
             localized = words
         elif len(value) and language in LOCALIZED:
-            localized = [localize(word, language) for word in written_words(value, splits_lines)]
+            localized = [localize(word, language) for word in written_words(value, classes)]
         _add_words(writer, schema, field, words, localized, language)
 
 

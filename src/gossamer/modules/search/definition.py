@@ -12,6 +12,7 @@ from gossamer.modules.search.schema import (
     NUMERIC,
     TAG,
     TEXT,
+    VALKEY_MARK,
     VECTOR,
     Field,
     Schema,
@@ -38,21 +39,23 @@ FIELD_FLAGS = {
 }
 
 
-def parse_schema(argv: list[bytes]) -> Schema:
+def parse_schema(argv: list[bytes], as_valkey: bool) -> Schema:
     schema = Schema(argv[1])
     args = Arguments(argv, 2)
     while not args.accept(b"SCHEMA"):
         if not args.more():
             raise CommandError(b"No schema found")
         _parse_index_option(schema, args)
-    if schema.custom_stopwords:
+    if as_valkey:
+        schema.set_stopwords([*schema.stopwords, VALKEY_MARK])
+    elif schema.custom_stopwords:
         schema.set_stopwords(list(schema.stopwords))
     if b"NOOFFSETS" in schema.flags:
         schema.flags.add(b"NOHL")
     for name in SPECIAL_FIELDS:
         if schema.on_json and getattr(schema, name) is not None:
             json_reader().compile_path(getattr(schema, name))
-    schema.add_fields(parse_fields(args, schema.on_json))
+    schema.add_fields(parse_fields(args, schema.on_json, as_valkey))
     return schema
 
 
@@ -88,16 +91,16 @@ def _parse_index_option(schema: Schema, args: Arguments) -> None:
         raise CommandError(b"Unknown argument `%b`" % given[:128])
 
 
-def parse_fields(args: Arguments, on_json: bool) -> list[Field]:
+def parse_fields(args: Arguments, on_json: bool, as_valkey: bool) -> list[Field]:
     if not args.more():
         raise CommandError(b"Fields arguments are missing")
     fields = []
     while args.more():
-        fields.append(_parse_field(args, on_json))
+        fields.append(_parse_field(args, on_json, as_valkey))
     return fields
 
 
-def _parse_field(args: Arguments, on_json: bool) -> Field:
+def _parse_field(args: Arguments, on_json: bool, as_valkey: bool) -> Field:
     path = args.value_of(b"SCHEMA")
     name = args.value_of(b"AS") if args.accept(b"AS") else path
     if not args.more():
@@ -107,7 +110,7 @@ def _parse_field(args: Arguments, on_json: bool) -> Field:
         raise CommandError(b"Invalid field type for field `%b`" % name)
     if on_json:
         json_reader().compile_path(path)
-    elif field.kind == TAG:
+    if field.kind == TAG and (as_valkey or not on_json):
         field.separator = b","
     if field.kind not in _SCALARS:
         field.options = plugin_of(field.kind).parse_options(args)
@@ -115,7 +118,7 @@ def _parse_field(args: Arguments, on_json: bool) -> Field:
         pass
     if field.noindex and field.index_missing:
         raise CommandError(b"Field `%b` cannot be defined with both `NOINDEX` and `INDEXMISSING`" % name)
-    if field.sortable and (on_json or field.kind == NUMERIC or field.case_sensitive):
+    if field.sortable and (on_json or as_valkey or field.kind == NUMERIC or field.case_sensitive):
         field.unf = True
     return field
 

@@ -15,7 +15,7 @@ from gossamer.modules.search.scoring import UNSCORED
 from gossamer.modules.search.sources import number_of
 from gossamer.modules.search.syntax import QueryNode
 from gossamer.modules.search.valkey_clients import expects_valkey
-from gossamer.modules.search.valkey_queries import with_dialect
+from gossamer.modules.search.valkey_queries import translated, with_dialect
 from gossamer.resp.writer import ReplyWriter
 
 _HEADS = {
@@ -32,6 +32,8 @@ def explain(session: Session, argv: list[bytes]) -> None:
     request = Request(catalog_of(session))
     request.parse(with_dialect(catalog_of(session), argv) if expects_valkey(session) else argv)
     index = find_index(session, argv, argv[1] + b": no such index")
+    if expects_valkey(session):
+        argv = translated(index.schema, argv, request.options)
     planner = Planner(index, request.options, UNSCORED)
     node = parse_query(index, argv[2], request.options)
     for extra in request.options.filters:

@@ -10,7 +10,14 @@ from gossamer.modules.search.documents import BYTES_OVERHEAD, Documents
 from gossamer.modules.search.numeric import NumericIndex
 from gossamer.modules.search.postings import MAX_OCCURRENCES, DocumentWriter, InvertedIndex, count_visible
 from gossamer.modules.search.schema import GEO, GEOSHAPE, NUMERIC, TAG, VECTOR, Field, load_part, plugin_of
-from gossamer.modules.search.sources import geohash_of, json_reader, json_scalars, number_of, tags_of
+from gossamer.modules.search.sources import (
+    geohash_of,
+    json_reader,
+    json_scalars,
+    number_of,
+    tags_of,
+    vector_in,
+)
 from gossamer.modules.search.tokenizer import fold, lower, spellings
 
 _NO_VALUES: Final[list[bytes]] = []
@@ -63,8 +70,8 @@ class FieldIndex:
             plugin_of(field.kind).new_index(field) if field.kind in (VECTOR, GEOSHAPE) else None
         )
 
-    def prepare(self, matches: list[bytes], from_json: bool) -> ValidatedValue:
-        """Convert a field's values. Raises CommandError if one is invalid; the document is then not indexed."""
+    def prepare(self, matches: list[bytes], from_json: bool, as_valkey: bool) -> ValidatedValue:
+        """Convert a field's values. Raises CommandError if one is invalid."""
         field = self.field
         prepared = ValidatedValue(len(matches) == 0)
         if not matches or (field.noindex and not field.sortable and field.kind != NUMERIC):
@@ -73,9 +80,11 @@ class FieldIndex:
             given: Any = matches
             if from_json:
                 given = [json_reader().loads(text) for text in matches if text != b"null"]
+                if as_valkey and field.kind == VECTOR:
+                    given = [vector_in(each) if isinstance(each, str) else each for each in given]
             prepared.content = self.plugin.prepare(given, from_json) if given else None
             return prepared
-        values = json_scalars(field, matches) if from_json else matches
+        values = json_scalars(field, matches, as_valkey) if from_json else matches
         prepared.values = values
         if self.tags is not None and not field.noindex:
             prepared.content = tags_of(field, values)

@@ -70,7 +70,7 @@ class Highlighter:
             text = fields.get(name)
             if not text or not (highlights or summarizes):
                 continue
-            spans = token_spans(text, index.splits_lines)
+            spans = token_spans(text, index.classes())
             if is_chinese:
                 words = _chinese_words(text, spans, terms, schema.stop_terms)
             else:

@@ -14,6 +14,7 @@ from gossamer.modules.search.fields import Failures, FieldIndex, ValidatedValue
 from gossamer.modules.search.postings import MAX_OCCURRENCES, MAX_POSITION, DocumentWriter, InvertedIndex
 from gossamer.modules.search.schema import LANGUAGES, NUMERIC, Field, Schema, load_part
 from gossamer.modules.search.sources import Source, is_document
+from gossamer.modules.search.tokenizer import CLASSES, CLASSES_SPLITTING_LINES, VALKEY_CLASSES
 
 # Work is counted in bytes of text.
 _KEY_WORK: Final = 16
@@ -51,6 +52,12 @@ class Index:
         self.dialects: set[int] = set()
         self.measured_bytes: i64 = -1  # -1 after a change
         self.counted_bytes: i64 = 0  # its share of the catalog's total
+
+    def classes(self) -> bytes:
+        """The tokenizer's class of each byte."""
+        if self.schema.follows_valkey:
+            return VALKEY_CLASSES
+        return CLASSES_SPLITTING_LINES if self.splits_lines else CLASSES
 
     def add_fields(self, fields: list[Field]) -> None:
         self.schema.check_fields(fields)
@@ -132,10 +139,15 @@ class Index:
         prepared: list[ValidatedValue] = []
         for part in self.fields:
             try:
-                prepared.append(part.prepare(matches[part.field.number], self.schema.on_json))
+                prepared.append(
+                    part.prepare(matches[part.field.number], self.schema.on_json, self.schema.follows_valkey)
+                )
             except CommandError as error:
                 part.failures.record(key, error.message)
-                raise
+                if not self.schema.follows_valkey:
+                    raise
+                self.failures.record(key, error.message)
+                prepared.append(ValidatedValue(False))  # only this field is left out
             if part.plugin is not None:
                 self.work += _PLUGIN_WORK
         positions: i64 = 0
@@ -156,9 +168,7 @@ class Index:
         writer = DocumentWriter(self.text, doc)
         for field in self.schema.text_fields:
             if not field.noindex:
-                add_text(
-                    writer, self.schema, field, prepared[field.number].values, language, self.splits_lines
-                )
+                add_text(writer, self.schema, field, prepared[field.number].values, language, self.classes())
         writer.finish()
         self.documents.set_length(doc, float(writer.length), float(writer.peak))
 

@@ -1,6 +1,7 @@
 """The commands that create, change and drop indexes, aliases and synonyms.
 
-The forms that start with `FT._` are what replicas and the AOF get. These forms are idempotent.
+The forms that start with `FT._` are what replicas and the AOF get. These forms are idempotent, and never get
+valkey-search's defaults.
 """
 
 from gossamer.keyspace.events import NOTIFY_GENERIC
@@ -15,8 +16,15 @@ from gossamer.modules.search.catalog import (
     open_index,
     waits_for_index,
 )
-from gossamer.modules.search.definition import parse_fields, parse_schema
+from gossamer.modules.search.definition import (
+    create_command,
+    field_arguments,
+    parse_fields,
+    parse_schema,
+    with_fields,
+)
 from gossamer.modules.search.index import Index
+from gossamer.modules.search.schema import Field
 from gossamer.modules.search.valkey_clients import already_exists, expects_valkey, not_found
 
 UNKNOWN_INDEX = b"Unknown index name"
@@ -26,9 +34,21 @@ def _is_lenient(argv: list[bytes]) -> bool:
     return argv[0][3:4] == b"_"
 
 
-def _done(session: Session, effect: list[bytes]) -> None:
+def _is_from_valkey_client(session: Session, argv: list[bytes]) -> bool:
+    return expects_valkey(session) and not _is_lenient(argv) and not follows_others(session)
+
+
+def _spelled_out(start: list[bytes], fields: list[Field], on_json: bool) -> list[list[bytes]]:
+    """The effects of a command that got valkey-search's defaults."""
+    first, *others = with_fields(start, [field_arguments(field, on_json) for field in fields])
+    flags = [word for word in start[2:] if word == b"SKIPINITIALSCAN"][:1]
+    return [first, *([b"FT._ALTERIFNX", argv[1], *flags, *argv[2:]] for argv in others)]
+
+
+def _done(session: Session, *effects: list[bytes]) -> None:
     session.count_unwatched_changes()
-    session.propagate(effect)
+    for effect in effects:
+        session.propagate(effect)
     session.reply.ok()
 
 
@@ -58,12 +78,17 @@ def create(session: Session, argv: list[bytes]) -> None:
     catalog = catalog_of(session)
     if argv[1] in catalog.indexes:
         return _refuse(session, argv, already_exists(session, argv[1]))
-    schema = parse_schema(argv)
+    as_valkey = _is_from_valkey_client(session, argv)
+    schema = parse_schema(argv, as_valkey)
     check_access(session, argv, schema, schema.temporary_s > 0)
     _check_name(session, argv)
     index = catalog.create(schema, False)
     index.lacks_documents = b"SKIPINITIALSCAN" not in schema.flags
     _revise(session, index, index.lacks_documents)
+    if as_valkey:
+        options = [*create_command(schema)[1:-1], *(schema.flags & {b"SKIPINITIALSCAN"})]
+        start = [b"FT._CREATEIFNX", *options, b"SCHEMA"]
+        return _done(session, *_spelled_out(start, schema.fields, schema.on_json))
     return _done(session, [b"FT._CREATEIFNX", *argv[1:]])
 
 
@@ -75,13 +100,17 @@ def alter(session: Session, argv: list[bytes]) -> None:
         raise CommandError(b"ALTER must be followed by SCHEMA")
     if not args.accept(b"ADD"):
         raise CommandError(b"Unknown action passed to ALTER SCHEMA")
-    fields = parse_fields(args, index.schema.on_json)
+    as_valkey = index.schema.follows_valkey and _is_from_valkey_client(session, argv)
+    start = [b"FT._ALTERIFNX", argv[1], *map(bytes.upper, argv[2 : args.at])]
+    fields = parse_fields(args, index.schema.on_json, as_valkey)
     fields = [field for field in fields if not (_is_lenient(argv) and field.name in index.schema.by_name)]
     index.add_fields(fields)
     if rescan:
         index.pending_fields += fields
     _revise(session, index, rescan)
-    _done(session, [b"FT._ALTERIFNX", *argv[1:]])
+    if as_valkey:
+        return _done(session, *_spelled_out(start, fields, index.schema.on_json))
+    return _done(session, [b"FT._ALTERIFNX", *argv[1:]])
 
 
 def _delete(session: Session, key: bytes) -> int:
@@ -111,7 +140,8 @@ def deletes_documents(index: Index, argv: list[bytes]) -> bool:
 
 def drop(session: Session, argv: list[bytes]) -> None:
     catalog = catalog_of(session)
-    if catalog.find(argv[1]) is None:
+    # In valkey-search each database has its own indexes, so a client of another one does not mean this index.
+    if catalog.find(argv[1]) is None or (session.db.index != 0 and _is_from_valkey_client(session, argv)):
         message = UNKNOWN_INDEX if expects_valkey(session) else b"Unknown Index name"  # mem0 needs the first
         return _refuse(session, argv, not_found(session, argv[1], message))
     index = find_index(session, argv, UNKNOWN_INDEX, for_write=True)

@@ -31,7 +31,7 @@ def highlight(highlighter: Any, result: Result, doc: int, fields: dict[bytes, by
     terms = matched_terms(result.planner, result.root, doc)
     marks = {term[:1] for term in terms}
     if marks & {b"+", b"~", b"<"}:
-        written = {word for text in texts.values() for word in written_words(text, index.splits_lines)}
+        written = {word for text in texts.values() for word in written_words(text, index.classes())}
         for word in {term for each in written for term in spellings(each, language)}:
             derived = [b"+" + stem(word, language), *synonym_terms(index.schema, word)]
             if not terms.isdisjoint(derived) or (b"<" in marks and phonetic_term(word) in terms):

@@ -14,7 +14,7 @@ from gossamer.modules.search import syntax
 from gossamer.modules.search.arguments import number_or_nan
 from gossamer.modules.search.lexer import ARROW, END, FIELD, NUMBER, PARAMETER, PATTERN, QUOTED, WORD, Lexer
 from gossamer.modules.search.syntax import QueryNode, circle_node, joined, range_node, wrapped
-from gossamer.modules.search.tokenizer import fold, localize, unescape, written_words
+from gossamer.modules.search.tokenizer import CLASSES, fold, localize, unescape, written_words
 
 MAX_QUERY_BYTES: Final = 1024 * 1024
 MAX_PARAMETER_BYTES: Final = 16 * 1024 * 1024  # over all uses
@@ -32,7 +32,7 @@ class Parser:
         self.params: dict[bytes, bytes] = params
         self.stopwords: set[bytes] = stopwords
         self.language: bytes = b""
-        self.splits_lines: bool = False
+        self.classes: bytes = CLASSES
         self.depth: i64 = 0
         self.terms: i64 = 0
         self.parameter_bytes: i64 = 0
@@ -241,7 +241,7 @@ class Parser:
         if not text:
             self.require_dialect_2(b"an empty string")
             return self.term()
-        words = written_words(text, self.splits_lines)
+        words = written_words(text, self.classes)
         self.count_terms(len(words))
         node = QueryNode(syntax.PHRASE, b"")
         terms = [self.folded(QueryNode(syntax.TERM, word)) for word in words]

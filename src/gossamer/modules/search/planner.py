@@ -204,7 +204,7 @@ class Planner:
         """A word's phonetic code, synonym groups and stems, each with whether it is in `InvertedIndex.derived`."""
         word = node.text
         terms: list[tuple[bytes, bool]] = []
-        if node.negated:
+        if node.negated and not self.index.schema.follows_valkey:
             return terms
         if self.options.expands(b"PHONETIC") and node.phonetic is not False:
             if any(len(field.phonetic) > 0 for field in scope.fields):
@@ -285,7 +285,8 @@ class Planner:
     def matching_words(self, node: QueryNode, text: bytes, inverted: InvertedIndex) -> list[bytes]:
         vocabulary = inverted.vocabulary
         if node.kind == syntax.FUZZY:
-            return [word for word in vocabulary.similar(text, node.count, self.budget) if word]
+            swaps = self.index.schema.follows_valkey
+            return [word for word in vocabulary.similar(text, node.count, self.budget, swaps) if word]
         if node.kind == syntax.WILDCARD:
             pattern = b"\\\\".join([each.replace(b"\\[", b"[") for each in text.split(b"\\\\")]).replace(
                 b"[", b"\\["

@@ -66,7 +66,7 @@ def parse_query(index: Index, text: bytes, options: QueryOptions) -> QueryNode:
     stopwords: set[bytes] = set() if options.no_stopwords else index.schema.stop_terms
     parser = Parser(text, options.dialect, options.params, stopwords)
     parser.language = options.language or index.schema.language
-    parser.splits_lines = index.splits_lines
+    parser.classes = index.classes()
     return parser.parse()
 
 

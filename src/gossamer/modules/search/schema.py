@@ -18,6 +18,10 @@ GEOSHAPE: Final = b"GEOSHAPE"
 MAX_FIELDS: Final = 1024
 MAX_TEXT_FIELDS: Final = 128
 
+# An index with this stop word reads documents as valkey-search does. Unlike a new option, a stop word is accepted and
+# kept by every replica, shard and RDB reader, including Redis Stack and earlier releases.
+VALKEY_MARK: Final = b"<valkey-search>"
+
 _LANGUAGES: Final = (
     b"english arabic basque catalan chinese danish dutch finnish french german greek hindi hungarian italian "
     b"indonesian irish lithuanian nepali norwegian portuguese romanian russian spanish swedish tamil turkish "
@@ -81,6 +85,7 @@ class Schema:
         self.stopwords: set[bytes] = set(_STOPWORDS.split())
         self.stop_terms: set[bytes] = self.stopwords  # the stop words in every case-folded form
         self.custom_stopwords: bool = False
+        self.follows_valkey: bool = False  # see VALKEY_MARK
         self.fields: list[Field] = []
         self.text_fields: list[Field] = []
         self.by_name: dict[bytes, Field] = {}
@@ -118,6 +123,7 @@ class Schema:
         """Set custom stop words. `language` must be set first."""
         self.custom_stopwords = True
         self.stopwords = {lower(word, self.language) for word in words}
+        self.follows_valkey = VALKEY_MARK in self.stopwords
         self.stop_terms = {term for word in self.stopwords for term in spellings(word, self.language)}
 
     def add_synonym(self, given: bytes, group: bytes) -> None:

@@ -18,7 +18,7 @@ from gossamer.modules.search.request import Request
 from gossamer.modules.search.schema import NUMERIC, Field, load_part
 from gossamer.modules.search.sources import Source, json_scalars
 from gossamer.modules.search.valkey_clients import expects_valkey
-from gossamer.modules.search.valkey_queries import with_search_defaults
+from gossamer.modules.search.valkey_queries import translated_search, with_dialect
 from gossamer.resp.writer import ReplyWriter
 
 _LOAD_STEPS: Final = 50
@@ -30,6 +30,8 @@ def search(session: Session, argv: list[bytes]) -> None:
     request = parse_request(session, argv)
     index = open_index(session, argv)
     check_request(index, request)
+    if request.as_arrays:
+        argv = translated_search(index.schema, argv, request)
     Page(
         session, index, request, run_query(session, index, argv[2], request.options, is_scored(request))
     ).write()
@@ -48,7 +50,7 @@ def parse_request(session: Session, argv: list[bytes]) -> Request:
     catalog = catalog_of(session)
     request = Request(catalog)
     request.as_arrays = session.limits.compat.search_of_valkey and expects_valkey(session)
-    request.parse(with_search_defaults(catalog, argv) if request.as_arrays else argv)
+    request.parse(with_dialect(catalog, argv) if request.as_arrays else argv)
     return request
 
 
@@ -149,7 +151,12 @@ class Page:
         document = self.document(doc)
         values = [] if document is None else Source(document).matches(field.path)
         if self.index.schema.on_json:
-            values = json_scalars(field, values)
+            try:
+                values = json_scalars(field, values, self.index.schema.follows_valkey)
+            except CommandError:
+                if not self.index.schema.follows_valkey:
+                    raise
+                return None  # the document is indexed without this field
         return values[0] if values else None
 
     def write(self) -> None:

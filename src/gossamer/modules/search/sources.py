@@ -68,18 +68,22 @@ def plain(text: bytes) -> bytes | None:
     return text[:-2] if text.endswith(b".0") else text
 
 
-def json_scalars(field: Field, texts: list[bytes]) -> list[bytes]:
-    """The values of a TEXT, TAG, NUMERIC or GEO field in the form that a hash would have."""
+def json_scalars(field: Field, texts: list[bytes], converts: bool) -> list[bytes]:
+    """The values of a TEXT, TAG, NUMERIC or GEO field in the form that a hash would have.
+
+    With `converts`, a scalar of another JSON type is read as its text.
+    """
     if len(texts) == 1 and texts[0].startswith(b"["):
         texts = [json_reader().dumps(item) for item in json_reader().loads(texts[0])]
+    starts = b'"-0123456789' if converts else b"-0123456789" if field.kind == NUMERIC else b'"'
     values: list[bytes] = []
     for text in texts:
         value = plain(text)
         if value is None:
             continue
-        if field.kind == TAG and (text == b"true" or text == b"false"):
+        if (converts or field.kind == TAG) and (text == b"true" or text == b"false"):
             value = text
-        elif text[0] not in (b"-0123456789" if field.kind == NUMERIC else b'"'):
+        elif text[0] not in starts:
             raise CommandError(b"Invalid JSON type for a " + field.kind + b" field: " + text[:64])
         values.append(value)
     return values
@@ -96,6 +100,12 @@ def number_of(value: bytes) -> float:
     if math.isnan(number):
         raise CommandError(b"Invalid numeric value: '" + value[:64] + b"'")
     return number
+
+
+def vector_in(text: str) -> list[float]:
+    """The elements of a vector that is written as a string, such as "[1, 0.5]"."""
+    words = text.encode().strip().removeprefix(b"[").removesuffix(b"]").split(b",")
+    return [number_of(word.strip()) for word in words if word.strip()]
 
 
 def geohash_of(value: bytes) -> float:

@@ -12,6 +12,7 @@ LETTER: Final = 0
 SEPARATOR: Final = 1
 ESCAPE: Final = 2
 CONTROL: Final = 4
+_ESCAPE_OR_SEPARATOR: Final = 8  # a backslash that divides words if a letter follows
 _BACKSLASH: Final = 92
 
 
@@ -24,7 +25,10 @@ def _class_of(code: int) -> int:
 
 
 CLASSES: Final = bytes([_class_of(code) for code in range(256)])
-_CLASSES_SPLITTING_LINES: Final = CLASSES[:10] + bytes([SEPARATOR] * 4) + CLASSES[14:]  # \n \v \f \r
+CLASSES_SPLITTING_LINES: Final = CLASSES[:10] + bytes([SEPARATOR] * 4) + CLASSES[14:]  # \n \v \f \r
+VALKEY_CLASSES: Final = CLASSES.translate(
+    bytes.maketrans(bytes([CONTROL, ESCAPE]), bytes([SEPARATOR, _ESCAPE_OR_SEPARATOR]))
+)
 LOCALIZED: Final = frozenset((b"turkish", b"greek", b"german", b"armenian"))  # see casing.py
 
 
@@ -89,10 +93,9 @@ def unescape(text: bytes, in_document: bool) -> bytes:
 
 
 def _scan(
-    text: bytes, splits_lines: bool, folds: bool, spans: list[tuple[bytes, int, int]] | None
+    text: bytes, classes: bytes, folds: bool, spans: list[tuple[bytes, int, int]] | None
 ) -> list[bytes]:
     words: list[bytes] = []
-    classes = _CLASSES_SPLITTING_LINES if splits_lines else CLASSES
     at: i64 = 0
     size: i64 = len(text)
     while at < size:
@@ -101,10 +104,15 @@ def _scan(
         while at < size:
             code: i64 = text[at]
             kind: i64 = classes[code]
-            if kind == SEPARATOR:
-                break
-            seen |= kind
-            at += 2 if kind == ESCAPE and at + 1 < size else 1
+            if kind != LETTER:
+                if kind == SEPARATOR:
+                    break
+                if kind != CONTROL and at + 1 < size:
+                    if kind == _ESCAPE_OR_SEPARATOR and classes[text[at + 1]] == LETTER:
+                        break
+                    at += 1
+                seen |= kind
+            at += 1
         word = cut(text, start, at)
         if seen:
             word = unescape(word, True)
@@ -118,19 +126,19 @@ def _scan(
     return words
 
 
-def tokenize(text: bytes, splits_lines: bool) -> list[bytes]:
-    return _scan(text, splits_lines, True, None)
+def tokenize(text: bytes, classes: bytes) -> list[bytes]:
+    return _scan(text, classes, True, None)
 
 
-def written_words(text: bytes, splits_lines: bool) -> list[bytes]:
+def written_words(text: bytes, classes: bytes) -> list[bytes]:
     """The words of tokenize() in their original case."""
-    return _scan(text, splits_lines, False, None)
+    return _scan(text, classes, False, None)
 
 
-def token_spans(text: bytes, splits_lines: bool) -> list[tuple[bytes, int, int]]:
+def token_spans(text: bytes, classes: bytes) -> list[tuple[bytes, int, int]]:
     """Each word in its original case, with the range of the text that it came from."""
     spans: list[tuple[bytes, int, int]] = []
-    _scan(text, splits_lines, False, spans)
+    _scan(text, classes, False, spans)
     return spans
 
 

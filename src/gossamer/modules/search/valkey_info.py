@@ -8,7 +8,7 @@ from typing import Any, Final
 from gossamer.base.errors import CommandError
 from gossamer.modules.search.definition import FIELD_FLAGS
 from gossamer.modules.search.replies import flattened
-from gossamer.modules.search.schema import GEOSHAPE, TAG, TEXT, VECTOR, Field, Schema, plugin_of
+from gossamer.modules.search.schema import GEOSHAPE, TAG, TEXT, VALKEY_MARK, VECTOR, Field, Schema, plugin_of
 
 _SCOPES: Final = (b"LOCAL", b"PRIMARY", b"CLUSTER")
 _COVERAGE: Final = (b"ALLSHARDS", b"SOMESHARDS", b"CONSISTENT", b"INCONSISTENT")
@@ -74,7 +74,7 @@ def valkey_form(entries: dict[str, Any], schema: Schema, scope: bytes) -> Any:
         "language": schema.language,
     }
     if schema.text_fields:
-        entries["stop_words"] = sorted(schema.stopwords)
+        entries["stop_words"] = sorted(schema.stopwords - {VALKEY_MARK})
         entries["with_offsets"] = b"%d" % (b"NOOFFSETS" not in schema.flags)
     if scope == b"CLUSTER":
         entries["backfill_complete_percent_max"] = entries["backfill_complete_percent_min"] = progress

@@ -67,12 +67,12 @@ class Vocabulary:
                 break
         return words
 
-    def similar(self, word: bytes, distance: i64, budget: Budget) -> list[bytes]:
+    def similar(self, word: bytes, distance: i64, budget: Budget, swaps: bool = False) -> list[bytes]:
         """The words within a Levenshtein distance.
 
         All words with a prefix that cannot match are skipped at once.
         """
-        table = _EditTable(word, distance)
+        table = _EditTable(word, distance, swaps)
         words: list[bytes] = []
         for chunk in self.chunks:
             at: i64 = 0
@@ -115,10 +115,11 @@ def _next_character(word: bytes, at: i64) -> tuple[i64, i64]:
 class _EditTable:
     """A Levenshtein table that reuses its rows for the prefix that a candidate shares with the previous one."""
 
-    def __init__(self, word: bytes, distance: i64) -> None:
+    def __init__(self, word: bytes, distance: i64, swaps: bool) -> None:
         if len(characters(word)) > MAX_FUZZY_CHARACTERS:
             raise CommandError(b"A fuzzy term is limited to %d characters" % MAX_FUZZY_CHARACTERS)
         self.distance: i64 = distance
+        self.swaps: bool = swaps  # swapping two adjacent characters counts as one edit
         self.letters: vec[i64] = vec[i64]([0] * (len(word) + 1))
         self.width: i64 = 1
         at: i64 = 0
@@ -157,6 +158,9 @@ class _EditTable:
         for column in range(1, self.width):
             replaced: i64 = cells[above + column - 1] + (0 if self.letters[column] == code else 1)
             cost = min(replaced, min(cost, cells[above + column]) + 1)
+            if self.swaps and row > 1 and column > 1:
+                if self.letters[column - 1] == code and self.letters[column] == self.prefix[row - 1]:
+                    cost = min(cost, cells[above - self.width + column - 2] + 1)
             cells[above + self.width + column] = cost
             best = min(best, cost)
         return best

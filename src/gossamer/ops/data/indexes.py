@@ -68,6 +68,8 @@ def define(commands: Commands, replaces: bool, link: RouterLink) -> str:
 
 def run(link: RouterLink, argv: list[bytes], replaces: bool) -> bool:
     """Run one defining command. Returns False if the target keeps another definition under the same name."""
+    if argv[0] == b"FT.CREATE" and adds_valkey_defaults(link):
+        return create_exactly(link, argv, replaces)
     try:
         link.call(*argv)
         return True
@@ -86,6 +88,24 @@ def run(link: RouterLink, argv: list[bytes], replaces: bool) -> bool:
     return replaces
 
 
+def adds_valkey_defaults(link: RouterLink) -> bool:
+    """Whether the server is Gossamer in one of Valkey's modes, whose FT.CREATE would alter a stored definition."""
+    return {"gossamer_version", "valkey_version"} <= info_of(link, "server").keys()
+
+
+def create_exactly(link: RouterLink, create: list[bytes], replaces: bool) -> bool:
+    """Like run(), without those defaults. An index that differs only by them is no conflict."""
+    exact = [b"FT._CREATEIFNX", *create[1:]]
+    if create[1] in search_indexes_of(link):
+        if is_defined_by(link, exact):
+            return True
+        if not replaces:
+            return is_defined_by(link, create)
+        drop_indexes({create[1]}, link)
+    link.call(*exact)
+    return True
+
+
 def is_defined_by(link: RouterLink, create: list[bytes]) -> bool:
     """Whether the existing index matches an FT.CREATE command.
 
@@ -96,7 +116,7 @@ def is_defined_by(link: RouterLink, create: list[bytes]) -> bool:
         at = options.index(b"TEMPORARY")
         del options[at : at + 2]
     drop_indexes({PROBE}, link)
-    link.call("FT.CREATE", PROBE, *options)
+    link.call(create[0], PROBE, *options)
     try:
         return description(link, PROBE) == description(link, create[1])
     finally:

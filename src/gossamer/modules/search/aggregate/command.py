@@ -14,7 +14,7 @@ from gossamer.modules.search.index import Index
 from gossamer.modules.search.matched_words import matched_terms
 from gossamer.modules.search.query import QueryOptions, Result, run_query
 from gossamer.modules.search.valkey_clients import expects_valkey
-from gossamer.modules.search.valkey_queries import with_dialect
+from gossamer.modules.search.valkey_queries import translated, with_dialect
 
 
 def aggregate(session: Session, argv: list[bytes]) -> None:
@@ -25,6 +25,8 @@ def aggregate(session: Session, argv: list[bytes]) -> None:
         argv = with_dialect(catalog_of(session), argv)
     options = QueryOptions(catalog_of(session))
     plan = Plan(argv, options, session.rng.below)
+    if expects_valkey(session):
+        argv = translated(index.schema, argv, options)
     table = matching_table(index, plan, run_query(session, index, argv[2], options, plan.adds_scores))
     for step in plan.steps:
         table = step.run(session, table)
@@ -110,7 +112,7 @@ def answer(session: Session, cursor: Cursor, is_paged: bool) -> None:
 
 def write_page(session: Session, total: int, rows: list[Row], warnings: list[bytes], number: int) -> None:
     session.reply.array(2)
-    write_result(session, total, rows, warnings)
+    write_result(session, len(rows) if expects_valkey(session) else total, rows, warnings)
     session.reply.integer(number)
 
 

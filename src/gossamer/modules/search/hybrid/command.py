@@ -9,7 +9,7 @@ from gossamer.modules.search.aggregate.table import Table
 from gossamer.modules.search.aggregate.values import MISSING, Budget
 from gossamer.modules.search.catalog import catalog_of, open_index, waits_for_index
 from gossamer.modules.search.hybrid.fusion import Fused, Ranked, fuse
-from gossamer.modules.search.hybrid.request import HybridRequest
+from gossamer.modules.search.hybrid.request import VECTOR_DISTANCE, HybridRequest, from_valkey
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.query import run_query
 from gossamer.modules.search.request import Request
@@ -24,8 +24,10 @@ def hybrid(session: Caller, argv: list[bytes]) -> None:
         return
     clock = session.engine.loop_state.clock
     started_us = clock.now_us()
-    request = HybridRequest(catalog_of(session), argv, session.rng.below)
     index = open_index(session, argv)
+    request = HybridRequest(
+        catalog_of(session), in_redis_syntax(session, index.schema, argv), session.rng.below
+    )
     metric = checked_metric(request, index.schema)
     matches, neighbours = (ranked(session, index, each) for each in (request.text_argv, request.vector_argv))
 
@@ -38,13 +40,21 @@ def hybrid(session: Caller, argv: list[bytes]) -> None:
         )
 
     if expects_valkey(session):
-        answer(session, cursor_of(matches, neighbours), request.plan.page_rows > 0)
+        cursor = cursor_of(matches, neighbours)
+        cursor.table.total = cursor.table.count
+        answer(session, cursor, request.plan.page_rows > 0)
     elif request.plan.page_rows:
         open_cursors(session, cursor_of(matches, []), cursor_of([], neighbours))
     else:
         cursor = cursor_of(matches, neighbours)
         rows = cursor.next_page(session)
         write_results(session.reply, cursor.table.total, rows, [], (clock.now_us() - started_us) / 1000)
+
+
+def in_redis_syntax(session: Session, schema: Schema, argv: list[bytes]) -> list[bytes]:
+    return (
+        from_valkey(catalog_of(session), schema, argv, session.rng.below) if expects_valkey(session) else argv
+    )
 
 
 def checked_metric(request: HybridRequest, schema: Schema) -> bytes:
@@ -75,6 +85,8 @@ def fused_table(index: Index, request: HybridRequest, fused: Fused) -> Table:
     table.columns[b"__score"] = table.columns[b"__combined_score"] = [
         fused.combined[key] for key in fused.keys
     ]
+    if request.needs_distances(index.schema):
+        table.columns[VECTOR_DISTANCE] = [fused.distances.get(key, MISSING) for key in fused.keys]
     if not request.plan.loads:
         table.put(b"__key", list(fused.keys))
         if request.alias is None:

@@ -1,6 +1,6 @@
 """Combining the two ranked lists of FT.HYBRID into one."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 Ranked = list[tuple[bytes, float]]  # keys, best first, each with its score or distance
 
@@ -24,6 +24,12 @@ class Fused:
     combined: dict[bytes, float]
     text: dict[bytes, float]
     vector: dict[bytes, float]
+    distances: dict[bytes, float] = field(default_factory=dict)
+
+    def scores(self, with_distances: bool) -> tuple[dict[bytes, float], ...]:
+        """All but the keys, for another shard. Release 0.4 does not accept the distances."""
+        scores = self.combined, self.text, self.vector
+        return (*scores, self.distances) if with_distances else scores
 
 
 def similarity(metric: bytes, distance: float) -> float:
@@ -40,4 +46,6 @@ def fuse(method: Method, metric: bytes, matches: Ranked, neighbours: Ranked) -> 
         for rank, (key, score) in enumerate(scores.items(), 1):
             part = weight * score if method.is_linear else 1 / (method.constant + rank)
             combined[key] = combined.get(key, 0.0) + part
-    return Fused(sorted(combined, key=combined.__getitem__, reverse=True), combined, text, vector)
+    return Fused(
+        sorted(combined, key=combined.__getitem__, reverse=True), combined, text, vector, dict(neighbours)
+    )

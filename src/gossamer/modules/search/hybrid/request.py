@@ -1,7 +1,6 @@
 """The arguments of FT.HYBRID, parsed without the index into two FT.SEARCH commands, a fusion method and steps."""
 
 import math
-import re
 from collections.abc import Callable
 from typing import Final
 
@@ -14,12 +13,17 @@ from gossamer.modules.search.hybrid.fusion import Method
 from gossamer.modules.search.hybrid.plan import HybridPlan
 from gossamer.modules.search.options import QueryOptions
 from gossamer.modules.search.parser import Parser
+from gossamer.modules.search.schema import Schema
+from gossamer.modules.search.valkey_queries import checked_query
+from gossamer.modules.search.valkey_syntax import escaped
 
 Clause = dict[bytes, bytes]  # the options of a clause, by name
 
+VECTOR_DISTANCE: Final = b"vector_distance"
 _ALIAS: Final = b"YIELD_SCORE_AS"
 _DISTANCE: Final = b"__hybrid_distance"
 _NEIGHBOURS: Final = 10
+_WIDEST_WINDOW: Final = 1_000_000
 _OPTIONS: Final = {
     b"KNN": (b"K", b"EF_RUNTIME", b"SHARD_K_RATIO", _ALIAS),
     b"RANGE": (b"RADIUS", b"EPSILON", _ALIAS),
@@ -28,7 +32,6 @@ _OPTIONS: Final = {
     b"LINEAR": (b"ALPHA", b"BETA", b"WINDOW", _ALIAS),
 }
 _POLICIES: Final = {b"ADHOC": b"ADHOC_BF", b"ADHOC_BF": b"ADHOC_BF", b"BATCHES": b"BATCHES"}
-_PUNCTUATION: Final = re.compile(rb"[^\w\x80-\xff]")
 
 
 def _put(clause: Clause, name: bytes, value: bytes) -> None:
@@ -92,6 +95,41 @@ def _parse_combine(args: Arguments) -> Clause:
     return clause
 
 
+def _pairs(clause: Clause, names: tuple[bytes, ...]) -> list[bytes]:
+    return [word for name in names if name in clause for word in (name, clause[name])]
+
+
+def _block(clause: Clause, block: bytes, *first: bytes) -> list[bytes]:
+    words = [*first, *_pairs(clause, _OPTIONS[block])]
+    return [block, b"%d" % len(words), *words]
+
+
+def _clause_arguments(search: Clause, vsim: Clause, combine: Clause) -> list[bytes]:
+    words = [*_pairs(search, (b"SEARCH", b"SCORER", _ALIAS)), b"VSIM", b"@" + vsim[b"FIELD"], vsim[b"VECTOR"]]
+    words += _block(vsim, vsim.get(b"KNN or RANGE", b"KNN"))
+    if b"FILTER" in vsim:
+        words += _block(vsim, b"FILTER", vsim[b"FILTER"])
+    return [*words, b"COMBINE", *_block(combine, combine.get(b"COMBINE", b"RRF"))]
+
+
+def from_valkey(
+    catalog: Catalog, schema: Schema, argv: list[bytes], below: Callable[[int], int]
+) -> list[bytes]:
+    """The command with its queries in Redis's syntax, and with the widest window in place of `WINDOW 0`."""
+    args = Arguments(argv, 2)
+    search, vsim, combine = _parse_search(args), _parse_vsim(args), _parse_combine(args)
+    options = QueryOptions(catalog)
+    options.dialect = max(2, options.dialect)
+    HybridPlan(argv, args.at, options, below)  # reads PARAMS into the options
+    for clause, name in ((search, b"SEARCH"), (vsim, b"FILTER")):
+        if name in clause:
+            clause[name] = checked_query(schema, clause[name], options)[0]
+    if combine.get(b"WINDOW") == b"0":
+        most = options.settings[b"MAXSEARCHRESULTS"]
+        combine[b"WINDOW"] = b"%d" % (most if 0 <= most < _WIDEST_WINDOW else _WIDEST_WINDOW)
+    return [*argv[:2], *_clause_arguments(search, vsim, combine), *argv[args.at :]]
+
+
 class HybridRequest:
     """`text_argv` ranks by score and `vector_argv` by distance. An alias is None if that score is not asked for."""
 
@@ -119,6 +157,11 @@ class HybridRequest:
             search[b"SEARCH"], {}, [b"SCORER", scorer, b"NOTAGSCORES", b"WITHSCORES"]
         )
         self.vector_argv = self.vector_subquery(vsim)
+
+    def needs_distances(self, schema: Schema) -> bool:
+        """Whether a step may use `@vector_distance`. A field or score of that name takes precedence."""
+        is_taken = VECTOR_DISTANCE in schema.by_name or VECTOR_DISTANCE in self.aliases
+        return not is_taken and any(VECTOR_DISTANCE in word for word in self.plan.args.argv[2:])
 
     def resolved(self, word: bytes) -> bytes:
         if not word.startswith(b"$"):
@@ -174,7 +217,7 @@ class HybridRequest:
         parameter = b"vector"
         while parameter in self.options.params:
             parameter += b"_"
-        field = _PUNCTUATION.sub(rb"\\\g<0>", self.field)
+        field = escaped(self.field)
         if vsim.get(b"KNN or RANGE") == b"RANGE":
             if b"RADIUS" not in vsim or policy:
                 raise CommandError(b"RANGE needs a RADIUS, and takes no POLICY or BATCH_SIZE")

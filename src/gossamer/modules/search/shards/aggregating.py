@@ -36,7 +36,7 @@ from gossamer.modules.search.shards.searching import (
 from gossamer.modules.search.shards.serving import Context, Writer, coordinate, on_share, open_for_query
 from gossamer.modules.search.statistics import Totals
 from gossamer.modules.search.valkey_clients import expects_valkey
-from gossamer.modules.search.valkey_queries import with_dialect
+from gossamer.modules.search.valkey_queries import translated, with_dialect
 from gossamer.modules.shards.interfaces import Request as Arguments
 from gossamer.modules.shards.query import Query
 from gossamer.modules.shards.tasks import Steps
@@ -214,6 +214,8 @@ def aggregate_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Wr
         argv = with_dialect(catalog_of(client), argv)
     options = QueryOptions(catalog_of(client))
     plan = Plan(argv, options, client.rng.below)
+    if expects_valkey(client):
+        argv = translated(index.schema, argv, options)
     query.allow_partial(options.allows_partial, client.reply.protocol == 3 and not expects_valkey(client))
     keys = None
     answers: list[Any] | None
@@ -237,9 +239,10 @@ def _ranked(query: Query, client: Caller, context: Context, argv: list[bytes]) -
 def hybrid_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Writer]:
     clock = client.engine.loop_state.clock
     started_us = clock.now_us()
+    index, context = yield from open_for_query(query, client, argv, 1, [])
+    argv = hybrid_command.in_redis_syntax(client, index.schema, argv)
     request = HybridRequest(catalog_of(client), argv, client.rng.below)
     plan = request.plan
-    index, context = yield from open_for_query(query, client, argv, 1, [])
     metric = hybrid_command.checked_metric(request, index.schema)
     as_aggregation = expects_valkey(client)
     allows_partial = b"SOMESHARDS" in [word.upper() for word in plan.search_options]
@@ -250,10 +253,11 @@ def hybrid_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Write
     is_separate = plan.page_rows and not as_aggregation
     for lists in [(matches, []), ([], neighbours)] if is_separate else [(matches, neighbours)]:
         fused = fuse(request.method, metric, *lists)
-        arguments = (context, argv, (fused.combined, fused.text, fused.vector))
+        arguments = (context, argv, fused.scores(request.needs_distances(index.schema)))
         table = yield from _finish(query, client, index, plan, b"fused", arguments, fused.keys, None)
         cursors.append(Cursor(table, request.options.dialect, plan.page_rows or table.count, plan.idle_ms))
     if as_aggregation:
+        table.total = table.count
         return (yield from answer(query, client, context, cursors[0], plan.page_rows > 0))
     if is_separate:
         return partial(

@@ -10,7 +10,7 @@ from gossamer.modules.search.aggregate.plan import Plan
 from gossamer.modules.search.catalog import Catalog, catalog_of
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.management import UNKNOWN_INDEX
-from gossamer.modules.search.query import run_query
+from gossamer.modules.search.query import QueryOptions, run_query
 from gossamer.modules.search.request import Request
 from gossamer.modules.search.shards.aggregating import aggregate_steps
 from gossamer.modules.search.shards.entries import dictionary_prefix
@@ -25,7 +25,7 @@ from gossamer.modules.search.shards.serving import (
     open_for_query,
 )
 from gossamer.modules.search.valkey_clients import expects_valkey
-from gossamer.modules.search.valkey_queries import with_dialect
+from gossamer.modules.search.valkey_queries import translated, with_dialect
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.interfaces import LoginRefused
 from gossamer.modules.shards.query import Query
@@ -124,12 +124,24 @@ def _spellcheck_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[
     return partial(spellcheck.write_corrections, client.reply, parts)
 
 
+def _options_of(client: Caller, catalog: Catalog, argv: list[bytes], is_search: bool) -> QueryOptions:
+    request = Request(catalog)
+    if is_search:
+        request.parse(argv)
+    else:
+        Plan(argv, request.options, client.rng.below)
+    return request.options
+
+
 def _profile_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Writer]:
     limited, inner = profiling.parse(argv)
     is_search = inner[0] == b"FT.SEARCH"
     clock = client.engine.loop_state.clock
-    _, context = yield from open_for_query(query, client, argv, 1, [])
-    words = with_dialect(catalog_of(client), inner) if expects_valkey(client) else inner
+    index, context = yield from open_for_query(query, client, argv, 1, [])
+    words = inner
+    if expects_valkey(client):
+        words = with_dialect(catalog_of(client), inner)
+        words = translated(index.schema, words, _options_of(client, catalog_of(client), words, is_search))
     style = profiling.Style(client)
     counted = yield from query.gather(b"profile", (context, words, is_search, limited, style.is_flat))
     started_us = clock.now_us()
@@ -154,12 +166,7 @@ def _operators(
     limited: bool,
     is_flat: bool,
 ) -> profiling.Counted:
-    request = Request(catalog)
-    if is_search:
-        request.parse(argv)
-    else:
-        Plan(argv, request.options, client.rng.below)
-    result = run_query(client, index, argv[2], request.options, False)
+    result = run_query(client, index, argv[2], _options_of(client, catalog, argv, is_search), False)
     return profiling.counted(result, limited, is_flat)
 
 

@@ -21,7 +21,7 @@ from gossamer.modules.search.searching import Page, check_request, is_scored, wr
 from gossamer.modules.search.shards.serving import Context, Writer, coordinate, on_share, open_for_query
 from gossamer.modules.search.statistics import Statistics, Totals, summed
 from gossamer.modules.search.valkey_clients import expects_valkey
-from gossamer.modules.search.valkey_queries import with_search_defaults
+from gossamer.modules.search.valkey_queries import translated_search, with_dialect
 from gossamer.modules.shards.interfaces import MOVING, Retry
 from gossamer.modules.shards.query import Query
 from gossamer.modules.shards.tasks import Steps
@@ -114,11 +114,13 @@ def search_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Write
     request = Request(catalog)
     request.as_arrays = expects_valkey(client)
     if request.as_arrays:
-        argv = with_search_defaults(catalog, argv)
+        argv = with_dialect(catalog, argv)
     request.parse(argv)
     opened = yield from open_for_query(query, client, argv, 1, [])
     context = opened[1]
     check_request(opened[0], request)
+    if request.as_arrays:
+        argv = translated_search(opened[0].schema, argv, request)
     query.allow_partial(request.options.allows_partial, client.reply.protocol == 3 and not request.as_arrays)
     ranked = yield from rank(query, context, argv, request, True)
     rows = [hit[5] for hit in ranked.hits]
