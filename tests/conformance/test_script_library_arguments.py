@@ -32,6 +32,11 @@ CALLS = [
     f"cmsgpack.unpack_limit({PACKED}, 2.9, 1)",
     f"cmsgpack.unpack_limit({PACKED}, -2)",
     f"cmsgpack.unpack_limit({PACKED}, 1, 9)",
+    "cmsgpack.unpack('abc' .. string.rep('d', 7996))",
+    "cmsgpack.unpack(string.rep('a', 8000))",
+    "cmsgpack.unpack_limit(string.rep('a', 9000), 7998)",
+    "cmsgpack.unpack_limit(string.rep('a', 9000), 9000)",
+    "cmsgpack.unpack(string.rep('\\145', 5000) .. 'a')",
 ]
 
 

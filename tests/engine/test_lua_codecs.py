@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from gossamer.engine import scripts
-from support.engines import EngineClient, new_engine
+from support.engines import EngineClient, killed_client, new_engine
 from support.sanitizer import ROUNDS, SANITIZED, SEED
 
 # show() prints values exactly, and attempt() a call's results or its error.
@@ -197,6 +197,7 @@ def test_struct(compare):
         "for i = 1, 1000 do t['k' .. i] = i end",
         "for i = 1, 65536 do t[i] = i end",
         "t = {string.rep('x', 65535), string.rep('y', 65536), string.rep('z', 5e6)}",
+        "t = {string.rep('a/\\1', 50000), nil, 3}",
     ],
 )
 def test_unusual_tables(compare, setup):
@@ -206,3 +207,24 @@ def test_unusual_tables(compare, setup):
         local packed = cmsgpack.pack(t)
         return {{text, packed, attempt(cjson.decode, text), attempt(cmsgpack.unpack, packed)}}"""
     compare(body)
+
+
+def test_a_large_document_stays_on_the_fast_path():
+    """The Lua source builds its text in Lua's memory, and the fast path does not."""
+    client = EngineClient(new_engine())
+    body = """
+        local t = {}
+        for i = 1, 1e5 do t[i] = ARGV[1] end
+        collectgarbage()
+        collectgarbage('stop')
+        local before = collectgarbage('count')
+        local text = cjson.encode(t)
+        return {#text, (collectgarbage('count') - before) * 1024}"""
+    size, allocated = client.answer("EVAL", body, 0, "x" * 97)
+    assert size == 10_000_001
+    assert (allocated < 1.5 * size) == (client.engine.scripts.sandbox().bridge is not None)
+
+
+def test_encoding_long_strings_can_be_interrupted():
+    body = "local s = string.rep('x', 1e7) return cjson.encode({s, nil, s, s, s, s, s, s, type})"
+    assert b"Script killed" in killed_client().answer("EVAL", body, 0)

@@ -10,7 +10,7 @@
 
 #include "lua_buffer.h"
 
-enum { CODEC_BYTES_MAX = 4 << 20, CODEC_DEPTH_MAX = 50, CODEC_SLOTS = 8, FEW_FIELDS = 24 };
+enum { CODEC_BYTES_MAX = 64 << 20, CODEC_ITEMS_MAX = 4 << 20, CODEC_DEPTH_MAX = 50, CODEC_SLOTS = 8, FEW_FIELDS = 24 };
 
 typedef struct {
     const char *name;
@@ -65,7 +65,7 @@ static int shape_of(lua_State *L, int table, Shape *shape)
         double highest = 0;
         do {
             double key = lua.type(L, -2) == TYPE_NUMBER ? lua.tonumber(L, -2) : 0;
-            if (!(key >= 1 && key <= CODEC_BYTES_MAX) || key != (int)key)
+            if (!(key >= 1 && key <= CODEC_ITEMS_MAX) || key != (int)key)
                 return 0;
             highest = key > highest ? key : highest;
             count++;

@@ -52,12 +52,8 @@ local function fail(kind, reason)
   error(format("Cannot serialise %s: %s", kind, reason), 0)
 end
 
--- Pattern matching is not JIT-compiled, so a byte loop is faster for short strings.
-local SHORT_MAX = 64
+-- Pattern matching is not JIT-compiled, so a byte loop is faster.
 local function needs_escape(text)
-  if #text > SHORT_MAX then
-    return find(text, '[%c"\\/\127]') ~= nil
-  end
   for i = 1, #text do
     local code = byte(text, i)
     if code < 48 and (code < 32 or code == 34 or code == 47) or code == 92 or code == 127 then
@@ -130,6 +126,18 @@ end
 
 -- The following functions append to the buffer `out`.
 
+-- In pieces, so that the fast path accepts them and the script can be interrupted.
+local SHORT_MAX, PIECE_BYTES = 256, 65536
+local function encode_long_string(text, out)
+  out:put('"')
+  for at = 1, #text, PIECE_BYTES do
+    local piece = sub(text, at, at + PIECE_BYTES - 1)
+    out:put(sub(quick_encode and quick_encode(piece, null, 1) or quoted(piece), 2, -2))
+    worked(#piece)
+  end
+  out:put('"')
+end
+
 local function encode_table(t, out, depth)
   depth = depth + 1
   if depth > settings.encode_depth then
@@ -176,7 +184,9 @@ end
 
 function encode_value(value, out, depth)
   local kind = type(value)
-  if kind == "string" then
+  if kind == "string" and #value > SHORT_MAX then
+    encode_long_string(value, out)
+  elseif kind == "string" then
     out:put('"', needs_escape(value) and gsub(value, '[%c"\\/\127]', ESCAPES) or value, '"')
   elseif kind == "number" then
     out:put(encode_number(value))

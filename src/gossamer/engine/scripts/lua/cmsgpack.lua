@@ -251,6 +251,8 @@ end
 
 local MISSING = "Missing bytes in input."
 local BAD = "Bad data format in input."
+local TOO_DEEP = "stack overflow (in function mp_decode_to_lua_array)"
+local TOO_MANY = "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)"
 
 local function expect(data, at, size)
   if at + size - 1 > #data then
@@ -342,7 +344,7 @@ end
 
 function read(data, at, depth)
   if depth > DEPTH_MAX then
-    error(BAD, 0)
+    error(TOO_DEEP, 0)
   end
   expect(data, at, 1)
   local mark = byte(data, at)
@@ -416,7 +418,15 @@ local function integer_argument(name, place, count, value)
   return number < 0 and ceil(number) or floor(number)
 end
 
-local RESULTS_MAX = 7000 -- stays within the stack limit
+local RESULTS_MAX = 7999 -- as in Redis
+
+-- unpack() has room for two values fewer.
+local function spread(values, count)
+  if count <= RESULTS_MAX - 2 then
+    return unpack_values(values, 1, count)
+  end
+  return values[1], values[2], unpack_values(values, 3, count)
+end
 
 local function unpack_some(data, limit, offset, wants_offset, level)
   if limit < 0 or offset < 0 then
@@ -428,7 +438,7 @@ local function unpack_some(data, limit, offset, wants_offset, level)
   local results, count, at = {}, 0, offset + 1
   while at <= #data and (limit == 0 or count < limit) do
     if count >= RESULTS_MAX then
-      error(BAD, level)
+      error(TOO_MANY, level)
     end
     count = count + 1
     local ok, value, stop = pcall(read, data, at, 0)
@@ -438,12 +448,12 @@ local function unpack_some(data, limit, offset, wants_offset, level)
     results[count], at = value, stop
   end
   if wants_offset then
-    return at > #data and -1 or at - 1, unpack_values(results, 1, count)
+    return at > #data and -1 or at - 1, spread(results, count)
   end
   if count == 1 then
     return results[1]
   end
-  return unpack_values(results, 1, count)
+  return spread(results, count)
 end
 
 function cmsgpack.unpack(...)
