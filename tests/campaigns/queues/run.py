@@ -2,6 +2,7 @@
 
 Each library has a group of its own, with nginx before it on the default port of a network namespace. A producer
 enqueues up to ten jobs a second for two workers. After each kill, the member is restarted and jobs must run again.
+Every acknowledged job must run, unless the log shows that a Celery or RQ worker popped it during a failover.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from pathlib import Path
 from typing import Final
 
 from campaigns.queues.libraries import LIBRARIES, TICKET, Application, install
+from campaigns.queues.pops import QUEUES, dropped_by_workers, popped_since
 from support import namespaces
 from support.groups import GroupOfProcesses
 from support.machines import SERVER_PORT
@@ -42,6 +44,8 @@ stream {{
 WITHIN_S: Final = 120.0
 RESTART_WITHIN_S: Final = 600.0  # the AOF grows with each kill, and an interpreted server loads it slowly
 DRAIN_S: Final = 100.0  # BullMQ takes up to 90 s to run a stalled job again
+TAKING_S: Final = 1.0  # how long before a kill a worker may have popped the job that it drops
+ARGUMENTS: Final = ("--aof-timestamp-enabled", "yes")
 
 
 @contextlib.contextmanager
@@ -65,6 +69,7 @@ class Trial:
         self.application = application
         self.kills = 0
         self.logged: set[bytes] = set()  # the tickets in the AOF of some elected primary
+        self.popped_at_kills: list[set[bytes]] = []
         self.problems: list[str] = []
 
     def wait(self, condition: Callable[[], bool], what: str, timeout_s: float = WITHIN_S) -> None:
@@ -84,11 +89,15 @@ class Trial:
     def kill_primary(self) -> None:
         time.sleep(random.uniform(1, 3))
         primary = self.group.primary()
+        killed_s = time.time()
         primary.crash()
         primary.start_timeout_s = RESTART_WITHIN_S
         self.kills += 1
         self.read_log(self.group.primary())
         self.await_jobs()
+        if queue := QUEUES.get(self.application.name):
+            log = self.group.primary().directory / "appendonlydir"
+            self.popped_at_kills.append(popped_since(log, queue, killed_s - TAKING_S))
         self.group.start()
 
     def run(self, kills: int) -> None:
@@ -100,6 +109,8 @@ class Trial:
         application.producer.kill()
         with contextlib.suppress(AssertionError):
             self.wait(lambda: not application.outstanding(), "the last jobs", DRAIN_S)
+        if queue := QUEUES.get(application.name):
+            self.wait(lambda: self.group.value(self.group.primary(), "LLEN", queue) == 0, "an empty queue")
 
     def holders(self) -> dict[bytes, str]:
         """For each ticket that is still in a list or hash: the key, and RQ's status of the job."""
@@ -118,17 +129,18 @@ class Trial:
         self.read_log(self.group.primary())
         holders = self.holders()
         lost = set(acknowledged) - self.logged
-        waiting = (application.outstanding() - lost) & set(holders)
-        dropped = application.outstanding() - lost - waiting
+        missing = application.outstanding() - lost
+        dropped = dropped_by_workers(missing, self.popped_at_kills)
+        places = {each: f"is in {holders[each]}" if each in holders else "is gone" for each in missing}
         self.problems += [f"a worker exited with {each}" for each in application.exits]
         self.problems += [f"{each.decode()} was acknowledged, but is in no primary's log" for each in lost]
-        self.problems += [f"{each.decode()} was dequeued, but never ran" for each in dropped]
-        self.problems += [f"{each.decode()} did not run, and is in {holders[each]}" for each in waiting]
+        self.problems += [f"{each.decode()} did not run, and {places[each]}" for each in missing - dropped]
         return [
             f"{application.name}: {self.kills} kills; {len(application.exits)} workers exited; "
             f"{len(acknowledged)} enqueues acknowledged, {len(application.tickets('failed'))} failed; "
-            f"{len(lost)} lost by the servers, {len(dropped)} dequeued but never run, "
-            f"{len(waiting)} stored but not run, {len(done) - len(set(done))} run twice",
+            f"{len(lost)} lost by the servers, {len(dropped)} popped and dropped by a worker, "
+            f"{len(missing - dropped)} others not run, {len(done) - len(set(done))} run twice",
+            *(f"  {each.decode()} was popped during a failover, and {places[each]}" for each in dropped),
             *(f"BROKEN {application.name}: {problem}" for problem in self.problems[:20]),
         ]
 
@@ -136,7 +148,7 @@ class Trial:
 def try_library(name: str, kills: int, logs: Path | None) -> bool:
     directory = Path(tempfile.mkdtemp())
     machine = namespaces.Network().machine(name)
-    with machine.inside(), GroupOfProcesses() as group, balancer(group, directory):
+    with machine.inside(), GroupOfProcesses(arguments=ARGUMENTS) as group, balancer(group, directory):
         trial = Trial(group, Application(name, directory))
         try:
             trial.run(kills)
