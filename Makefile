@@ -220,7 +220,7 @@ shells: setup $(STAMPS)/test-tools ## 600 requests in every output format throug
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.shells $(ARGS)
 
 ##@ Campaigns on real processes
-.PHONY: toolbox transfers embedded kill chaos partitions quorum queues pods kubernetes
+.PHONY: toolbox transfers embedded kill chaos partitions quorum queues maintenance pods kubernetes
 
 toolbox: setup $(STAMPS)/test-tools ## 500 rounds of backups, restores, copies and reshards on real servers; ARGS="--seeds 0-49 --results FILE"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.toolbox.run $(ARGS)
@@ -246,6 +246,9 @@ quorum: setup $(STAMPS)/test-tools ## faults on `durability quorum` under Cluste
 queues: setup $(STAMPS)/test-tools ## RQ, Celery and BullMQ behind nginx while a group's primary is killed; RUNS=20 kills each, ARGS="--library rq"
 	@tools/install-peers nginx
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.queues.run --kills $(or $(RUNS),20) $(ARGS)
+
+maintenance: setup $(STAMPS)/test-tools ## upgrade, restart and replace a group's members and rotate its password, under writes; needs haproxy and npm; ARGS="--job restart --megabytes 10"
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.maintenance.run $(ARGS)
 
 pods: setup $(STAMPS)/test-tools ## pods without Kubernetes: servers that come and go behind a DNS name; RUNS=... ARGS="--seed 7"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.pods --runs $(or $(RUNS),50) --parallel $(PARALLEL) $(ARGS)
