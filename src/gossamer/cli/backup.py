@@ -10,6 +10,7 @@ from gossamer.cli.options import PROGRESS, Arguments, Option, UsageError, flag
 from gossamer.cli.runner import event_on
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import duration_s, not_empty
+from gossamer.ops.common.targets import LocationError
 
 SNAPSHOT_COMMANDS: Final = f"{DISCOVERY} {READ_SNAPSHOT}"
 SCAN_COMMANDS: Final = "scan dump pttl pexpiretime select asking readonly function|list client|no-touch"
@@ -28,10 +29,27 @@ def keep_rules(text: str) -> dict[str, int]:
         raise argparse.ArgumentTypeError(str(error)) from None
 
 
+def combined_rules(first: dict[str, int], second: dict[str, int]) -> dict[str, int]:
+    for period, count in second.items():
+        if first.get(period, count) != count:
+            raise UsageError(f"--keep has both {period}={first[period]} and {period}={count}; choose one")
+    return first | second
+
+
 def interval_s(text: str) -> float:
     if (seconds := duration_s(text)) <= 0:
         raise argparse.ArgumentTypeError("must be greater than zero")
     return seconds
+
+
+def store_name(text: str) -> str:
+    from gossamer.ops.data.locations import check_store_name
+
+    try:
+        check_store_name(text)
+    except LocationError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+    return text
 
 
 def key_of(arguments: Arguments) -> bytes | None:
@@ -112,6 +130,7 @@ def verify(arguments: Arguments) -> int:
 SOURCE: Final = Option("source", help=f"any server of the system: {TARGET_HELP}")
 STORE: Final = Option(
     "store",
+    type=store_name,
     help="a directory, s3://BUCKET/PATH, gs://..., az://ACCOUNT/CONTAINER/..., or sftp://USER@HOST/PATH",
 )
 KEY_FILE: Final = Option(
@@ -124,15 +143,16 @@ KEY_FILE: Final = Option(
 KEEP: Final = Option(
     "--keep",
     type=keep_rules,
+    combine=combined_rules,
     default={},
     metavar="RULES",
-    help="retention policy: daily=7,weekly=4,monthly=12; also last, hourly, yearly",
+    help="retention policy: daily=7,weekly=4,monthly=12; also last, hourly, yearly; repeatable",
 )
 REPLAY_SERVER: Final = Option(
     "--replay-server",
     default="",
     metavar="COMMAND",
-    help="the server that replays an archive, if it needs modules: 'redis-server --loadmodule ...'",
+    help="the server that replays an archive, if it needs modules: 'redis-server --loadmodule ...'", overridable=True,
 )
 SYSTEM: Final = Option(
     "--system",
@@ -191,14 +211,14 @@ SUBCOMMANDS: Final = (
                 "--every",
                 type=interval_s,
                 metavar="DURATION",
-                help="how often writes are stored (default: 1s; 10s in an object store)",
+                help="how often writes are stored (default: 1s; 10s in an object store)", overridable=True,
             ),
             Option(
                 "--backup-every",
                 type=interval_s,
                 default=86400.0,
                 metavar="DURATION",
-                help="how often a full backup is made (default: 1d)",
+                help="how often a full backup is made (default: 1d)", overridable=True,
             ),
             *RETENTION,
             KEY_FILE,

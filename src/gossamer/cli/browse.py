@@ -43,22 +43,16 @@ def rate(text: str) -> int:
 
 def live_target(arguments: Arguments, resources: ExitStack) -> Target | None:
     """The servers that SOURCE names; None if it is a file, a backup or a directory that no server has open."""
-    from gossamer.ops.common.client import Connection, Unreachable
-    from gossamer.ops.data.sources import is_server
+    from gossamer.ops.data.locations import Kind, is_embedded, locate
 
-    location = arguments.source
-    if os.path.isdir(os.path.join(location, EMBEDDED_FOLDER)):
-        location = os.path.abspath(location)
-        if arguments.allow_actions:
-            check_change(f"open the embedded store {location}")
-            open_embedded(location, resources)
-        try:
-            Connection(Address("", 0, os.path.join(location, EMBEDDED_FOLDER, "socket"))).close()
-        except Unreachable:
-            return None
-    elif not is_server(location) and not is_host_name(location):
+    if arguments.allow_actions and is_embedded(arguments.source):
+        path = os.path.abspath(arguments.source)
+        check_change(f"open the embedded store {path}")
+        open_embedded(path, resources)
+    location = locate(arguments.source)
+    if location.kind is not Kind.SERVER and not is_host_name(location.text):
         return None
-    target = target_of(arguments, location, writes=arguments.allow_actions, uses_database=True)
+    target = target_of(arguments, location.text, writes=arguments.allow_actions, uses_database=True)
     return replace(target, access=replace(target.access, read_only=not arguments.allow_actions))
 
 
@@ -83,21 +77,22 @@ def open_embedded(path: str, resources: ExitStack) -> None:
 
 def open_snapshot(arguments: Arguments, location: str, resources: ExitStack) -> DataSource:
     """Open a file, backup or data directory: locate it now, to report errors early, and load it in the background."""
-    from gossamer.ops.backup.origins import Choice, may_be_store, parts_of
-    from gossamer.ops.browse.snapshots import SnapshotSource, has_aof
+    from gossamer.ops.backup.origins import Choice, parts_of
+    from gossamer.ops.browse.snapshots import SnapshotSource
     from gossamer.ops.data.dataset import Scope
-    from gossamer.ops.data.sources import is_server
+    from gossamer.ops.data.locations import Kind, is_embedded, locate
 
-    if is_server(location):
+    found = locate(location)
+    if found.kind is Kind.SERVER and not is_embedded(found.text):
         raise UsageError("--backup needs a backup store or an RDB file, not a server")
-    kind = "directory" if has_aof(location) else "backup" if may_be_store(location) else "file"
+    kind = {Kind.FOLDER: "backup", Kind.FILES: "file"}.get(found.kind, "directory")
     source = SnapshotSource(without_passwords(location), kind, max(arguments.scan_rate, DEFAULT_SCAN_RATE))
     resources.callback(source.close)
     if kind == "directory":
         for name in sorted(arguments.given & SNAPSHOT_OPTIONS):
             raise UsageError(f"{name} cannot be used with a data directory")
         check_change(f"load a copy of {source.name}")
-        source.start(lambda: source.load_directory(location))
+        source.start(lambda: source.load_directory(found.text))
         return source
 
     def note(text: str) -> None:
@@ -197,17 +192,17 @@ OPTIONS: Final = (
         type=separator,
         default=b":",
         metavar="CHARACTER",
-        help="divides key names (default: :)",
+        help="divides key names (default: :)", overridable=True,
     ),
     Option(
         "--scan-rate",
         type=rate,
         default=DEFAULT_SCAN_RATE,
         metavar="N",
-        help=f"the most keys a second that scans of a live system examine (default: {DEFAULT_SCAN_RATE})",
+        help=f"the most keys a second that scans of a live system examine (default: {DEFAULT_SCAN_RATE})", overridable=True,
     ),
-    Option("--port", type=port, default=DEFAULT_PORT, help=f"the port of the page (default: {DEFAULT_PORT})"),
-    Option("--bind", metavar="ADDRESS", default="127.0.0.1", help="listen address (default: 127.0.0.1)"),
+    Option("--port", type=port, default=DEFAULT_PORT, help=f"the port of the page (default: {DEFAULT_PORT})", overridable=True),
+    Option("--bind", metavar="ADDRESS", default="127.0.0.1", help="listen address (default: 127.0.0.1)", overridable=True),
     flag("--no-password", help="serve the page without a password; loopback only"),
 )
 SUBCOMMANDS: Final = (

@@ -16,9 +16,10 @@ from gossamer.cli.values import number
 def compare(arguments: Arguments) -> int:
     from gossamer.ops.backup.restore_jobs import run_compare
     from gossamer.ops.common.progress import Progress
+    from gossamer.ops.data.locations import locate
 
     locations = (arguments.source, arguments.target)
-    options = options_of(arguments, *locations)
+    options = options_of(arguments, *map(locate, locations))
     progress = Progress(sys.stderr, arguments.progress)
     return run_compare(
         locations, access_of(arguments), options, arguments.rechecks, arguments.json, progress, arguments.list
@@ -45,7 +46,7 @@ SUBCOMMANDS: Final = (
                 type=number,
                 default=4,
                 metavar="N",
-                help="how often keys that differ are read again from live sides (default: 4)",
+                help="how often keys that differ are read again from live sides (default: 4)", overridable=True,
             ),
             flag("--json", help="print JSON"),
             flag(

@@ -2,16 +2,21 @@
 
 Invariant: no option is silently ignored. A dependency between options is declared with `only_with` or `not_with`.
 The option is then refused where it has no effect, or gets a warning if it is declared `harmless`.
+A repeated option accumulates, or is refused if its values differ, or gets a warning if it is declared `overridable`.
 """
 
 from __future__ import annotations
 
 import argparse
 import copy
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container, Mapping, Sequence
+from functools import reduce
 from typing import Any, Final
 
 from gossamer.ops.common.console import print_error
+
+# These argparse actions keep only the last value, so the parser gets the ones that keep all.
+COLLECTING_ACTIONS: Final = {"store": "append", "store_const": "append_const"}
 
 
 class UsageError(Exception):
@@ -36,6 +41,9 @@ class Option:
 
     `only_with` and `not_with` are flags, separated by spaces: the option needs at least one flag of the first, and
     conflicts with each of the second. `needs` lists the additional server commands that the option needs.
+
+    `combine` joins the values of a repeated option, and may raise UsageError. `overridable` lets the last value win:
+    it is for options that select neither data nor what happens to it, such as a timeout.
     """
 
     def __init__(
@@ -46,6 +54,8 @@ class Option:
         not_with: str = "",
         harmless: bool = False,
         needs: str = "",
+        combine: Callable[[Any, Any], object] | None = None,
+        overridable: bool = False,
         **settings: Any,
     ) -> None:
         self.flags = flags
@@ -55,9 +65,12 @@ class Option:
         self.not_with = not_with.split()
         self.harmless = harmless
         self.needs = needs
+        self.combine = combine
+        self.overridable = overridable
         self.settings = {**settings, "help": help}
         self.is_positional = not self.name.startswith("-")
         self.takes_value = settings.get("action", "store") in ("store", "append", "extend")
+        self.has_one_value = not self.is_positional and settings.get("action", "store") in COLLECTING_ACTIONS
 
     def default(self) -> object:
         by_action = {"store_true": False, "store_false": True, "append": [], "extend": []}
@@ -71,7 +84,21 @@ class Option:
     def add_to(self, add_argument: Callable[..., object]) -> None:
         """Add it to a parser. The default is applied later, so that the result shows what was given."""
         override = {} if self.is_positional else {"dest": self.dest, "default": argparse.SUPPRESS}
+        if self.has_one_value:
+            override["action"] = COLLECTING_ACTIONS[self.settings.get("action", "store")]
         add_argument(*self.flags, **(self.settings | override))
+
+    def one_value(self, values: Sequence[object], arguments: Arguments) -> object:
+        """The value of an option that was given once or more. Raises UsageError."""
+        if all(value == values[0] for value in values):
+            return values[0]
+        if self.combine is not None:
+            return reduce(self.combine, values)
+        problem = "is given with different values" if self.takes_value else "is given with its opposite"
+        if not self.overridable:
+            raise UsageError(f"{self.name} {problem}; choose one")
+        arguments.warn(f"{self.name} {problem}; only the last has an effect")
+        return values[-1]
 
     def is_in(self, values: Mapping[str, object]) -> bool:
         if self.settings.get("action") == "store_const":  # several of these share a dest

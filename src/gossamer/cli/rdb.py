@@ -82,9 +82,18 @@ def selection_of(arguments: Arguments) -> Selection:
 
 
 def find(arguments: Arguments, locations: list[str]) -> list[Source]:
-    from gossamer.ops.data.sources import sources_of
+    from gossamer.ops.data.locations import Kind, locate
+    from gossamer.ops.data.sources import sources_at
 
-    return sources_of(locations, access_of(arguments))
+    sources: list[Source] = []
+    for location in map(locate, locations):
+        if location.kind is Kind.AOF:
+            from gossamer.ops.backup.aof_source import aof_source
+
+            sources.append(aof_source(location.text))
+        else:
+            sources += sources_at(location, access_of(arguments))
+    return sources
 
 
 def print_all(lines: list[str]) -> None:
@@ -233,7 +242,7 @@ REPORT_OPTIONS: Final = (
         "--sizes-of",
         choices=("auto", "redis", "valkey"),
         default="auto",
-        help="whose memory use to estimate (default: the server that wrote the file)",
+        help="whose memory use to estimate (default: the server that wrote the file)", overridable=True,
     ),
     Option(
         "-c",

@@ -23,8 +23,10 @@ from gossamer.cli.values import moment_ms, number
 
 if TYPE_CHECKING:
     from gossamer.ops.backup.restore import BackupRestoreOptions
+    from gossamer.ops.common.targets import Target
+    from gossamer.ops.data.locations import Location
 
-SOURCE_HELP: Final = "STORE, STORE/NAME, RDB files, or a live server or cluster"
+SOURCE_HELP: Final = "STORE, STORE/NAME, RDB files, a data directory, or a live server or cluster"
 # Values that are too large for one RESTORE are built by the commands of their types.
 WRITE_COMMANDS: Final = (
     "set restore exists del function|load rename renamenx pexpireat append strlen rpush llen sadd scard zadd "
@@ -38,11 +40,11 @@ def point_in_time(text: str) -> int:
     return LATEST if text.lower() in ("latest", "now") else max(moment_ms(text), 0)
 
 
-def database_of(arguments: Arguments, location: str, chosen: int, option: str) -> int:
+def database_of(arguments: Arguments, location: Location, chosen: int, option: str) -> int:
     """The database that an option or the address of a server selects; -1 for none."""
-    from gossamer.ops.data.sources import is_server
+    from gossamer.ops.data.locations import Kind
 
-    target = target_of(arguments, location, uses_database=True) if is_server(location) else None
+    target = target_of(arguments, location.text, uses_database=True) if location.kind is Kind.SERVER else None
     if target is None or not target.names_database:
         return chosen
     if chosen not in (-1, target.database):
@@ -52,7 +54,7 @@ def database_of(arguments: Arguments, location: str, chosen: int, option: str) -
     return target.database
 
 
-def options_of(arguments: Arguments, source: str, target: str) -> BackupRestoreOptions:
+def options_of(arguments: Arguments, source: Location, target: Location) -> BackupRestoreOptions:
     """Build the restore options from DATA_SET_OPTIONS, --ttl and the database numbers in the two addresses."""
     from gossamer.ops.backup.restore import BackupRestoreOptions
 
@@ -72,23 +74,24 @@ def options_of(arguments: Arguments, source: str, target: str) -> BackupRestoreO
 def restore(arguments: Arguments) -> int:
     from gossamer.ops.backup.restore_jobs import run_restore
     from gossamer.ops.common.progress import Progress
-    from gossamer.ops.data.sources import is_server
+    from gossamer.ops.data.locations import Kind, locate, locate_destination
 
-    options = options_of(arguments, arguments.backup, arguments.target)
+    origin, destination = locate(arguments.backup), locate_destination(arguments.target)
+    options = options_of(arguments, origin, destination)
     options.replaces, options.allows_loss = arguments.replace or arguments.exact, arguments.allow_loss
     options.is_exact = arguments.exact
     options.if_empty, options.if_backup_exists = arguments.if_empty, arguments.if_backup_exists
     options.dry_run, options.scans = arguments.dry_run, arguments.scan
-    if options.scans and not is_server(arguments.backup):
+    if options.scans and origin.kind is not Kind.SERVER:
         raise UsageError("--scan needs a live system as the source")
     options.allows_shrink = arguments.allow_shrink
     progress = Progress(sys.stderr, arguments.progress)
-    target = arguments.target
-    if not target.endswith(".rdb"):
-        target = target_of(arguments, target, writes=True, uses_database=True)
+    target: Target | str = destination.text
+    if destination.kind is Kind.SERVER:
+        target = target_of(arguments, destination.text, writes=True, uses_database=True)
     if not arguments.follow:
         return run_restore(arguments.backup, target, access_of(arguments), options, progress)
-    if isinstance(target, str) or os.path.isfile(arguments.backup) or os.path.isdir(arguments.backup):
+    if isinstance(target, str) or (origin.kind is not Kind.SERVER and os.path.exists(origin.text)):
         raise UsageError("--follow needs a live system on both sides")
     if options.ttl in ("drop", "drop-all"):
         raise UsageError(
@@ -97,7 +100,7 @@ def restore(arguments: Arguments) -> int:
     from gossamer.ops.backup.jobs import report
     from gossamer.ops.backup.live_copy import LiveCopy
 
-    source = target_of(arguments, arguments.backup, uses_database=True)
+    source = target_of(arguments, origin.text, uses_database=True)
     with event_on("SIGTERM", "SIGINT") as stop, event_on("SIGUSR1") as switch:
         LiveCopy(source, target, progress, report, options=options).run(stop, switch)
     return 0

@@ -25,10 +25,12 @@ INTERRUPTED: Final = 130  # the exit status that shells use
 def run_tool(tool: str, subcommands: Sequence[Subcommand], argv: list[str]) -> int:
     """Run `gossamer TOOL ...`. The first argument may select one of several subcommands."""
     by_name = {subcommand.name: subcommand for subcommand in subcommands}
+    if argv[:1] == ["-h"] and " ".join([tool, *argv[1:]]) in by_name:
+        argv = [*argv[1:], "-h"]
     if argv and f"{tool} {argv[0]}" in by_name:
         return run(by_name[f"{tool} {argv[0]}"], argv[1:])
     default = by_name.pop(tool, None)
-    wants_overview = not argv or argv == ["help"] or asks_for_help(argv)
+    wants_overview = (not argv and default is None) or argv == ["help"] or asks_for_help(argv)
     if default is not None and not (by_name and wants_overview):
         return run(default, argv)
     head = f"usage: gossamer {tool} SUBCOMMAND ..." if default is None else default.help()
@@ -47,9 +49,14 @@ def overview(subcommands: Sequence[Subcommand]) -> str:
     return "\n".join(["subcommands (each has --help):", *lines])
 
 
+def before_separator(argv: list[str]) -> list[str]:
+    return argv[: argv.index("--")] if "--" in argv else argv
+
+
 def asks_for_help(argv: list[str]) -> bool:
-    options = argv[: argv.index("--")] if "--" in argv else argv
-    return "--help" in options or "-h" in options
+    """-h counts only at the end. Elsewhere it may be meant as in redis-cli, and help would look like success."""
+    options = before_separator(argv)
+    return "--help" in options or options[-1:] == ["-h"]
 
 
 def run(subcommand: Subcommand, argv: list[str]) -> int:
@@ -58,6 +65,9 @@ def run(subcommand: Subcommand, argv: list[str]) -> int:
         print(subcommand.help())
         return 0
     try:
+        if "-h" in before_separator(argv):
+            hint = "; name a server as HOST:PORT, without -h and -p" if subcommand.needs else ""
+            raise UsageError(f"-h takes no value{hint}")
         arguments = subcommand.parse(argv)
     except UsageError as error:
         return usage_error(subcommand, error)
@@ -88,6 +98,9 @@ def execute(subcommand: Subcommand, arguments: Arguments) -> int:
         return ERROR
     except UsageError as error:
         return usage_error(subcommand, error)
+    except MemoryError:
+        print_error(f"{arguments.program}: out of memory; the largest value must fit into this process")
+        return ERROR
     except expected_errors(subcommand) as error:
         text = str(error)
         if isinstance(error, Unreachable):

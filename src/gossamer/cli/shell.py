@@ -11,7 +11,7 @@ import socket
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 from gossamer.base.quoting import split_arguments
 from gossamer.cli.connection import DEFAULT_TARGET, TLS_OPTIONS, target_of
@@ -54,6 +54,7 @@ def split(argv: Sequence[str]) -> Arguments:
     known = {flag: option for option in CLI.all_options() for flag in option.flags}
     rest = list(argv)
     given: dict[str, str] = {}  # in the order of the command line
+    values: dict[str, Any] = {}
     name = ""
     while rest and rest[0].startswith("-" if name else ("-", "@")) and rest[0] != "-":
         word = rest.pop(0)
@@ -66,9 +67,9 @@ def split(argv: Sequence[str]) -> Arguments:
         else:
             given.pop(word, None)
             given[word] = rest.pop(0) if known[word].takes_value else ""
-    arguments = CLI.bind(
-        {known[flag].dest: value if known[flag].takes_value else True for flag, value in given.items()}
-    )
+            dest = known[word].dest
+            values[dest] = [*values.get(dest, ()), given[word]] if known[word].takes_value else True
+    arguments = CLI.bind(values)
     arguments.in_order, arguments.rest, arguments.name = given, rest, name
     arguments.writes_servers = not arguments.read_only
     return arguments

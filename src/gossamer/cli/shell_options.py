@@ -28,7 +28,7 @@ def option(usage: str, help: str, **settings: Any) -> Option:
     """
     name, _, metavar = usage.partition(" ")
     if metavar:
-        return Option(name, metavar=metavar, help=help, harmless=True, **settings)
+        return Option(name, metavar=metavar, help=help, harmless=True, overridable=True, **settings)
     return flag(name, help=help, harmless=True, **settings)
 
 

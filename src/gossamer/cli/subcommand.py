@@ -13,7 +13,7 @@ import re
 import textwrap
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 from gossamer.cli.connection import CONNECTION_OPTIONS
 from gossamer.cli.options import DRY_RUN, Arguments, Option, UsageError
@@ -104,10 +104,18 @@ class Subcommand:
                 ) from None
             raise
 
-    def bind(self, values: dict[str, object]) -> Arguments:
-        """Add the defaults to the given values, and check their combination. Raises UsageError."""
+    def bind(self, values: dict[str, Any]) -> Arguments:
+        """Add the defaults to the given values, and check their combination. Raises UsageError.
+
+        For an option that takes a value, `values` has a list of all that were given.
+        """
         arguments = Arguments(f"gossamer {self.name}", Writes.SERVERS in self.writes)
         options = self.all_options()
+        single = {option.dest: option for option in options if option.has_one_value}
+        values = {
+            dest: single[dest].one_value(value, arguments) if dest in single else value
+            for dest, value in values.items()
+        }
         given = [option for option in options if option.is_in(values)]
         vars(arguments).update({option.dest: option.default() for option in options} | values)
         arguments.given = frozenset(flag for option in given for flag in option.flags)

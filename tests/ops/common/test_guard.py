@@ -62,6 +62,7 @@ CHANGES = re.compile(
 )
 EXEMPT = {
     "cli/frozen_server.py": "a temporary server that removes its own directory",
+    "ops/backup/aof_source.py": "a temporary copy",
     "ops/backup/scratch.py": "a temporary server",
     "ops/common/console.py": "/dev/null",
     "ops/common/targets.py": "the password command",

@@ -35,7 +35,10 @@ from gossamer.ops.common.targets import Access, parse_target, without_passwords
 from gossamer.ops.data.dataset import DataError, Part, PrintLine, Scope, loss_lines, now_ms
 from gossamer.ops.data.extras import UNREAD_AOF
 from gossamer.ops.data.live_source import LiveSource
-from gossamer.ops.data.sources import NoSnapshotFound, is_server, sources_of
+from gossamer.ops.data.sources import NoSnapshotFound, sources_at
+from gossamer.ops.data.locations import Kind, Location, locate
+from gossamer.ops.backup.aof_source import aof_source
+from gossamer.ops.backup.records import is_name
 from gossamer.ops.stores.object_store import is_object_url
 from gossamer.ops.stores.stores import Absent, Store, open_location
 from gossamer.system.files import path_of_url
@@ -71,8 +74,18 @@ class CollapsedBackup(DataError):
 
 
 def may_be_store(word: str) -> bool:
-    is_remote = is_object_url(word) and not word.partition("?")[0].endswith((".rdb", ".gz", ".zst"))
-    return word.startswith("sftp://") or is_remote or os.path.isdir(path_of_url(word))
+    location = locate(word)
+    return location.kind is Kind.FOLDER or has_backups(location)
+
+
+def has_backups(location: Location) -> bool:
+    """Whether a server's data directory is also used as a store."""
+    path = location.text
+    return (
+        location.kind is not Kind.FOLDER
+        and os.path.isdir(path)
+        and any(os.path.isfile(os.path.join(path, name, MANIFEST)) for name in filter(is_name, os.listdir(path)))
+    )
 
 
 def parts_of(
@@ -82,19 +95,30 @@ def parts_of(
 
     A live system that is read by SCAN is not asked for the keys outside `scope`.
     """
-    word = path_of_url(word)
+    location = locate(word)
+    word = location.text
+    if has_backups(location):
+        if choice.to_ms == NEWEST_SNAPSHOT and not choice.system and choice.key is None:
+            raise DataError(
+                f"{word} has both backups and a server's data; for a backup, name it or pass --to or --system; "
+                "for the current data, name the directory of the append-only file"
+            )
+        location = Location(Kind.FOLDER, word)
+    is_folder = location.kind is Kind.FOLDER
     try:
-        if may_be_store(word):
+        if is_folder:
             store, backups = backups_at(word, choice.key, choice.system)
             if backups:
                 return parts_of_backups(store, backups, choice, print_line)
             check_no_manifest_is_lost(store)
             if word.startswith("sftp://"):
                 raise NoSnapshotFound(without_passwords(word))
-        if is_server(word):
+        if location.kind is Kind.SERVER:
             parts = LiveSource(parse_target(word, access), print_line, choice.scans, scope).parts()
+        elif location.kind is Kind.AOF:
+            parts = [aof_source(word).part()]
         else:
-            sources = sources_of([word], access)
+            sources = sources_at(location, access)
             for source in sources:
                 if source.unread_data == UNREAD_AOF:
                     raise DataError(f"{source.name}: {source.unread_data}")
@@ -102,17 +126,17 @@ def parts_of(
                     raise DataError(f"{source.name}: {source.unread_data}; --allow-loss reads it as it is")
                 if source.unread_data:
                     print_line(f"warning: {source.name}: {source.unread_data}")
-            parts = [Part(s.name, s.size_bytes, 0, s.open, is_repeatable=s.size_bytes >= 0) for s in sources]
+            parts = [source.part() for source in sources]
     except (NoSnapshotFound, Absent) as error:
         if "://" not in word:
             # raises if the path only looks absent: a broken link, no permission
             open_location(word).folders()
-        elif is_object_url(word) and not may_be_store(word) and not word.startswith("http"):
+        elif is_object_url(word) and not is_folder and not word.startswith("http"):
             if open_location(word.partition("?")[0]).folders():  # raises if the bucket is absent
                 raise DataError(f"{word} is no object; if it is a store, add a / at the end") from None
         if os.path.isfile(os.path.join(word, MANIFEST)):
             raise DataError(f"{word} is a renamed backup: give it the name in its {MANIFEST} again") from None
-        if isinstance(error, NoSnapshotFound) and may_be_store(word) and "*" not in word:
+        if isinstance(error, NoSnapshotFound) and is_folder and "*" not in word:
             raise NoBackup(f"no backup: {without_passwords(word)} holds no backup and no RDB file") from None
         raise NoBackup(f"no backup: {error}") from None
     if choice.to_ms != NEWEST_SNAPSHOT or choice.system:

@@ -24,7 +24,7 @@ from gossamer.ops.data.dataset import DataError, Name, PrintLine, Scope, key_tex
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS, warn_of_clocks
 from gossamer.ops.data.sides import Side, common_shard, live_side
-from gossamer.ops.data.sources import is_server
+from gossamer.ops.data.locations import Kind, locate
 from gossamer.ops.stores.stores import Store, StoreError
 from gossamer.rdb.conversion import Losses
 
@@ -91,14 +91,19 @@ def run_compare(
     scope = options.scope()
     options = replace(options, allows_shrink=True, allows_loss=True)  # a comparison replaces nothing
     shard = None
-    if all(map(is_server, words)):
-        shard = common_shard(parse_target(words[0], access), parse_target(words[1], access))
+    servers = {
+        word: parse_target(location.text, access)
+        for word in words
+        if word not in stores and (location := locate(word)).kind is Kind.SERVER
+    }
+    if all(word in servers for word in words):
+        shard = common_shard(servers[words[0]], servers[words[1]])
     with ExitStack() as resources:
 
         def side(word: str, keys: Scope, choice: Choice) -> Side:
-            if is_server(word):
+            if word in servers:
                 return resources.enter_context(
-                    live_side(parse_target(word, access), keys, print_error, shard=shard)
+                    live_side(servers[word], keys, print_error, shard=shard)
                 )
             return Side(parts_of(word, access, choice if word in stores else Choice(), print_error))
 

@@ -19,13 +19,15 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from gossamer.base.info import key_count
+from gossamer.ops.backup.aof_source import load_aof
+from gossamer.ops.data.aof_files import only_aof_at
 from gossamer.ops.backup.jobs import FAILURES
 from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
 from gossamer.ops.browse.problems import page_lines
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.common.targets import Access, Target
+from gossamer.ops.common.targets import Access, LocationError, Target
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError, KeyTally, Part, Scope, now_ms
 from gossamer.ops.data.destination import load_libraries
@@ -36,7 +38,6 @@ from gossamer.ops.data.writer import KeyWriter, payload_of
 from gossamer.rdb.entries import Entry
 from gossamer.resp.reply_reader import ErrorReply
 
-AOF_DIRECTORY: Final = "appendonlydir"
 LARGE_BYTES: Final = 1 << 16  # such a value is sent alone, and perhaps in pieces
 MEMORY_SHARE: Final = 0.75
 
@@ -60,10 +61,6 @@ def memory_limit_bytes() -> int:
     return 0
 
 
-def has_aof(path: str) -> bool:
-    return os.path.isdir(os.path.join(path, AOF_DIRECTORY))
-
-
 class SnapshotSource(DataSource):
     """A source that is loaded in the background. It reports the progress of loading, or why loading failed."""
 
@@ -77,7 +74,7 @@ class SnapshotSource(DataSource):
         def run() -> None:
             try:
                 self.attach(Target((load().address,), Access(read_only=True)))
-            except (*FAILURES, OSError) as error:
+            except (*FAILURES, LocationError, OSError) as error:
                 self.error = f"{self.name} cannot be opened: {error}"
                 if "OOM " in self.error:
                     self.error = (
@@ -125,25 +122,8 @@ class SnapshotSource(DataSource):
         return server
 
     def load_directory(self, path: str) -> ScratchServer:
-        """Load a copy of an AOF, because a server may truncate the one that it loads."""
-        with TemporaryDirectory(prefix="gossamer-") as copy:
-            shutil.copytree(os.path.join(path, AOF_DIRECTORY), os.path.join(copy, AOF_DIRECTORY))
-            manifests = sorted(Path(copy, AOF_DIRECTORY).glob("*.manifest"))
-            if len(manifests) != 1:
-                raise DataError(f"{AOF_DIRECTORY} must have exactly one manifest")
-            directives = ["--dir", copy, "--appendonly", "yes", "--appendfilename", manifests[0].stem]
-            server = self.start_server(now_ms(), *directives, "--auto-aof-rewrite-percentage", "0")
-            try:
-                for _ in attempts(math.inf):
-                    if server.info("persistence").get("loading") == "0":
-                        break
-                    memory = server.info("memory")  # loading ignores maxmemory
-                    if 0 < int(memory["maxmemory"]) < int(memory["used_memory"]):
-                        raise DataError("it does not fit into memory")
-                self.loaded_keys = key_count(server.info("keyspace"))
-            except (Unreachable, Refused):
-                server.process.wait()
-                raise server.failure("cannot load it") from None
+        server = load_aof(only_aof_at(path), lambda _, directives: self.start_server(now_ms(), *directives))
+        self.loaded_keys = key_count(server.info("keyspace"))
         return server
 
     def close(self) -> None:

@@ -204,12 +204,15 @@ def target_of_text(text: str, given: Access) -> Target:
         return named_target(text[1:], names_file(), given)
     if "://" in text:
         return target_of_url(text, given)
-    if ("/" in text or os.sep in text) and os.path.isdir(os.path.join(text, EMBEDDED_FOLDER)):
+    is_relative_path = "@" not in text and re.split(r"[/\\]", text)[0] in (".", "..")
+    if (is_relative_path or "/" in text or os.sep in text) and os.path.isdir(os.path.join(text, EMBEDDED_FOLDER)):
         return Target(
             (Address("", 0, os.path.abspath(os.path.join(text, EMBEDDED_FOLDER, "socket"))),), given
         )
     if text.startswith("/") or os.path.isabs(text):
         return Target((Address("", 0, text),), given)
+    if is_relative_path or ("/" in text and ":" not in text and os.path.exists(text)):  # not HOST/PASSWORD
+        return Target((Address("", 0, os.path.abspath(text)),), given)
     login, _, host_port = text.rpartition("@")
     host_port, _, tail = host_port.partition("/")
     hosts = host_port.split(",")

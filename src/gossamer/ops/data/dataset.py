@@ -29,6 +29,7 @@ SHOWN_BYTES: Final = 120
 TIME_MAX_MS: Final = (1 << 63) - 1
 
 Name = tuple[int, bytes]  # database and key
+Slots = Sequence[Sequence[int]]
 PrintLine = Callable[[str], None]
 
 
@@ -50,7 +51,8 @@ class Part:
     opener: Callable[[], Readable]
     is_live: bool = False  # each reading gives a new snapshot
     is_repeatable: bool = True  # false for a pipe
-    slots: Sequence[Sequence[int]] | None = None  # first and last slot of each range, for a cluster shard
+    slots: Slots | None = None  # first and last slot of each range, for a cluster shard
+    covered_slots: Slots | None = None  # for a file of one shard: its slots, according to the files beside it
     importing: set[int] = field(default_factory=set)  # slots whose keys may be incomplete copies here
     keys: dict[int, int] | None = None  # the keys it must have in each database, if that is known
     databases: set[int] | None = None  # the databases known to have keys before the part is read

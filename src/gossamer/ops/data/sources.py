@@ -1,6 +1,6 @@
 """Finds and reads snapshots: one syntax for their locations, and one way to read them, for all tools.
 
-Owns the syntax, the decompression, and which node of a live system is asked. Must not know what a snapshot
+Owns the patterns, the decompression, and which node of a live system is asked. Must not know what a snapshot
 holds.
 
     dump.rdb  dump.rdb.gz  dump.rdb.zst      a file; its first bytes show how it is compressed
@@ -10,7 +10,7 @@ holds.
     10.0.0.1:6379  redis://...  @orders      a live server, group or cluster (ops/common/targets.py): one snapshot
                                              for each shard, over replication, from a replica where there is one
 
-If a file has the same name as an address, the file is read. `sources_of` finds the snapshots, and
+`locations.py` decides which of these a word is. `sources_of` finds the snapshots, and
 `Source.open` begins to read one.
 """
 
@@ -34,9 +34,11 @@ from gossamer.ops.common.console import print_error
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, LocationError, TargetError, parse_target, without_passwords
-from gossamer.ops.data.backup_files import store_hint, unread_data_by_path
-from gossamer.ops.data.dataset import DataError
-from gossamer.ops.data.extras import UNREAD_AOF
+from gossamer.ops.data.backup_files import shard_files, store_hint
+from gossamer.ops.data.aof_files import has_later_writes, has_usual_aof, manifests_in
+from gossamer.ops.data.locations import Kind, Location, locate
+from gossamer.ops.data.dataset import DataError, Part, Slots
+from gossamer.ops.data.extras import UNREAD_AOF, UNREAD_INCREMENTS
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.data.server_clock import ServerClock
@@ -53,7 +55,7 @@ from gossamer.ops.stores.retries import Retries
 from gossamer.ops.stores.stores import reason_line
 from gossamer.system.local_sockets import is_local_socket
 
-ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[\w.-]*):\d{1,5}")
+UNFINISHED_SNAPSHOT: Final = re.compile(r"temp-[0-9.]+\.rdb")  # of a save or a sync that is running or was killed
 FOLDER_PATTERNS: Final = ("*.rdb", "*.rdb.gz", "*.rdb.zst")
 MAGIC_GZIP: Final = b"\x1f\x8b"
 MAGIC_ZSTD: Final = b"\x28\xb5\x2f\xfd"
@@ -160,6 +162,10 @@ class Source:
     database: int = -1  # the database that its URL selects; -1: all
     unread_data: str = ""  # describes later writes that the snapshot lacks, such as the rest of an AOF
     path: str = ""  # only for a local file, which other processes can read too
+    slots: Slots | None = None  # if it is known to be one shard of a cluster
+
+    def part(self) -> Part:
+        return Part(self.name, self.size_bytes, 0, self.open, is_repeatable=self.size_bytes >= 0, covered_slots=self.slots)
 
     def open(self) -> SourceStream:
         """Begin to read the snapshot. Raises SourceError."""
@@ -171,54 +177,58 @@ class Source:
 
 def sources_of(words: Sequence[str], access: Access | None = None) -> list[Source]:
     """The snapshots that the arguments name, in the same order. Raises SourceError."""
-    sources: list[Source] = []
-    for word in words:
-        found = list(sources_of_word(word, access))
-        if not (is_object_url(word) and is_signed(word)):  # a signed URL opens no other object
-            is_whole_folder = word.endswith("/") or os.path.isdir(word)
-            unread_by_path = unread_data_by_path(
-                [each.name for each in found if not each.is_live], is_whole_folder
-            )
-            for source in found:
-                source.unread_data = source.unread_data or unread_by_path.get(source.name, "")
-        sources += found
-    return sources
+    return [source for word in words for source in sources_at(locate(word), access)]
 
 
-def is_server(word: str) -> bool:
-    """Whether an argument names a live system, as opposed to files, objects or a store."""
-    if is_object_url(word) or word.startswith(("sftp://", "file://")):
-        return False
-    if "://" in word or word.startswith("@"):
-        return True
-    if os.path.exists(word):
-        return is_local_socket(word)
-    hosts, _, tail = word.rpartition("@")[2].partition("/")
-    if os.path.isdir(hosts) and not re.fullmatch(r"\d{1,2}", tail) and "@" not in word:
-        return False  # a pattern or a missing file, in a folder that is named after a server
-    return any(map(ADDRESS.fullmatch, hosts.split(",")))
+def sources_at(location: Location, access: Access | None) -> list[Source]:
+    """The snapshots of one location, with what the files beside them reveal. Raises SourceError."""
+    word = location.text
+    if location.kind is Kind.SERVER:
+        return list(servers(word, access))
+    if location.kind is Kind.AOF:  # see ops/backup/aof_source.py
+        raise SourceError(f"{word}: an append-only file must be loaded by a server")
+    found = list(stored_sources(word))
+    if word == "-" or (is_object_url(word) and is_signed(word)):  # a signed URL opens no other object
+        return found
+    is_whole_folder = word.endswith("/") or os.path.isdir(word)
+    shards = shard_files([source.name for source in found], is_whole_folder)
+    for source in found:
+        if shard := shards.get(source.name):
+            source.slots, source.unread_data = shard.slots, source.unread_data or shard.unread_data
+        if source.path:
+            check_for_aof(source, is_whole_folder)
+    return found
 
 
-def sources_of_word(word: str, access: Access | None) -> Iterator[Source]:
+def check_for_aof(source: Source, is_whole_folder: bool) -> None:
+    """Record that an append-only file continues a local snapshot, or warn if it only may."""
+    folder = os.path.dirname(os.path.realpath(source.path))
+    is_continued = has_later_writes(source.path)
+    if is_continued and is_whole_folder:
+        source.unread_data = UNREAD_AOF
+    elif is_continued and manifests_in(folder):
+        source.unread_data = UNREAD_INCREMENTS
+    elif is_continued or (source.path.endswith(".rdb") and has_usual_aof(folder)):
+        print_error(f"warning: {source.name}: the append-only file beside it may have later writes")
+
+
+def snapshots_in(folder: str) -> list[str]:
+    found = sorted(path for p in FOLDER_PATTERNS for path in glob.glob(os.path.join(glob.escape(folder), p)))
+    return [path for path in found if not UNFINISHED_SNAPSHOT.fullmatch(os.path.basename(path))] or found
+
+
+def stored_sources(word: str) -> Iterator[Source]:
     if word == "-":
         yield Source("standard input", -1, lambda: sys.stdin.buffer)
     elif is_object_url(word):
         with failures(word):
             yield from objects(word)
-    elif is_server(word):
-        yield from servers(word, access)
     elif os.path.isdir(word):
-        found = sorted(
-            path for p in FOLDER_PATTERNS for path in glob.glob(os.path.join(glob.escape(word), p))
-        )
+        found = snapshots_in(word)
         if not found:
             hint = store_hint(word, glob.glob(os.path.join(glob.escape(word), "*", "*.json")))
             raise NoSnapshotFound(f"{word}: no .rdb file in this folder{hint}")
-        increments = map(file_source, glob.glob(os.path.join(glob.escape(word), "*.incr.aof")))
-        has_writes = any(each.size_bytes for each in increments)
-        for source in map(file_source, found):
-            source.unread_data = UNREAD_AOF if has_writes and source.name.endswith(".base.rdb") else ""
-            yield source
+        yield from map(file_source, found)
     elif os.path.lexists(word):
         yield file_source(word)
     elif glob.has_magic(word):
@@ -246,6 +256,12 @@ def file_source(path: str) -> Source:
 # -- object stores ------------------------------------------------------------------------------------------
 
 
+def is_aof_of(folder: str, path: str) -> bool:
+    """Whether an object belongs to the AOF of a data directory that was uploaded to `folder`."""
+    name = path.removeprefix(folder).lstrip("/")
+    return bool(re.fullmatch(r"[^/]+\.aof|[^/]+/[^/]+\.(incr\.aof|base\.aof|base\.rdb)", name))
+
+
 def objects(url: str) -> Iterator[Source]:
     """The object at an address, or all objects that match its last part."""
     store, path = open_store(url)
@@ -262,6 +278,8 @@ def objects(url: str) -> Iterator[Source]:
         wanted = [pattern] if pattern else list(FOLDER_PATTERNS)
         listed = list_objects(store, folder, retries)
         hint = "" if pattern else store_hint(url, [entry["path"] for entry in listed])
+        if not pattern and any(entry["size"] and is_aof_of(folder, entry["path"]) for entry in listed):
+            raise SourceError(f"{url} has an append-only file; copy it to a local directory, or name a snapshot")
         if folder and not pattern:  # skip subfolders, as for a directory: they hold separate backups
             listed = [entry for entry in listed if entry["path"].rpartition("/")[0] == folder]
         paths = {
