@@ -77,6 +77,12 @@ def directory_left_as_found() -> Iterator[None]:
     os.chdir(before)
 
 
+@pytest.fixture(scope="session", autouse=True)
+def state_directory(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """The tools keep journals and removed keys there, by default in the user's home."""
+    os.environ["XDG_STATE_HOME"] = str(tmp_path_factory.mktemp("state"))
+
+
 @pytest.fixture(scope="module", autouse=True)
 def forked_servers(request: pytest.FixtureRequest) -> None:
     """The tests in server/ are about the process itself, so each of their servers gets a new interpreter."""

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from gossamer.base.crc16 import key_slot
-from gossamer.ops.backup.restore import FIELDS_EXPIRED
+from gossamer.ops.backup.restore_source import FIELDS_EXPIRED
 from gossamer.ops.browse.problems import problem_lines
 from gossamer.ops.browse.text import escape
 from gossamer.ops.data.dataset import KeyTally

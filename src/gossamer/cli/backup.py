@@ -152,7 +152,8 @@ REPLAY_SERVER: Final = Option(
     "--replay-server",
     default="",
     metavar="COMMAND",
-    help="the server that replays an archive, if it needs modules: 'redis-server --loadmodule ...'", overridable=True,
+    help="the server that replays an archive, if it needs modules: 'redis-server --loadmodule ...'",
+    overridable=True,
 )
 SYSTEM: Final = Option(
     "--system",
@@ -211,14 +212,16 @@ SUBCOMMANDS: Final = (
                 "--every",
                 type=interval_s,
                 metavar="DURATION",
-                help="how often writes are stored (default: 1s; 10s in an object store)", overridable=True,
+                help="how often writes are stored (default: 1s; 10s in an object store)",
+                overridable=True,
             ),
             Option(
                 "--backup-every",
                 type=interval_s,
                 default=86400.0,
                 metavar="DURATION",
-                help="how often a full backup is made (default: 1d)", overridable=True,
+                help="how often a full backup is made (default: 1d)",
+                overridable=True,
             ),
             *RETENTION,
             KEY_FILE,

@@ -19,7 +19,7 @@ from gossamer.cli.values import not_empty, number
 from gossamer.ops.admin import failover
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import check_change
-from gossamer.ops.common.targets import EMBEDDED_FOLDER, Address, Target, without_passwords
+from gossamer.ops.common.targets import Target, without_passwords
 
 if TYPE_CHECKING:
     from gossamer.ops.browse.source import DataSource
@@ -192,17 +192,31 @@ OPTIONS: Final = (
         type=separator,
         default=b":",
         metavar="CHARACTER",
-        help="divides key names (default: :)", overridable=True,
+        help="divides key names (default: :)",
+        overridable=True,
     ),
     Option(
         "--scan-rate",
         type=rate,
         default=DEFAULT_SCAN_RATE,
         metavar="N",
-        help=f"the most keys a second that scans of a live system examine (default: {DEFAULT_SCAN_RATE})", overridable=True,
+        help=f"the most keys a second that scans of a live system examine (default: {DEFAULT_SCAN_RATE})",
+        overridable=True,
     ),
-    Option("--port", type=port, default=DEFAULT_PORT, help=f"the port of the page (default: {DEFAULT_PORT})", overridable=True),
-    Option("--bind", metavar="ADDRESS", default="127.0.0.1", help="listen address (default: 127.0.0.1)", overridable=True),
+    Option(
+        "--port",
+        type=port,
+        default=DEFAULT_PORT,
+        help=f"the port of the page (default: {DEFAULT_PORT})",
+        overridable=True,
+    ),
+    Option(
+        "--bind",
+        metavar="ADDRESS",
+        default="127.0.0.1",
+        help="listen address (default: 127.0.0.1)",
+        overridable=True,
+    ),
     flag("--no-password", help="serve the page without a password; loopback only"),
 )
 SUBCOMMANDS: Final = (

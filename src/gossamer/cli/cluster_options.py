@@ -35,7 +35,8 @@ JOURNAL: Final = Option(
     "--journal",
     metavar="DIRECTORY|none",
     help="where progress is recorded, so that an interrupted run can resume",
-    harmless=True, overridable=True,
+    harmless=True,
+    overridable=True,
 )
 REPLICAS: Final = Option(
     "--replicas",
@@ -43,14 +44,17 @@ REPLICAS: Final = Option(
     default=0,
     metavar="N",
     help="replicas for each primary (default: 0)",
-    harmless=True, overridable=True,
+    harmless=True,
+    overridable=True,
 )
 DURABILITY: Final = Option(
     "--durability",
     choices=("async", "quorum"),
     help="quorum: a failover loses no acknowledged write; needs --replicas 2 or more",
 )
-SHARDS: Final = Option("--shards", type=positive, default=3, metavar="N", help="primaries (default: 3)", overridable=True)
+SHARDS: Final = Option(
+    "--shards", type=positive, default=3, metavar="N", help="primaries (default: 3)", overridable=True
+)
 ZONES: Final = Option(
     "--zones",
     type=pairs,
@@ -79,7 +83,8 @@ TIMEOUT: Final = Option(
     type=lambda text: round(duration_ms(text)),
     metavar="MS",
     help="time limit of one MIGRATE or slot handover (default: 60s)",
-    harmless=True, overridable=True,
+    harmless=True,
+    overridable=True,
 )
 MIGRATION: Final = (
     Option(
@@ -88,14 +93,16 @@ MIGRATION: Final = (
         type=duration_ms,
         metavar="MS",
         help="how long one batch may block a server, such as 5ms",
-        harmless=True, overridable=True,
+        harmless=True,
+        overridable=True,
     ),
     Option(
         "--pipeline",
         type=number,
         metavar="KEYS",
         help="keys in one MIGRATE (default: adaptive)",
-        harmless=True, overridable=True,
+        harmless=True,
+        overridable=True,
     ),
     Option(
         "--use-atomic-slot-migration",
@@ -104,7 +111,8 @@ MIGRATION: Final = (
         action="store_const",
         const=True,
         help="also with Valkey, where a stalled bus can lose writes (default: only between Gossamer nodes)",
-        harmless=True, overridable=True,
+        harmless=True,
+        overridable=True,
     ),
     Option(
         "--no-atomic",
@@ -112,7 +120,8 @@ MIGRATION: Final = (
         action="store_const",
         const=False,
         help="move slots key by key",
-        harmless=True, overridable=True,
+        harmless=True,
+        overridable=True,
     ),
     flag(
         "--allow-eviction",
@@ -126,7 +135,9 @@ MIGRATION: Final = (
 )
 JOIN: Final = (
     Option("--dns", required=True, metavar="NAME[:PORT]", help="the name that resolves to all nodes"),
-    Option("--resolver", default="", metavar="IP", help="the DNS server to ask", harmless=True, overridable=True),
+    Option(
+        "--resolver", default="", metavar="IP", help="the DNS server to ask", harmless=True, overridable=True
+    ),
     SHARDS,
     REPLICAS,
     flag("--once", help="exit when the cluster is complete", harmless=True),
@@ -142,7 +153,8 @@ JOIN: Final = (
         default=300.0,
         type=duration_s,
         metavar="DURATION",
-        help="how long a missing node may take to return (default: 5m)", overridable=True,
+        help="how long a missing node may take to return (default: 5m)",
+        overridable=True,
     ),
     Option(
         "--interval",
@@ -151,7 +163,8 @@ JOIN: Final = (
         type=duration_s,
         metavar="DURATION",
         help="time between checks (default: 2s)",
-        harmless=True, overridable=True,
+        harmless=True,
+        overridable=True,
     ),
 )
 ADD_NODE: Final = (
@@ -175,7 +188,8 @@ FORGET: Final = (
         type=duration_s,
         metavar="DURATION",
         help="how long to check that they do not reappear",
-        harmless=True, overridable=True,
+        harmless=True,
+        overridable=True,
     ),
 )
 RESHARD: Final = (
@@ -200,7 +214,12 @@ REBALANCE: Final = (
         harmless=True,
     ),
     Option(
-        "--threshold", type=float, metavar="PERCENT", help="tolerated imbalance (default: 2)", harmless=True, overridable=True
+        "--threshold",
+        type=float,
+        metavar="PERCENT",
+        help="tolerated imbalance (default: 2)",
+        harmless=True,
+        overridable=True,
     ),
     Option("--by", choices=("slots", "keys", "bytes", "cpu"), help="what to balance (default: slots)"),
 )
@@ -232,7 +251,9 @@ CALL: Final = (
 IMPORT: Final = (
     Option("--from", dest="source", metavar="HOST:PORT", help="the source server"),
     Option("--from-user", default="", metavar="NAME", help="its ACL user", harmless=True, overridable=True),
-    Option("--from-pass", default="", metavar="PASSWORD", help="its password", harmless=True, overridable=True),
+    Option(
+        "--from-pass", default="", metavar="PASSWORD", help="its password", harmless=True, overridable=True
+    ),
     flag("--from-askpass", help="prompt for its password", harmless=True),
     flag("--copy", help="keep the keys on the source"),
 )
@@ -250,7 +271,8 @@ UP: Final = (
         default="",
         metavar="PROGRAM",
         help="run this instead, such as valkey-server",
-        harmless=True, overridable=True,
+        harmless=True,
+        overridable=True,
     ),
 )
 WITHOUT_EFFECT: Final = (

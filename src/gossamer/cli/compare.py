@@ -46,7 +46,8 @@ SUBCOMMANDS: Final = (
                 type=number,
                 default=4,
                 metavar="N",
-                help="how often keys that differ are read again from live sides (default: 4)", overridable=True,
+                help="how often keys that differ are read again from live sides (default: 4)",
+                overridable=True,
             ),
             flag("--json", help="print JSON"),
             flag(

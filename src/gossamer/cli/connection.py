@@ -23,7 +23,9 @@ FIND_SENTINELS: Final = "acl|users acl|dryrun pubsub|numsub subscribe &__sentine
 
 
 def text_option(flags: str, metavar: str, help: str, dest: str = "", not_with: str = "") -> Option:
-    return Option(*flags.split(), metavar=metavar, help=help, dest=dest, default="", not_with=not_with, overridable=True)
+    return Option(
+        *flags.split(), metavar=metavar, help=help, dest=dest, default="", not_with=not_with, overridable=True
+    )
 
 
 TLS_OPTIONS: Final = (
@@ -47,7 +49,10 @@ CONNECTION_OPTIONS: Final = (
     text_option("--sentinel-user", "NAME", "ACL user of the Sentinels, if it differs"),
     text_option("--sentinel-pass", "PASSWORD", "their password; $GOSSAMER_SENTINEL_AUTH is safer"),
     Option(
-        "--allowed-peers", metavar="LIST", default="", combine="{} {}".format,
+        "--allowed-peers",
+        metavar="LIST",
+        default="",
+        combine="{} {}".format,
         help="contact only these discovered addresses; also $GOSSAMER_ALLOWED_PEERS",
     ),
     text_option("--via", "ssh://HOST", "connect through an SSH jump host; also $GOSSAMER_VIA"),

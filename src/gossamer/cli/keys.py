@@ -25,8 +25,12 @@ def keys(action: str, arguments: Arguments) -> int:
         )
     if not pattern:
         raise UsageError("the pattern is empty; '*' matches all keys")
-    if not locations and re.match(r"(localhost|[0-9.]{7,}):[0-9]+$|(redis|valkey|sentinel)s?://|@[\w-]+$", pattern):
-        arguments.warn(f"the only argument is the pattern, although it looks like a target; using {DEFAULT_TARGET}")
+    if not locations and re.match(
+        r"(localhost|[0-9.]{7,}):[0-9]+$|(redis|valkey|sentinel)s?://|@[\w-]+$", pattern
+    ):
+        arguments.warn(
+            f"the only argument is the pattern, although it looks like a target; using {DEFAULT_TARGET}"
+        )
     target = target_of(
         arguments, locations[0] if locations else DEFAULT_TARGET, writes=action != "count", uses_database=True
     )

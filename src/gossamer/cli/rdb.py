@@ -242,7 +242,8 @@ REPORT_OPTIONS: Final = (
         "--sizes-of",
         choices=("auto", "redis", "valkey"),
         default="auto",
-        help="whose memory use to estimate (default: the server that wrote the file)", overridable=True,
+        help="whose memory use to estimate (default: the server that wrote the file)",
+        overridable=True,
     ),
     Option(
         "-c",

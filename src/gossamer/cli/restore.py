@@ -19,10 +19,10 @@ from gossamer.cli.connection import FIND_SENTINELS, access_of, target_of
 from gossamer.cli.options import PROGRESS, Arguments, Option, UsageError, flag
 from gossamer.cli.runner import event_on
 from gossamer.cli.subcommand import Subcommand, Writes
-from gossamer.cli.values import moment_ms, number
+from gossamer.cli.values import moment_ms, not_empty, number
 
 if TYPE_CHECKING:
-    from gossamer.ops.backup.restore import BackupRestoreOptions
+    from gossamer.ops.backup.restore_source import BackupRestoreOptions
     from gossamer.ops.common.targets import Target
     from gossamer.ops.data.locations import Location
 
@@ -56,7 +56,7 @@ def database_of(arguments: Arguments, location: Location, chosen: int, option: s
 
 def options_of(arguments: Arguments, source: Location, target: Location) -> BackupRestoreOptions:
     """Build the restore options from DATA_SET_OPTIONS, --ttl and the database numbers in the two addresses."""
-    from gossamer.ops.backup.restore import BackupRestoreOptions
+    from gossamer.ops.backup.restore_source import BackupRestoreOptions
 
     return BackupRestoreOptions(
         key=key_of(arguments),
@@ -79,7 +79,7 @@ def restore(arguments: Arguments) -> int:
     origin, destination = locate(arguments.backup), locate_destination(arguments.target)
     options = options_of(arguments, origin, destination)
     options.replaces, options.allows_loss = arguments.replace or arguments.exact, arguments.allow_loss
-    options.is_exact = arguments.exact
+    options.is_exact, options.removed_directory = arguments.exact, arguments.save_removed
     options.if_empty, options.if_backup_exists = arguments.if_empty, arguments.if_backup_exists
     options.dry_run, options.scans = arguments.dry_run, arguments.scan
     if options.scans and origin.kind is not Kind.SERVER:
@@ -138,6 +138,15 @@ OPTIONS: Final = (
         help="make the target equal to the source: overwrite existing keys, and delete all others",
         not_with="--follow --if-empty",
         needs="function|delete",
+    ),
+    Option(
+        "--save-removed",
+        type=not_empty,
+        default="",
+        metavar="DIRECTORY|none",
+        not_with="--follow",
+        help="where keys are saved before most of a database or shard is deleted "
+        "(default: ~/.local/state/gossamer/removed)",
     ),
     flag("--allow-loss", help="succeed even if the target evicts keys or cannot hold everything"),
     flag("--scan", help="read a live source by SCAN and DUMP; not a point-in-time snapshot"),

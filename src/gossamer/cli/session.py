@@ -29,7 +29,8 @@ WAIT: Final = Option(
     type=duration_s,
     metavar="DURATION",
     help="time limit of each step (default: 60s)",
-    harmless=True, overridable=True,
+    harmless=True,
+    overridable=True,
 )
 
 

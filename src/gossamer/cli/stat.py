@@ -143,7 +143,13 @@ OPTIONS: Final = (
     flag("--only", help="only the named servers, without discovery", not_with="--replay", harmless=True),
     flag("--lines", help="print lines instead of the full-screen view", not_with="--daemon", harmless=True),
     flag("-v", "--verbose", help="more columns", not_with="--daemon", harmless=True),
-    Option("--style", choices=("unicode", "ascii"), default="unicode", help="characters for the lines", overridable=True),
+    Option(
+        "--style",
+        choices=("unicode", "ascii"),
+        default="unicode",
+        help="characters for the lines",
+        overridable=True,
+    ),
     flag("--no-color", help="no colors; also $NO_COLOR"),
     Option(
         "--csv",
@@ -162,7 +168,8 @@ OPTIONS: Final = (
         help=f"look for big and hot keys; --keys=N samples N a second (default: {DEFAULT_KEYS})",
         not_with="--replay",
         harmless=True,
-        needs="scan type select readonly memory|usage object|freq", overridable=True,
+        needs="scan type select readonly memory|usage object|freq",
+        overridable=True,
     ),
     Option(
         "--backups",
@@ -186,7 +193,8 @@ OPTIONS: Final = (
         default="",
         help="start of the replay: 03:12, 03:12:30 or 2026-12-17T03:12",
         only_with="--replay",
-        harmless=True, overridable=True,
+        harmless=True,
+        overridable=True,
     ),
     Option(
         "--speed",
@@ -194,7 +202,8 @@ OPTIONS: Final = (
         metavar="N",
         help="replay speed; 1 is real time",
         only_with="--replay",
-        harmless=True, overridable=True,
+        harmless=True,
+        overridable=True,
     ),
     Option(
         "--server",
@@ -202,7 +211,8 @@ OPTIONS: Final = (
         metavar="PORT",
         nargs="?",
         help=f"serve a web page and /metrics; --server=PORT sets the port (default: {DEFAULT_PORT})",
-        needs="slowlog|len slowlog|get client|list", overridable=True,
+        needs="slowlog|len slowlog|get client|list",
+        overridable=True,
     ),
     Option(
         "--bind",
@@ -210,7 +220,8 @@ OPTIONS: Final = (
         default="127.0.0.1",
         help="listen address (default: 127.0.0.1)",
         only_with="--server",
-        harmless=True, overridable=True,
+        harmless=True,
+        overridable=True,
     ),
     flag(
         "--no-password",

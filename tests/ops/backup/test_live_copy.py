@@ -350,3 +350,24 @@ def test_writes_keep_their_database_after_an_atomic_import_of_valkey():
             do(cluster.nodes[1], "SET a 2")
             converges(cluster.nodes, [target])
             running.switch_over()
+
+
+@pytest.mark.parametrize("is_old_marker", [False, True])
+def test_a_restart_removes_the_definitions_that_the_source_has_dropped(is_old_marker: bool) -> None:
+    with ServerProcess("gossamer", AT_ONCE) as source, ServerProcess("gossamer", AT_ONCE) as target:
+        do(target, "FT.CREATE own SCHEMA t TEXT", library("own"))
+        do(source, "HSET h t word", "FT.CREATE kept SCHEMA t TEXT", "FT.CREATE old SCHEMA t TAG", library())
+        do(source, "FT.ALIASADD alias kept", "FT.DICTADD words a b")
+        with copying(source.port, target.port):
+            marker = do(target, ["GET", MARKER])
+        do(target, ["SET", MARKER, b"\n".join(marker.split(b"\n")[:3]) if is_old_marker else marker])
+        do(source, "FT.DROPINDEX old", "FT.ALIASDEL alias", "FT.DICTDEL words b", "FUNCTION FLUSH")
+        with copying(source.port, target.port, replaces=True) as running:
+            running.switch_over()
+        assert do(target, "FCALL own 0") == 1
+        if is_old_marker:
+            assert "target's own: old, own" in "".join(running.lines) and len(do(target, "FT._LIST")) == 3
+        else:
+            assert sorted(do(target, "FT._LIST")) == [b"kept", b"own"]
+            assert do(target, "FT.ALIASADD alias own", "FT.DICTDUMP words") == [b"a"]
+            assert len(do(target, "FUNCTION LIST")) == 1

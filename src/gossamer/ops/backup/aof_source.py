@@ -54,7 +54,10 @@ def copy_aof(aof: str, directory: str) -> str:
 
 def writer_of(base: str) -> str:
     """The product and version that wrote the first file of an AOF, if it says so."""
-    with open(base, "rb") as file, suppress(CorruptError):  # it may consist of commands; loading reports damage
+    with (
+        open(base, "rb") as file,
+        suppress(CorruptError),
+    ):  # it may consist of commands; loading reports damage
         reader = EntryReader(file.read, False, Discarding())
         reader.batch(1)
         aux = dict(reader.aux())

@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 from typing import Final
 
-from gossamer.ops.backup.restore import BackupRestoreOptions
+from gossamer.ops.backup.restore_source import BackupRestoreOptions
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Target

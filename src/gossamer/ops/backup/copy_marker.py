@@ -1,7 +1,8 @@
 """The marker: a key in the target that says that a live copy (live_copy.py) is writing there.
 
-Its value changes twice a second, so a running copy can be told from an interrupted one. The value has three lines:
-the source, a time, and the replication IDs and offsets that were copied (`source_guard.py`).
+Its value changes twice a second, so a running copy can be told from an interrupted one. The value has four lines:
+the source, a time, the replication IDs and offsets that were copied (`source_guard.py`), and the names of the target's
+own libraries and indexes (`copy_leftovers.py`). Earlier releases wrote fewer lines.
 """
 
 from __future__ import annotations
@@ -30,12 +31,13 @@ class CopyMarker:
         self.db_index = db_index
         self.text = f"copy of {source}".encode()
         self.found_record = b""  # the replication histories in an interrupted copy's marker
+        self.own_names = b""
 
     def call(self, command: str, *words: bytes) -> object:
         return self.router.call(self.db_index, MARKER, command, MARKER, *words)
 
     def value(self) -> bytes:
-        return b"%b\n%d\n%b" % (self.text, time.time_ns(), self.record())
+        return b"%b\n%d\n%b\n%b" % (self.text, time.time_ns(), self.record(), self.own_names)
 
     def finds_interrupted_copy(self) -> bool:
         """Whether a copy of the same source was interrupted. Raises DataError if the marker is another job's."""
@@ -50,7 +52,7 @@ class CopyMarker:
             raise DataError(
                 f"{self.router.target}: a restore, or a copy of another source, is unfinished there"
             )
-        self.found_record = b"".join(found.split(b"\n", 2)[2:])
+        self.found_record, _, self.own_names = b"".join(found.split(b"\n", 2)[2:]).partition(b"\n")
         return True
 
     @contextmanager

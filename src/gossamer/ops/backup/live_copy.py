@@ -16,6 +16,7 @@ from typing import Final
 
 from gossamer.ops.backup.applier import Applier
 from gossamer.ops.backup.copy_job import CopyJob
+from gossamer.ops.backup.copy_leftovers import adopt_leftovers, own_names_record
 from gossamer.ops.backup.copy_marker import CopyMarker
 from gossamer.ops.backup.copy_shards import DISCOVERY_PERIOD_S, ITERATION_S, SourceShards
 from gossamer.ops.backup.mirror import Mirror
@@ -60,6 +61,10 @@ class LiveCopy(CopyJob):
             self.applier.needs_repair = is_restart
             shards = SourceShards(self, self.applier, self.guard)
             self.mirror = Mirror(shards)
+            if is_restart:
+                adopt_leftovers(self.mirror, marker.own_names)
+            else:
+                marker.own_names = own_names_record(self)
             with marker.held(is_restart, shards.record), closing(shards):
                 conclusion = self.follow(switch)
             self.print_line(conclusion)

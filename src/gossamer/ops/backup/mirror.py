@@ -108,12 +108,14 @@ class Mirror:
         nodes = self.reading.on_primaries(libraries_of).values()
         libraries = {library_name(code): code for codes in nodes for code in codes}
         self.shards.confirm_source()
-        tally = KeyTally()
-        carry_libraries(self.writing, libraries, self.scope, True, tally)
-        self.job.report(tally)
         deleted, self.libraries = self.libraries - set(libraries), set(libraries)
         if deleted and self.scope.is_whole():
             prune_libraries(self.writing, lambda name: name in deleted)
+        tally = (
+            KeyTally()
+        )  # loading comes second, because a renamed library has the functions of a deleted one
+        carry_libraries(self.writing, libraries, self.scope, True, tally)
+        self.job.report(tally)
 
     def missing_indexes(self) -> list[str]:
         """A line for each copied search index that the target has lost, for example in a failover."""

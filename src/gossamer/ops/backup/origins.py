@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
+from gossamer.ops.backup.aof_source import aof_source
 from gossamer.ops.backup.archive import (
     NO_END_MS,
     Window,
@@ -25,7 +26,7 @@ from gossamer.ops.backup.archive import (
     with_counts,
 )
 from gossamer.ops.backup.drops import FEW_KEYS, is_almost_empty, restorable_census
-from gossamer.ops.backup.records import MANIFEST, Manifest, backups_at, open_shard, read_catalog
+from gossamer.ops.backup.records import MANIFEST, Manifest, backups_at, is_name, open_shard, read_catalog
 from gossamer.ops.backup.replay import ReplayedSnapshot
 from gossamer.ops.backup.restarts import changes_across
 from gossamer.ops.backup.states import State, end_of, newest_snapshot, restarts_before, states_of
@@ -35,13 +36,10 @@ from gossamer.ops.common.targets import Access, parse_target, without_passwords
 from gossamer.ops.data.dataset import DataError, Part, PrintLine, Scope, loss_lines, now_ms
 from gossamer.ops.data.extras import UNREAD_AOF
 from gossamer.ops.data.live_source import LiveSource
-from gossamer.ops.data.sources import NoSnapshotFound, sources_at
 from gossamer.ops.data.locations import Kind, Location, locate
-from gossamer.ops.backup.aof_source import aof_source
-from gossamer.ops.backup.records import is_name
+from gossamer.ops.data.sources import NoSnapshotFound, sources_at
 from gossamer.ops.stores.object_store import is_object_url
 from gossamer.ops.stores.stores import Absent, Store, open_location
-from gossamer.system.files import path_of_url
 
 NEWEST_SNAPSHOT: Final = -1
 LATEST: Final = NO_END_MS
@@ -84,7 +82,9 @@ def has_backups(location: Location) -> bool:
     return (
         location.kind is not Kind.FOLDER
         and os.path.isdir(path)
-        and any(os.path.isfile(os.path.join(path, name, MANIFEST)) for name in filter(is_name, os.listdir(path)))
+        and any(
+            os.path.isfile(os.path.join(path, name, MANIFEST)) for name in filter(is_name, os.listdir(path))
+        )
     )
 
 

@@ -1,6 +1,6 @@
 """`gossamer restore`: restores a backup, a file or a live server into a server, a cluster or a file.
 
-Owns the expiry times of restored keys, which targets are refused, and how an interrupted restore resumes: until
+Owns which targets are refused, and how an interrupted restore resumes: until
 everything is written and checked, the key MARKER in the target records which restore is running.
 
 Invariant: a key is deleted only if --exact asks for that, or if this process wrote it.
@@ -12,15 +12,22 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable, Generator, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, replace
-from functools import cache, partial
-from itertools import chain, islice
+from functools import partial
+from itertools import chain
 from typing import Any, Final
 
-from gossamer.datatypes.back_lengths import LONG
-from gossamer.ops.backup.origins import Choice, CollapsedBackup, NoBackup, parts_of
+from gossamer.ops.backup.origins import CollapsedBackup, NoBackup, parts_of
+from gossamer.ops.backup.restore_file import FileRestore
+from gossamer.ops.backup.restore_source import (
+    BackupRestoreOptions,
+    is_half_restored,
+    is_incomplete,
+    marked,
+    timed_batches,
+)
 from gossamer.ops.common.client import Refused, Reply, Unreachable, Word
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, Target, without_passwords
@@ -41,126 +48,23 @@ from gossamer.ops.data.destination import (
     carry_libraries,
     check_databases,
 )
-from gossamer.ops.data.digest import WITH_FIELD_EXPIRY
-from gossamer.ops.data.expiry import by_clock, translated, unexpired
+from gossamer.ops.data.expiry import by_clock
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.indexes import carry_indexes, warn_of_shards
 from gossamer.ops.data.live_source import identifiers_in, is_forbidden
 from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.reader import DataReader
+from gossamer.ops.data.removal import KeyCounts, RemovalPlan, note_deleted
+from gossamer.ops.data.removed_keys import save_removed, write_live_keys
 from gossamer.ops.data.router import SystemRouter
-from gossamer.ops.data.server_clock import ServerClock, warn_of_clocks
-from gossamer.ops.data.snapshot_file import SnapshotFile
+from gossamer.ops.data.server_clock import warn_of_clocks
+from gossamer.ops.data.server_info import counts_by_database
 from gossamer.ops.data.surplus import Keys, beyond, delete_keys, held_keys, prune_definitions, prune_libraries
-from gossamer.ops.data.writer import TrialWriter, decoding, encoded_for
-from gossamer.rdb.ambiguous import form_of_file
+from gossamer.ops.data.writer import TrialWriter
 from gossamer.rdb.conversion import Losses
-from gossamer.rdb.entries import Entry
-from gossamer.rdb.entry_batches import of_types
-from gossamer.rdb.entry_times import persist, with_fields_expiring
-from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
 
 PASSES: Final = 3
 SHARDS_AT_ONCE: Final = 4  # this process cannot keep more servers busy
-UNFINISHED: Final = "a restore or copy into the source had not finished, so keys may be missing"
-FIELDS_EXPIRED: Final = (
-    "hashes with fields that have expired since they were saved (--ttl drop-all keeps them)"
-)
-
-
-@dataclass
-class BackupRestoreOptions(Choice):
-    keys: tuple[bytes, ...] = ()  # patterns as for KEYS; none: all keys
-    into_db: int = -1
-    ttl: str = "shift"  # or "keep", "drop" or "drop-all"
-    replaces: bool = False
-    is_exact: bool = False  # delete what the source does not have; needs `replaces`
-    if_empty: bool = False
-    if_backup_exists: bool = False
-    dry_run: bool = False
-    merges: bool = True  # whether several databases may go into `into_db`
-
-    def is_unattended(self) -> bool:
-        return self.if_empty or self.if_backup_exists or self.is_exact
-
-    def is_selective(self) -> bool:
-        return bool(self.keys) or self.db >= 0
-
-    def needs_one_database(self) -> bool:
-        return not self.merges and self.db < 0 <= self.into_db
-
-    def scope(self) -> Scope:
-        return Scope(self.keys, self.db, self.into_db)
-
-
-Clocks = Callable[
-    [list[Entry]], Iterable[tuple[ServerClock, list[Entry]]]
-]  # groups entries by their target's clock
-
-
-def timed_batches(reader: DataReader, ttl: str, clocks: Clocks) -> Generator[list[Entry]]:
-    """The batches with their expiry times in the target, without the keys that have expired."""
-    resumed: dict[int, ServerClock] = {}  # a snapshot's time runs again from when its first keys are read
-    tally = reader.tally
-    with closing(reader.batches()) as batches:
-        for batch in batches:
-            if ttl in ("drop", "drop-all"):
-                persist(batch)
-            for entry in of_types(batch, list(WITH_FIELD_EXPIRY)) if ttl == "drop-all" else ():
-                plain = encoded_for(entry, VERSION_OLDEST_WRITTEN).entry
-                assert plain is not None
-                entry.value_type, entry.value = plain.value_type, plain.value
-            live, taken_ms = reader.parts[reader.index].clock, reader.taken_ms[reader.index]
-            source = live or resumed.setdefault(reader.index, ServerClock.starting_at(taken_ms))
-            for target, group in clocks(batch):
-                if live:
-                    group = translated(group, source, target, tally, ttl == "shift")
-                else:
-                    with decoding():
-                        for entry in (
-                            with_fields_expiring(group, taken_ms, target.now_ms()) if ttl != "keep" else ()
-                        ):
-                            tally.notes.add(FIELDS_EXPIRED, label(entry.db_index, entry.key))
-                    shift_ms = target.offset_ms - source.offset_ms if ttl == "shift" and taken_ms else 0
-                    group = unexpired(group, shift_ms, target.now_ms(), tally)
-                if group:
-                    yield group
-    if reader.marker:
-        tally.notes.add(f"key shows that {UNFINISHED}", MARKER)
-
-
-def file_clock(reader: DataReader, ttl: str) -> ServerClock:
-    """The time of a file that is written. This host's clock may postpone expiry times, but never expires a key."""
-    if live := [part.clock for part in reader.parts if part.clock]:
-        return min(live)
-    taken = ServerClock.starting_at(reader.taken_ms[0])
-    return max(taken, ServerClock.of_host()) if ttl == "shift" and reader.taken_ms[0] else taken
-
-
-def restore_to_file(
-    parts: Sequence[Part], path: str, options: BackupRestoreOptions, progress: Progress
-) -> KeyTally:
-    """Write all parts into one RDB file, in the version of the first part that has keys."""
-    tally = KeyTally()
-    reader = DataReader(parts, options.scope(), tally, progress)
-    clock = cache(partial(file_clock, reader, options.ttl))  # known once the first header is read
-    with closing(timed_batches(reader, options.ttl, lambda batch: [(clock(), batch)])) as batches:
-        entries = chain.from_iterable(batches)
-        first = list(islice(entries, 1))
-        version = max(reader.version, VERSION_OLDEST_WRITTEN)
-        form = form_of_file(reader.version, reader.aux) or LONG
-        with SnapshotFile(path, version, options.replaces, "--replace", form) as file:
-            file.at_ms = reader.taken_ms[0]
-            if reader.taken_ms[0]:
-                file.writer.aux(b"ctime", b"%d" % (clock().now_ms() // 1000))
-            file.add_extras(reader.extras)
-            for entry in chain(first, entries):
-                file.add(entry, tally)
-            file.add_extras(reader.extras)
-            file.report(reader.extras, tally.losses)
-            tally.check_balance()
-            file.finish()
-    return tally
 
 
 @dataclass(eq=False)
@@ -183,6 +87,8 @@ class ServerRestore:
         self.version = source_version(self.parts)  # as the first run found it
         self.may_have_leftovers = False  # an earlier run may have written keys that the source no longer has
         self.earlier: list[KeyLog] = []  # the keys that the earlier passes of this run have written
+        self.before: KeyCounts = {}
+        self.markers: set[bytes] = set()  # the values that this run has set
         self.marks = not self.options.dry_run
         self.marker_db = max(self.scope.in_target().db, 0)
         self.plan: dict[str, object] = {
@@ -203,10 +109,11 @@ class ServerRestore:
 
     def mark(self, done: int) -> None:
         if self.marks:
-            self.on_marker(
-                "SET",
-                json.dumps({**self.plan, "done": done, "was_empty": self.was_empty, "version": self.version}),
-            )
+            before = [[*name, count] for name, count in self.before.items()]
+            state = {"done": done, "was_empty": self.was_empty, "version": self.version, "before": before}
+            value = json.dumps(self.plan | state).encode()
+            self.markers.add(value)
+            self.on_marker("SET", value)
 
     def unmark(self) -> None:
         if self.marks:
@@ -225,6 +132,7 @@ class ServerRestore:
                 )
         count = info_snapshot.key_count(options.into_db)
         marker = self.on_marker("GET")
+        self.before = key_counts(info_snapshot, marker)
         is_unfinished = False  # the target's keys are from a partial restore, so --if-empty ignores them
         if isinstance(marker, bytes):
             marker_state = marked(marker)
@@ -328,6 +236,7 @@ class ServerRestore:
         options, tally = self.options, destination.tally
         width = min(len(self.router.addresses), SHARDS_AT_ONCE)
         reader = DataReader(self.parts, self.scope, tally, self.progress, width)
+        reader.own_markers = self.markers
         if options.dry_run:
             destination.writer = TrialWriter(self.router, tally, self.replaces, destination.expect)
         try:
@@ -357,62 +266,55 @@ class ServerRestore:
     def handle_surplus(self, destination: Destination, reader: DataReader) -> None:
         """After the whole source was written, deal with what only the target has."""
         options, tally = self.options, destination.tally
-        surplus = beyond(destination.stored, held_keys(self.router, self.scope.in_target()))
-        if any(part.missing for part in self.parts) or (tally.losses.counts and not options.allows_loss):
+        held = held_keys(self.router, self.scope.in_target())
+        if is_incomplete(reader, options):
             if options.is_exact:
                 self.print_line("warning: --exact deletes nothing, because the restore is incomplete")
         elif options.is_exact:
-            into_source = marked(reader.marker)
-            if into_source.get("was_empty") and not into_source.get("scope") and not options.allows_shrink:
-                raise DataError(
-                    f"{UNFINISHED}. Those of {self.target} are kept; --exact --allow-shrink deletes them"
-                )
-            self.delete(surplus, tally)
-            self.prune_extras(reader.extras, tally)
+            plan = self.remove(destination, reader, held)
+            self.prune_extras(plan, reader.extras, tally)
         else:
             if self.earlier:
-                self.delete(
-                    beyond(destination.stored, (r[:2] for log in self.earlier for r in log.records())), tally
+                self.remove(
+                    destination, reader, chain.from_iterable(log.by_database() for log in self.earlier)
                 )
             if self.may_have_leftovers:
-                self.report_leftovers(surplus, tally)
+                self.report_leftovers(beyond(destination.stored, held), tally)
 
-    def delete(self, surplus: Iterable[Keys], tally: KeyTally) -> None:
-        is_empty = not tally.read and not any(
-            part.databases for part in self.parts
-        )  # SCAN reads only the scope
-        for db_index, keys in surplus:
-            if is_empty and not self.options.allows_shrink:
-                raise DataError(
-                    f"the source has no keys, so those of {self.target} are kept; "
-                    "--exact --allow-shrink deletes them"
-                )
-            if not self.options.dry_run:
-                delete_keys(self.router, ((db_index, key) for key in keys))
-            for key in keys:
-                tally.notes.add(self.deleted("keys"), label(db_index, key))
+    def by_shard(self, keys: list[bytes]) -> dict[str, list[bytes]]:
+        return {str(address): group for address, group in self.router.by_owner(keys).items()}
 
-    def deleted(self, what: str) -> str:
-        return (
-            f"{what} that the source does not have {'would be' if self.options.dry_run else 'were'} deleted"
-        )
+    def remove(self, destination: Destination, reader: DataReader, candidates: Iterable[Keys]) -> RemovalPlan:
+        """Delete the candidates that the source covers and lacks."""
+        options = self.options
+        with closing(RemovalPlan(reader, self.router.is_cluster())) as plan:
+            before = self.before if options.is_exact else key_counts(destination.before, None)
+            plan.find(destination.stored, candidates, before, self.by_shard)
+            if not options.allows_shrink:
+                plan.check_source(str(self.target), options.is_exact and is_half_restored(reader))
+            if plan.is_most:
+                write = partial(write_live_keys, self.router, plan.log)
+                save_removed(options.removed_directory, plan.reason_to_save(), write, self.print_line)
+            for db_index, keys in plan.log.by_database():
+                if not options.dry_run:
+                    delete_keys(self.router, ((db_index, key) for key in keys))
+                note_deleted(reader.tally, "keys", (label(db_index, key) for key in keys), options.dry_run)
+        return plan
 
-    def prune_extras(self, extras: Extras, tally: KeyTally) -> None:
-        scope, is_dry_run = self.scope, self.options.dry_run
-        if scope.patterns or not scope.covers_db(0) or scope.target_db(0) != 0:
+    def prune_extras(self, plan: RemovalPlan, extras: Extras, tally: KeyTally) -> None:
+        is_dry_run = self.options.dry_run
+        if not plan.covers_definitions:
             return
         if extras.omitted or extras.opaque():
             self.print_line(
                 "warning: --exact keeps the libraries and indexes, because not all of the source's are known"
             )
             return
-        if scope.is_whole():
-            for name in sorted(prune_libraries(self.router, lambda n: n not in extras.libraries, is_dry_run)):
-                tally.notes.add(self.deleted("function libraries"), name)
-        for name in sorted(
-            prune_definitions(self.router, extras, is_dry_run, self.progress, self.print_line)
-        ):
-            tally.notes.add(self.deleted("indexes or dictionaries"), name)
+        if plan.covers_libraries:
+            names = prune_libraries(self.router, lambda name: name not in extras.libraries, is_dry_run)
+            note_deleted(tally, "function libraries", sorted(names), is_dry_run)
+        names = prune_definitions(self.router, extras, is_dry_run, self.progress, self.print_line)
+        note_deleted(tally, "indexes or dictionaries", sorted(names), is_dry_run)
 
     def report_leftovers(self, surplus: Iterable[Keys], tally: KeyTally) -> None:
         """Let the user decide about these keys: the interrupted run or a client may have written them."""
@@ -453,13 +355,20 @@ def source_version(parts: Sequence[Part]) -> list[list[int]] | None:
     return [[part.size_bytes, os.stat(part.name).st_ctime_ns] for part in files]
 
 
-def marked(marker: bytes) -> dict[str, Any]:
-    """What an earlier run recorded in the marker; empty if the value is not from a restore."""
-    with suppress(ValueError):
-        marker_state = json.loads(marker)
-        if isinstance(marker_state, dict) and isinstance(marker_state.get("done"), int):
-            return marker_state
-    return {}
+def key_counts(info_snapshot: InfoSnapshot, marker: Reply) -> KeyCounts:
+    """How many keys each database of each shard had before this restore and any interrupted one."""
+    counts = {
+        (str(address), db_index): count
+        for address, fields in info_snapshot.nodes.items()
+        for db_index, count in counts_by_database(fields).items()
+    }
+    if isinstance(marker, bytes):
+        with suppress(KeyError, TypeError, ValueError):  # it is from an earlier release, or from a live copy
+            return {
+                (name, db): min(count, counts.get((name, db), 0))
+                for name, db, count in marked(marker)["before"]
+            }
+    return counts
 
 
 def holds_data(destination: Target | str, options: BackupRestoreOptions) -> bool:
@@ -500,7 +409,7 @@ def restore(
         if options.if_empty and os.path.isfile(destination):
             print_line(f"{destination} exists: nothing to do")
             return None
-        return restore_to_file(parts, destination, options, progress)
+        return FileRestore(parts, destination, options, progress, print_line).run()
     with SystemRouter(destination) as router:
         if not options.dry_run:
             router.settle()

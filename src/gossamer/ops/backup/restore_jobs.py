@@ -13,7 +13,8 @@ from gossamer.base.quoting import quote
 from gossamer.ops.backup.drops import restorable_census
 from gossamer.ops.backup.origins import NEWEST_SNAPSHOT, Choice, may_be_store, parts_of
 from gossamer.ops.backup.records import Manifest, backups_at
-from gossamer.ops.backup.restore import BackupRestoreOptions, restore
+from gossamer.ops.backup.restore import restore
+from gossamer.ops.backup.restore_source import BackupRestoreOptions
 from gossamer.ops.backup.states import newest_snapshot, states_of
 from gossamer.ops.backup.verify import verify
 from gossamer.ops.common.console import print_error, print_line
@@ -22,9 +23,9 @@ from gossamer.ops.common.targets import Access, Target, parse_target
 from gossamer.ops.data.compare import SHORT_NAMES, Comparison
 from gossamer.ops.data.dataset import DataError, Name, PrintLine, Scope, key_text, loss_lines
 from gossamer.ops.data.destination import InfoSnapshot
+from gossamer.ops.data.locations import Kind, locate
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS, warn_of_clocks
 from gossamer.ops.data.sides import Side, common_shard, live_side
-from gossamer.ops.data.locations import Kind, locate
 from gossamer.ops.stores.stores import Store, StoreError
 from gossamer.rdb.conversion import Losses
 
@@ -102,9 +103,7 @@ def run_compare(
 
         def side(word: str, keys: Scope, choice: Choice) -> Side:
             if word in servers:
-                return resources.enter_context(
-                    live_side(servers[word], keys, print_error, shard=shard)
-                )
+                return resources.enter_context(live_side(servers[word], keys, print_error, shard=shard))
             return Side(parts_of(word, access, choice if word in stores else Choice(), print_error))
 
         source = side(words[0], scope, options)

@@ -14,7 +14,7 @@ from contextlib import closing, contextmanager
 from functools import partial
 from typing import Final
 
-from gossamer.ops.backup.restore import timed_batches
+from gossamer.ops.backup.restore_source import timed_batches
 from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.key_index import KeyIndex, KeyRow
 from gossamer.ops.browse.key_scan import PAGE_ROWS, key_document

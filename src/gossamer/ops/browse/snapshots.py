@@ -6,29 +6,24 @@ memory is limited to a share of what the machine has available.
 
 from __future__ import annotations
 
-import math
-import os
 import re
-import shutil
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from itertools import chain, islice
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Final
 
 from gossamer.base.info import key_count
 from gossamer.ops.backup.aof_source import load_aof
-from gossamer.ops.data.aof_files import only_aof_at
 from gossamer.ops.backup.jobs import FAILURES
 from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
 from gossamer.ops.browse.problems import page_lines
 from gossamer.ops.browse.source import DataSource
-from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.client import Connection
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, LocationError, Target
-from gossamer.ops.common.waiting import attempts
+from gossamer.ops.data.aof_files import only_aof_at
 from gossamer.ops.data.dataset import DataError, KeyTally, Part, Scope, now_ms
 from gossamer.ops.data.destination import load_libraries
 from gossamer.ops.data.indexes import carry_indexes

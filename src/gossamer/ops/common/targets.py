@@ -205,7 +205,9 @@ def target_of_text(text: str, given: Access) -> Target:
     if "://" in text:
         return target_of_url(text, given)
     is_relative_path = "@" not in text and re.split(r"[/\\]", text)[0] in (".", "..")
-    if (is_relative_path or "/" in text or os.sep in text) and os.path.isdir(os.path.join(text, EMBEDDED_FOLDER)):
+    if (is_relative_path or "/" in text or os.sep in text) and os.path.isdir(
+        os.path.join(text, EMBEDDED_FOLDER)
+    ):
         return Target(
             (Address("", 0, os.path.abspath(os.path.join(text, EMBEDDED_FOLDER, "socket"))),), given
         )

@@ -42,7 +42,9 @@ def aofs_at(path: str) -> list[str]:
     """The AOFs of a data directory, of an AOF directory, or of a manifest."""
     if not os.path.isdir(path):
         return [path] if is_manifest(path) else []
-    folders = [os.path.join(path, name) for name in sorted(glob.glob("*", root_dir=path)) if not is_name(name)]
+    folders = [
+        os.path.join(path, name) for name in sorted(glob.glob("*", root_dir=path)) if not is_name(name)
+    ]
     if manifests := manifests_in(path) or [each for folder in folders for each in manifests_in(folder)]:
         return manifests
     usual = os.path.join(path, AOF_DIRECTORY)
@@ -55,7 +57,9 @@ def only_aof_at(path: str) -> str:
     """Raises LocationError unless there is exactly one."""
     found = aofs_at(path)
     if len(found) != 1:
-        raise LocationError(f"{path} must have exactly one append-only file, but has: {', '.join(found) or 'none'}")
+        raise LocationError(
+            f"{path} must have exactly one append-only file, but has: {', '.join(found) or 'none'}"
+        )
     return found[0]
 
 

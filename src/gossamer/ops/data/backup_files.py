@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 
 from gossamer.ops.backup.records import MANIFEST, is_name, read_manifest
 from gossamer.ops.data.dataset import Slots
-from gossamer.ops.data.node_files import saved_nodes, slots_of_node
 from gossamer.ops.data.extras import UNREAD_ARCHIVE
+from gossamer.ops.data.node_files import saved_nodes, slots_of_node
 from gossamer.ops.stores.object_store import is_object_url
 from gossamer.ops.stores.stores import Absent, StoreError, open_location
 
@@ -59,7 +59,10 @@ def by_manifest(folder: str, files: set[str], is_whole_folder: bool) -> dict[str
     missing = [shard.file for shard in manifest.shards if is_whole_folder and shard.file not in files]
     problem = f"this backup lacks {', '.join(missing)}" if missing else ""
     slots = {shard.file: shard.slots for shard in manifest.shards if manifest.kind == "cluster"}
-    return {file: ShardFile(slots.get(file), UNREAD_ARCHIVE if manifest.needs_replay() else problem) for file in files}
+    return {
+        file: ShardFile(slots.get(file), UNREAD_ARCHIVE if manifest.needs_replay() else problem)
+        for file in files
+    }
 
 
 def by_node_list(folder: str, node_ids: dict[str, str], is_whole_folder: bool) -> dict[str, ShardFile]:

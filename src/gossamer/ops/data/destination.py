@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final
 
 from gossamer.base.info import number_in
-from gossamer.ops.common.client import Refused, text_of
+from gossamer.ops.common.client import Refused, text_of, unless_denied
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.targets import Address
@@ -107,11 +107,45 @@ def carry_libraries(
 
 def load_libraries(router: Router, libraries: Mapping[bytes, bytes], replaces: bool, losses: Losses) -> None:
     """Load function libraries into every primary, including those without slots."""
-    if libraries:
-        router.refresh()  # a shard may have joined while the keys were written
-    for code in libraries.values():
-        for reason in set(router.on_primaries(partial(load_library, code, replaces)).values()) - {""}:
-            losses.add(f"{LOST_LIBRARY} ({reason})", library_name(code))
+    if not libraries:
+        return
+    router.refresh()  # a shard may have joined while the keys were written
+    nodes = router.on_primaries(partial(load_into_node, libraries, replaces)).values()
+    for name, reason in sorted({failure for failures in nodes for failure in failures.items()}):
+        losses.add(f"{LOST_LIBRARY} ({reason})", name)
+
+
+def load_into_node(libraries: Mapping[bytes, bytes], replaces: bool, link: RouterLink) -> dict[bytes, str]:
+    """Returns the reason for each library that was not loaded.
+
+    A function that has moved between libraries blocks its new one until its old one is replaced.
+    """
+    failures = {name: why for name, code in libraries.items() if (why := load_library(code, replaces, link))}
+    blocked = {
+        name: libraries[name] for name, why in failures.items() if replaces and "already exists" in why
+    }
+    if not blocked:
+        return failures
+    others = {name: why for name, why in failures.items() if name not in blocked}
+    if len(blocked) < len(libraries):
+        return others | load_into_node(blocked, replaces, link)
+    return others if len(blocked) > 1 and exchange_libraries(blocked, link) else failures
+
+
+def exchange_libraries(libraries: Mapping[bytes, bytes], link: RouterLink) -> bool:
+    """Replace libraries that block each other, by deleting them first. If that fails, the old ones return."""
+    with unless_denied():
+        old = [code for code in libraries_of(link) if library_name(code) in libraries]
+        for code in old:
+            link.call("FUNCTION", "DELETE", library_name(code))
+        loaded = [name for name, code in libraries.items() if not load_library(code, True, link)]
+        if len(loaded) == len(libraries):
+            return True
+        for name in loaded:
+            link.call("FUNCTION", "DELETE", name)
+        for code in old:
+            link.call("FUNCTION", "LOAD", code)
+    return False
 
 
 def load_library(code: bytes, replaces: bool, link: RouterLink) -> str:

@@ -21,8 +21,12 @@ LOST_CONFLICT: Final = "libraries or module data that differ between the sources
 CHANGING: Final = "definitions were changing while the shards were read (the first shard's were used)"
 LOST_UNREAD: Final = "items that SCAN could not read from the source"
 LOST_UNREAD_DATA: Final = "files whose data continues beyond the snapshot"
-UNREAD_AOF: Final = "it is only the base of an append-only file; name its local directory, with the manifest, or its server"
-UNREAD_INCREMENTS: Final = "it lacks the later writes of its append-only file, which you get by naming its directory"
+UNREAD_AOF: Final = (
+    "it is only the base of an append-only file; name its local directory, with the manifest, or its server"
+)
+UNREAD_INCREMENTS: Final = (
+    "it lacks the later writes of its append-only file, which you get by naming its directory"
+)
 UNREAD_ARCHIVE: Final = (
     "slots moved between the snapshots of this backup; `gossamer restore` gives their keys"
 )

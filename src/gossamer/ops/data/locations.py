@@ -63,7 +63,9 @@ def locate_destination(word: str) -> Location:
     path = path_of_url(word)
     if path.endswith(".rdb") and "://" not in path and not os.path.isdir(path):
         return Location(Kind.FILES, path)
-    is_folder = os.path.isdir(path) and os.path.basename(path) != path  # a bare name is a host
+    is_folder = os.path.isdir(path) and (
+        os.path.basename(path) != path or path.startswith(".")
+    )  # a bare name is a host
     is_other_file = path.endswith(SNAPSHOT_SUFFIXES) and ":" not in path
     if (is_remote(path) or is_folder or is_other_file) and not is_embedded(path):
         raise LocationError(

@@ -21,7 +21,9 @@ def saved_nodes(document: bytes) -> dict[str, SavedNode]:
     """The nodes in the nodes.json of `cluster backup` or redis-cli, by ID. Raises ValueError."""
     try:
         nodes = {
-            str(node["name"]): SavedNode(str(node["replicate"] or ""), [(int(a), int(b)) for a, b in node["slots"]])
+            str(node["name"]): SavedNode(
+                str(node["replicate"] or ""), [(int(a), int(b)) for a, b in node["slots"]]
+            )
             for node in json.loads(document)
         }
     except (KeyError, TypeError):
@@ -40,6 +42,9 @@ def slots_of_node(directory: str) -> Slots | None:
     nodes = {words[0]: words for words in map(str.split, text.splitlines()) if len(words) >= 8}
     for words in nodes.values():
         if "myself" in words[2].split(","):
-            ranges = (re.fullmatch("([0-9]{1,5})(?:-([0-9]{1,5}))?", each) for each in nodes.get(words[3], words)[8:])
+            ranges = (
+                re.fullmatch("([0-9]{1,5})(?:-([0-9]{1,5}))?", each)
+                for each in nodes.get(words[3], words)[8:]
+            )
             return [(int(each[1]), min(int(each[2] or each[1]), SLOT_COUNT - 1)) for each in ranges if each]
     return []

@@ -85,8 +85,11 @@ class KeyLog(Partitions):
 
     def append(self, entries: list[Entry]) -> None:
         """Add entries of one database. Raises DamagedEntry."""
-        self.pending.append((entries[0].db_index, keys_of(entries), end_times_ms(entries)))
-        self.count += len(entries)
+        self.append_keys(entries[0].db_index, keys_of(entries), end_times_ms(entries))
+
+    def append_keys(self, db_index: int, keys: list[bytes], ends_ms: list[int]) -> None:
+        self.pending.append((db_index, keys, ends_ms))
+        self.count += len(keys)
         if self.count - self.written_count >= CHUNK_KEYS:
             self.write(0, marshal.dumps(self.pending, 2))
             self.pending, self.written_count = [], self.count
@@ -96,6 +99,10 @@ class KeyLog(Partitions):
         for chunk in self.read(0):
             yield from marshal.loads(chunk)
         yield from self.pending
+
+    def by_database(self) -> Iterator[tuple[int, list[bytes]]]:
+        """The records without their times."""
+        return (record[:2] for record in self.records())
 
     def batches(self, size: int) -> Iterator[list[Name]]:
         """The names, at most `size` at a time, each batch of one database."""

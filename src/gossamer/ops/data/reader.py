@@ -7,7 +7,7 @@ so other copies are held back until all parts are read, and used only if the own
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Container, Generator, Iterator, Sequence
 from contextlib import closing
 from io import BytesIO
 from itertools import pairwise
@@ -133,6 +133,10 @@ class PartReader:
                 self.check_end(reader)
         except CorruptError as error:
             raise DataError(f"{self.part.name}: {error.describe()}") from None
+        except MemoryError:
+            raise DataError(
+                f"{self.part.name}: out of memory; its largest value must fit into this process"
+            ) from None
         if self.progress.unit:
             self.progress.advance(len(entries))
         batches = batches_of(entries, UNLIMITED, UNLIMITED)
@@ -179,6 +183,9 @@ class DataReader:
         self.version = 0  # the RDB version of the part that was opened last
         self.aux: dict[bytes, bytes] = {}
         self.marker = b""  # the value of MARKER, if a job was writing to the source when it was read
+        self.own_markers: Container[
+            bytes
+        ] = ()  # those of the reading job, if its target is on the same server
         # When each part was taken, by its server's clock; 0 if that is unknown.
         self.taken_ms = [part.taken_ms + part.clock_lead_ms for part in parts]
 
@@ -221,7 +228,8 @@ class DataReader:
             for entry in batch:
                 if entry.key == MARKER and entry.value_type == TYPE_STRING:
                     value = Decoder(Limits()).read(Input(entry.value), TYPE_STRING)
-                    self.marker = value if isinstance(value, bytes) else b""
+                    if isinstance(value, bytes) and value not in self.own_markers:
+                        self.marker = value
         if kept:
             self.databases.add(db_index)
         if (target_db := scope.target_db(db_index)) != db_index:

@@ -51,6 +51,7 @@ class SnapshotFile(AbstractContextManager["SnapshotFile"]):
         replaces: bool = False,
         option: str = "--force",
         back_lengths: int = LONG,
+        mode: int = 0o666,
     ) -> None:
         self.path = path
         self.version = version
@@ -59,7 +60,7 @@ class SnapshotFile(AbstractContextManager["SnapshotFile"]):
             raise DataError(f"{path} already exists; {option} overwrites it")
         if path != "-" and not is_dry_run():
             with writing(path):
-                self.file = WholeFile(path)
+                self.file = WholeFile(path, mode)
         self.db_index = -1
         self.at_ms = now_ms()  # see `encoded_for`
         self.extras: set[bytes] = set()  # the libraries and module records that are written

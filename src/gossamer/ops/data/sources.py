@@ -34,12 +34,12 @@ from gossamer.ops.common.console import print_error
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, LocationError, TargetError, parse_target, without_passwords
-from gossamer.ops.data.backup_files import shard_files, store_hint
 from gossamer.ops.data.aof_files import has_later_writes, has_usual_aof, manifests_in
-from gossamer.ops.data.locations import Kind, Location, locate
+from gossamer.ops.data.backup_files import shard_files, store_hint
 from gossamer.ops.data.dataset import DataError, Part, Slots
 from gossamer.ops.data.extras import UNREAD_AOF, UNREAD_INCREMENTS
 from gossamer.ops.data.live_source import LiveSource
+from gossamer.ops.data.locations import Kind, Location, locate
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.data.server_clock import ServerClock
 from gossamer.ops.stores.object_store import (
@@ -53,9 +53,10 @@ from gossamer.ops.stores.object_store import (
 )
 from gossamer.ops.stores.retries import Retries
 from gossamer.ops.stores.stores import reason_line
-from gossamer.system.local_sockets import is_local_socket
 
-UNFINISHED_SNAPSHOT: Final = re.compile(r"temp-[0-9.]+\.rdb")  # of a save or a sync that is running or was killed
+UNFINISHED_SNAPSHOT: Final = re.compile(
+    r"temp-[0-9.]+\.rdb"
+)  # of a save or a sync that is running or was killed
 FOLDER_PATTERNS: Final = ("*.rdb", "*.rdb.gz", "*.rdb.zst")
 MAGIC_GZIP: Final = b"\x1f\x8b"
 MAGIC_ZSTD: Final = b"\x28\xb5\x2f\xfd"
@@ -165,7 +166,14 @@ class Source:
     slots: Slots | None = None  # if it is known to be one shard of a cluster
 
     def part(self) -> Part:
-        return Part(self.name, self.size_bytes, 0, self.open, is_repeatable=self.size_bytes >= 0, covered_slots=self.slots)
+        return Part(
+            self.name,
+            self.size_bytes,
+            0,
+            self.open,
+            is_repeatable=self.size_bytes >= 0,
+            covered_slots=self.slots,
+        )
 
     def open(self) -> SourceStream:
         """Begin to read the snapshot. Raises SourceError."""
@@ -279,7 +287,9 @@ def objects(url: str) -> Iterator[Source]:
         listed = list_objects(store, folder, retries)
         hint = "" if pattern else store_hint(url, [entry["path"] for entry in listed])
         if not pattern and any(entry["size"] and is_aof_of(folder, entry["path"]) for entry in listed):
-            raise SourceError(f"{url} has an append-only file; copy it to a local directory, or name a snapshot")
+            raise SourceError(
+                f"{url} has an append-only file; copy it to a local directory, or name a snapshot"
+            )
         if folder and not pattern:  # skip subfolders, as for a directory: they hold separate backups
             listed = [entry for entry in listed if entry["path"].rpartition("/")[0] == folder]
         paths = {

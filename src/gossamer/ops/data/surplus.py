@@ -10,7 +10,7 @@ from gossamer.ops.common.client import Word
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.scanning import SlotsKeepMoving, passes, scan
 from gossamer.ops.data.dataset import KeyTally, Name, PrintLine, Scope, library_name
-from gossamer.ops.data.extras import Extras
+from gossamer.ops.data.extras import Commands, Extras
 from gossamer.ops.data.indexes import drop_indexes, for_all_shards
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.partitions import KeyLog, seen_keys
@@ -84,21 +84,25 @@ def prune_libraries(
     return found
 
 
-def prune_definitions(
-    router: SystemRouter, wanted: Extras, is_dry_run: bool, progress: Progress, print_line: PrintLine
-) -> set[bytes]:
-    """Drop the indexes and dictionaries that differ from the wanted ones. Returns those that are not wanted at all.
-
-    No command lists aliases or dictionaries, so the target's are read from its snapshot.
-    """
+def held_definitions(
+    router: SystemRouter, progress: Progress, print_line: PrintLine
+) -> dict[bytes, Commands]:
+    """A system's indexes and dictionaries. No command lists aliases or dictionaries, so its snapshot is read."""
     if not any(router.on_primaries(search_data_of).values()):
-        return set()
+        return {}
     parts = LiveSource(with_nodes(router.target, router.system), print_line).parts()
     reader = DataReader(parts, Scope(), KeyTally(), progress)
     for _ in reader.batches():
         pass
     listed = {name for names in router.on_primaries(search_indexes_of).values() for name in names}
-    held = {b"index " + name: [[b"FT.CREATE", name]] for name in listed} | reader.extras.definitions()
+    return {b"index " + name: [[b"FT.CREATE", name]] for name in listed} | reader.extras.definitions()
+
+
+def prune_definitions(
+    router: SystemRouter, wanted: Extras, is_dry_run: bool, progress: Progress, print_line: PrintLine
+) -> set[bytes]:
+    """Drop the indexes and dictionaries that differ from the wanted ones. Returns those that are not wanted at all."""
+    held = held_definitions(router, progress, print_line)
     definitions = wanted.definitions()
     for name, commands in held.items():
         if commands != definitions.get(name) and not is_dry_run:

@@ -1,0 +1,182 @@
+"""Restores into an RDB file. With --exact, an existing file loses only what a server would lose (`removal.py`)."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Generator, Sequence
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from functools import cache, partial
+from itertools import chain, islice
+
+from gossamer.datatypes.back_lengths import LONG
+from gossamer.ops.backup.restore_source import (
+    BackupRestoreOptions,
+    is_half_restored,
+    is_incomplete,
+    timed_batches,
+)
+from gossamer.ops.common.progress import Progress
+from gossamer.ops.data.aof_files import has_usual_aof
+from gossamer.ops.data.dataset import (
+    DataError,
+    KeyTally,
+    Part,
+    PrintLine,
+    Scope,
+    label,
+    loss_lines,
+)
+from gossamer.ops.data.extras import Extras
+from gossamer.ops.data.partitions import KeyLog, seen_keys
+from gossamer.ops.data.reader import DataReader
+from gossamer.ops.data.removal import RemovalPlan, note_deleted
+from gossamer.ops.data.removed_keys import save_removed, write_copy
+from gossamer.ops.data.server_clock import ServerClock
+from gossamer.ops.data.snapshot_file import SnapshotFile
+from gossamer.ops.data.sources import SourceError, file_source
+from gossamer.rdb.ambiguous import form_of_file
+from gossamer.rdb.entries import Entry
+from gossamer.rdb.entry_batches import keys_of
+from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
+
+
+def file_clock(reader: DataReader, ttl: str) -> ServerClock:
+    """The time of a file that is written. This host's clock may postpone expiry times, but never expires a key."""
+    if live := [part.clock for part in reader.parts if part.clock]:
+        return min(live)
+    taken = ServerClock.starting_at(reader.taken_ms[0])
+    return max(taken, ServerClock.of_host()) if ttl == "shift" and reader.taken_ms[0] else taken
+
+
+@dataclass(eq=False)
+class FileRestore:
+    """Writes all parts into one RDB file, in the version of the first part that has keys."""
+
+    parts: Sequence[Part]
+    path: str
+    options: BackupRestoreOptions
+    progress: Progress
+    print_line: PrintLine
+
+    def __post_init__(self) -> None:
+        self.tally = KeyTally()
+        self.reader = DataReader(self.parts, self.options.scope(), self.tally, self.progress)
+        self.clock = cache(partial(file_clock, self.reader, self.options.ttl))  # known after the first header
+        self.plan = RemovalPlan(self.reader, is_target_cluster=False)
+        self.written, self.old_keys = KeyLog(), KeyLog()
+        self.old_counts: Counter[tuple[str, int]] = Counter()
+        self.kept_extras = Extras()
+        self.reason_to_save = ""  # why a copy of the old file is needed
+
+    def run(self) -> KeyTally:
+        options, reader, tally = self.options, self.reader, self.tally
+        if has_usual_aof(os.path.dirname(self.path)):
+            self.print_line(
+                f"warning: a server that uses the append-only file beside {self.path} ignores that file"
+            )
+        exists = os.path.isfile(self.path) and os.path.getsize(self.path) > 0
+        with ExitStack() as resources:
+            for each in (self.plan, self.written, self.old_keys):
+                resources.callback(each.close)
+            old_extras = self.read_old_file() if exists and options.is_exact else None
+            batches = resources.enter_context(closing(self.timed(reader, options.ttl)))
+            first = list(islice(batches, 1))
+            file = resources.enter_context(self.begin())
+            if old_extras:
+                self.keep_extras(old_extras, file)
+            for batch in chain(first, batches):
+                for entry in batch:
+                    file.add(entry, tally)
+                if old_extras:
+                    self.written.append_keys(batch[0].db_index, keys_of(batch), [])
+            file.add_extras(reader.extras)
+            file.report(reader.extras, tally.losses)
+            tally.check_balance()
+            if old_extras:
+                self.plan_removal()
+                self.keep_other_keys(file)
+            elif exists and not tally.written:
+                self.reason_to_save = f"the contents of {self.path} are replaced by no keys"
+            if self.reason_to_save:
+                write = partial(write_copy, self.path)
+                save_removed(options.removed_directory, self.reason_to_save, write, self.print_line)
+            file.finish()
+        return tally
+
+    def timed(self, reader: DataReader, ttl: str) -> Generator[list[Entry]]:
+        return timed_batches(reader, ttl, lambda batch: [(self.clock(), batch)])
+
+    def begin(self) -> SnapshotFile:
+        reader = self.reader
+        version = max(reader.version, VERSION_OLDEST_WRITTEN)
+        form = form_of_file(reader.version, reader.aux) or LONG
+        with ExitStack() as on_failure:
+            file = on_failure.enter_context(
+                SnapshotFile(self.path, version, self.options.replaces, "--replace", form)
+            )
+            file.at_ms = reader.taken_ms[0]
+            if reader.taken_ms[0]:
+                file.writer.aux(b"ctime", b"%d" % (self.clock().now_ms() // 1000))
+            file.add_extras(reader.extras)
+            on_failure.pop_all()
+        return file
+
+    def old_reader(self) -> DataReader:
+        return DataReader([file_source(self.path).part()], Scope(), KeyTally(), self.progress)
+
+    def read_old_file(self) -> Extras | None:
+        """List its keys. Returns what else it has; None if it is damaged."""
+        reader = self.old_reader()
+        try:
+            for batch in reader.batches():
+                self.old_keys.append_keys(batch[0].db_index, keys_of(batch), [])
+                self.old_counts[self.path, batch[0].db_index] += len(batch)
+        except (DataError, SourceError) as error:
+            self.reason_to_save = f"the old contents are unreadable ({error})"
+            return None
+        return reader.extras
+
+    def keep_extras(self, old: Extras, file: SnapshotFile) -> None:
+        """Write the old libraries and module data that the source neither has nor covers."""
+        new, kept = self.reader.extras, self.kept_extras
+        if new.omitted or not self.plan.covers_libraries:
+            kept.libraries = {name: code for name, code in old.libraries.items() if name not in new.libraries}
+        if new.omitted or not self.plan.covers_definitions:
+            kept.modules = {name: record for name, record in old.modules.items() if name not in new.modules}
+            if old.definitions().keys() - kept.definitions().keys() - new.definitions().keys():
+                self.reason_to_save = f"the search indexes of {self.path} are replaced by the source's"
+        file.add_extras(kept)
+
+    def plan_removal(self) -> None:
+        plan = self.plan
+        plan.find(self.written, self.old_keys.by_database(), self.old_counts, lambda keys: {self.path: keys})
+        if plan.log.count and is_incomplete(self.reader, self.options):
+            losses = "; ".join(loss_lines(self.tally.losses))
+            raise DataError(f"{self.path} is unchanged, because the restore is incomplete: {losses}")
+        if not self.options.allows_shrink:
+            plan.check_source(self.path, is_half_restored(self.reader))
+        if plan.is_most:
+            self.reason_to_save = plan.reason_to_save()
+        for db_index, keys in plan.log.by_database():
+            note_deleted(self.tally, "keys", (label(db_index, key) for key in keys), self.options.dry_run)
+
+    def keep_other_keys(self, file: SnapshotFile) -> None:
+        """Write the old keys that were neither overwritten nor removed."""
+        if self.plan.covers_libraries and self.plan.covers_every_db and not self.kept_extras.libraries:
+            return  # the source covers everything
+        kept = KeyTally()
+        ttl = "keep" if self.options.ttl == "keep" else "shift"
+        with seen_keys() as seen, closing(self.timed(self.old_reader(), ttl)) as batches:
+            for db_index, keys in chain(self.written.by_database(), self.plan.log.by_database()):
+                seen.unseen_keys(db_index, keys)
+            for batch in batches:
+                for entry in seen.split(batch)[0]:
+                    file.add(entry, kept)
+        file.report(self.kept_extras, kept.losses)
+        if kept.losses.counts:
+            losses = "; ".join(loss_lines(kept.losses))
+            raise DataError(
+                f"{self.path} is unchanged, because the source's RDB version cannot hold: {losses}"
+            )

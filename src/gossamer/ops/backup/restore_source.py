@@ -1,0 +1,113 @@
+"""What a restore takes from its source, for any target: its options, the keys' expiry times, and their completeness."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Generator, Iterable
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+from gossamer.ops.backup.origins import Choice
+from gossamer.ops.data.dataset import (
+    MARKER,
+    Scope,
+    label,
+)
+from gossamer.ops.data.digest import WITH_FIELD_EXPIRY
+from gossamer.ops.data.expiry import translated, unexpired
+from gossamer.ops.data.reader import DataReader
+from gossamer.ops.data.removal import UNFINISHED
+from gossamer.ops.data.server_clock import ServerClock
+from gossamer.ops.data.writer import decoding, encoded_for
+from gossamer.rdb.entries import Entry
+from gossamer.rdb.entry_batches import of_types
+from gossamer.rdb.entry_times import persist, with_fields_expiring
+from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
+
+FIELDS_EXPIRED: Final = (
+    "hashes with fields that have expired since they were saved (--ttl drop-all keeps them)"
+)
+
+
+@dataclass
+class BackupRestoreOptions(Choice):
+    keys: tuple[bytes, ...] = ()  # patterns as for KEYS; none: all keys
+    into_db: int = -1
+    ttl: str = "shift"  # or "keep", "drop" or "drop-all"
+    replaces: bool = False
+    is_exact: bool = False  # delete what the source does not have; needs `replaces`
+    removed_directory: str = ""  # see `save_removed`
+    if_empty: bool = False
+    if_backup_exists: bool = False
+    dry_run: bool = False
+    merges: bool = True  # whether several databases may go into `into_db`
+
+    def is_unattended(self) -> bool:
+        return self.if_empty or self.if_backup_exists or self.is_exact
+
+    def is_selective(self) -> bool:
+        return bool(self.keys) or self.db >= 0
+
+    def needs_one_database(self) -> bool:
+        return not self.merges and self.db < 0 <= self.into_db
+
+    def scope(self) -> Scope:
+        return Scope(self.keys, self.db, self.into_db)
+
+
+Clocks = Callable[
+    [list[Entry]], Iterable[tuple[ServerClock, list[Entry]]]
+]  # groups entries by their target's clock
+
+
+def timed_batches(reader: DataReader, ttl: str, clocks: Clocks) -> Generator[list[Entry]]:
+    """The batches with their expiry times in the target, without the keys that have expired."""
+    resumed: dict[int, ServerClock] = {}  # a snapshot's time runs again from when its first keys are read
+    tally = reader.tally
+    with closing(reader.batches()) as batches:
+        for batch in batches:
+            if ttl in ("drop", "drop-all"):
+                persist(batch)
+            for entry in of_types(batch, list(WITH_FIELD_EXPIRY)) if ttl == "drop-all" else ():
+                plain = encoded_for(entry, VERSION_OLDEST_WRITTEN).entry
+                assert plain is not None
+                entry.value_type, entry.value = plain.value_type, plain.value
+            live, taken_ms = reader.parts[reader.index].clock, reader.taken_ms[reader.index]
+            source = live or resumed.setdefault(reader.index, ServerClock.starting_at(taken_ms))
+            for target, group in clocks(batch):
+                if live:
+                    group = translated(group, source, target, tally, ttl == "shift")
+                else:
+                    with decoding():
+                        for entry in (
+                            with_fields_expiring(group, taken_ms, target.now_ms()) if ttl != "keep" else ()
+                        ):
+                            tally.notes.add(FIELDS_EXPIRED, label(entry.db_index, entry.key))
+                    shift_ms = target.offset_ms - source.offset_ms if ttl == "shift" and taken_ms else 0
+                    group = unexpired(group, shift_ms, target.now_ms(), tally)
+                if group:
+                    yield group
+    if reader.marker:
+        tally.notes.add(f"key shows that {UNFINISHED}", MARKER)
+
+
+def marked(marker: bytes) -> dict[str, Any]:
+    """What an earlier run recorded in the marker; empty if the value is not from a restore."""
+    with suppress(ValueError):
+        marker_state = json.loads(marker)
+        if isinstance(marker_state, dict) and isinstance(marker_state.get("done"), int):
+            return marker_state
+    return {}
+
+
+def is_half_restored(reader: DataReader) -> bool:
+    into_source = marked(reader.marker)
+    return bool(into_source.get("was_empty")) and not into_source.get("scope")
+
+
+def is_incomplete(reader: DataReader, options: BackupRestoreOptions) -> bool:
+    """Whether keys of the source may not have been written, so that the target's must not be removed."""
+    return any(part.missing for part in reader.parts) or bool(
+        reader.tally.losses.counts and not options.allows_loss
+    )

@@ -1,0 +1,112 @@
+"""Plans what `restore --exact` removes from a target, whether that is a server, a cluster or a file.
+
+Invariants: nothing is removed outside the databases and slots that the source covers. If most keys of a database in
+one shard are to be removed, the caller saves them first (`removed_keys.py`). That depends only on counts, not on
+why the source lacks them.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Final
+
+from gossamer.base.crc16 import SLOT_COUNT
+from gossamer.ops.data.dataset import DataError, KeyTally, Part, label
+from gossamer.ops.data.partitions import KeyLog
+from gossamer.ops.data.reader import DataReader
+from gossamer.ops.data.surplus import Keys, beyond
+from gossamer.rdb.entry_batches import keys_by_node
+
+UNFINISHED: Final = "a restore or copy into the source had not finished, so keys may be missing"
+UNCOVERED: Final = "keys are kept, because the source does not cover their slot or database"
+
+KeyCounts = Mapping[tuple[str, int], int]  # by the name of a shard, and by database
+ByShard = Callable[[list[bytes]], Mapping[str, list[bytes]]]
+
+
+class Coverage:
+    """The slots and databases for which a source knows all keys."""
+
+    def __init__(self, parts: Sequence[Part]) -> None:
+        shards = [part.covered_slots if part.slots is None else part.slots for part in parts]
+        self.is_cluster = None not in shards
+        self.count = len(shards)
+        self.owners = [self.count if self.is_cluster else 0] * SLOT_COUNT  # `count`: no part has the slot
+        for index, slots in enumerate(shards if self.is_cluster else ()):
+            for first, last in slots or ():
+                self.owners[first : last + 1] = [index] * (last + 1 - first)
+        self.has_all_slots = self.count not in self.owners
+
+    def split(self, keys: list[bytes]) -> list[list[bytes]]:
+        """The keys of each source shard, and last those of none."""
+        return keys_by_node(keys, self.owners, self.count + 1) if self.is_cluster else [keys, []]
+
+
+class RemovalPlan:
+    """The keys to remove. `find` needs the reader to have finished its pass."""
+
+    def __init__(self, reader: DataReader, is_target_cluster: bool) -> None:
+        self.reader = reader
+        self.scope = scope = reader.scope
+        self.coverage = Coverage(reader.parts)
+        # Most clusters can have only database 0, so they say nothing about a standalone server's others.
+        self.covers_every_db = is_target_cluster or not self.coverage.is_cluster or scope.in_target().db >= 0
+        self.covers_libraries = scope.is_whole() and self.coverage.has_all_slots
+        self.covers_definitions = (
+            not scope.patterns
+            and scope.covers_db(0)
+            and scope.target_db(0) == 0
+            and self.coverage.has_all_slots
+        )
+        self.log = KeyLog()
+        self.is_most = False  # of a database in a shard of the target or of the source
+
+    def find(self, written: KeyLog, held: Iterable[Keys], before: KeyCounts, by_shard: ByShard) -> None:
+        """Choose among the keys that the target holds. `before` counts those from before the restore."""
+        in_target: Counter[tuple[str, int]] = Counter()
+        in_source: Counter[tuple[int, int]] = Counter()
+        selection = self.scope.in_target().selection
+        selected = ((db_index, selection.covered_keys(db_index, keys)) for db_index, keys in held)
+        for db_index, keys in beyond(written, selected):
+            is_covered = self.covers_every_db or db_index in (0, *self.reader.databases)
+            *shards, uncovered = self.coverage.split(keys) if is_covered else [keys]
+            for key in uncovered:
+                self.reader.tally.notes.add(UNCOVERED, label(db_index, key))
+            for index, group in enumerate(shards):
+                if group:
+                    self.log.append_keys(db_index, group, [])
+                    in_source[index, db_index] += len(group)
+                    in_target.update({(name, db_index): len(each) for name, each in by_shard(group).items()})
+        self.is_most = any(2 * count > before.get(name, 0) for name, count in in_target.items())
+        if in_source and self.coverage.is_cluster and not self.is_most and not self.scope.patterns:
+            for (
+                db_index,
+                keys,
+                _,
+            ) in written.records():  # an emptied shard is a small part of a target with fewer
+                in_source.subtract(
+                    {(i, db_index): len(each) for i, each in enumerate(self.coverage.split(keys))}
+                )
+            self.is_most = max(in_source.values()) > 0
+
+    def check_source(self, target: str, is_half_restored: bool) -> None:
+        """Raise DataError if the source is known not to be a whole data set."""
+        remedy = f"those of {target} are kept; --exact --allow-shrink deletes them"
+        if is_half_restored:
+            raise DataError(f"{UNFINISHED}; {remedy}")
+        # SCAN reads only the scope, so the source's own counts matter too.
+        if self.log.count and not self.reader.tally.read and not any(p.databases for p in self.reader.parts):
+            raise DataError(f"the source has no keys, so {remedy}")
+
+    def reason_to_save(self) -> str:
+        return f"the {self.log.count:,} keys to delete include most of a database or shard"
+
+    def close(self) -> None:
+        self.log.close()
+
+
+def note_deleted(tally: KeyTally, what: str, names: Iterable[bytes], is_dry_run: bool) -> None:
+    text = f"{what} that the source does not have {'would be' if is_dry_run else 'were'} deleted"
+    for name in names:
+        tally.notes.add(text, name)

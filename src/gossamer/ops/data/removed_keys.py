@@ -1,0 +1,81 @@
+"""Saves the keys that a restore is about to remove, in an RDB file that only this user can read.
+
+By default the file is in neither the working directory nor the target's: a folder of snapshots is a source, and
+would gain these keys. No tool deletes or overwrites it.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import tempfile
+import time
+from collections.abc import Callable
+from itertools import chain, islice
+from typing import Final
+
+from gossamer.ops.common.client import Refused
+from gossamer.ops.common.guard import is_dry_run
+from gossamer.ops.common.whole_file import WholeFile
+from gossamer.ops.data.dataset import DataError, KeyTally, PrintLine, loss_lines
+from gossamer.ops.data.key_reader import BATCH_KEYS, KeyReader
+from gossamer.ops.data.partitions import KeyLog
+from gossamer.ops.data.router import Router
+from gossamer.ops.data.series_rules import recover_rules
+from gossamer.ops.data.snapshot_file import PIECE_BYTES, SnapshotFile
+from gossamer.rdb.format import TYPE_MODULE_2, VERSION_OLDEST_WRITTEN
+
+NOWHERE: Final = "none"
+PRIVATE: Final = 0o600
+
+
+def default_directory() -> str:
+    """The user's state directory, or the temporary one where there is no writable home, as in many containers."""
+    state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser(os.path.join("~", ".local", "state"))
+    directory = existing = os.path.join(state, "gossamer", "removed")
+    while not os.path.exists(existing) and existing != os.path.dirname(existing):
+        existing = os.path.dirname(existing)
+    return directory if os.path.isdir(existing) and os.access(existing, os.W_OK) else tempfile.gettempdir()
+
+
+def save_removed(directory: str, reason: str, write: Callable[[str], None], print_line: PrintLine) -> None:
+    """Have `write` create a new file, and name it. Raises DataError, after which nothing may be removed."""
+    if directory == NOWHERE:
+        return
+    try:
+        directory = os.path.abspath(directory or default_directory())
+        if is_dry_run():
+            print_line(f"warning: {reason}, so they would be saved in {directory}")
+            return
+        os.makedirs(directory, 0o700, exist_ok=True)
+        name = f"removed-{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}-{secrets.token_hex(4)}.rdb"
+        write(path := os.path.join(directory, name))
+    except (OSError, DataError, Refused) as error:
+        raise DataError(
+            f"{reason}, and cannot be saved, so they are kept: {error}. "
+            f"Pass --save-removed with another directory, or with {NOWHERE}"
+        ) from None
+    print_line(f"warning: {reason}, so they are saved in {path}")
+
+
+def write_live_keys(router: Router, keys: KeyLog, path: str) -> None:
+    reader, tally = KeyReader(router), KeyTally()
+    entries = (entry for names in keys.batches(BATCH_KEYS) for _, entry in reader.read(names) if entry)
+    now_ms = min(router.clocks()).now_ms()
+    first = list(islice(entries, 1))  # it shows the server's RDB version
+    with SnapshotFile(path, max(reader.version, VERSION_OLDEST_WRITTEN), mode=PRIVATE) as file:
+        file.at_ms = now_ms
+        file.writer.aux(b"ctime", b"%d" % (now_ms // 1000))
+        for entry in chain(first, entries):
+            if entry.value_type == TYPE_MODULE_2:
+                recover_rules(router, entry)
+            file.add(entry, tally)
+        if tally.losses.counts:
+            raise DataError("; ".join(loss_lines(tally.losses)))
+        file.finish()
+
+
+def write_copy(original: str, path: str) -> None:
+    with open(original, "rb") as source, WholeFile(path, PRIVATE) as file:
+        while data := source.read(PIECE_BYTES):
+            file.write(data)

@@ -1,0 +1,108 @@
+"""A command line is carried out as it was written, or refused: no part of it is dropped silently."""
+
+import argparse
+import shlex
+from contextlib import suppress
+
+import pytest
+
+import gossamer
+from gossamer.cli import cluster, cluster_syntax, pod, shell
+from gossamer.cli.options import UsageError
+from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.cli.tools import all_subcommands
+from support.data_path import fails, succeeds
+
+SUBCOMMANDS = all_subcommands() | {each.name: each for each in pod.SUBCOMMANDS}
+PAIRS = [("1", "2"), ("last=1", "daily=2"), ("2026-01-01", "2026-01-02"), (":", "/")]
+SELECTING = set(
+    "--db --into-db --to --system --key-file --ttl --keep --from --slots --in --not-key --dir".split()
+)
+
+
+def two_values(option):
+    if choices := option.settings.get("choices"):
+        return [str(choice) for choice in choices][:2]
+    for pair in PAIRS:
+        with suppress(ValueError, argparse.ArgumentTypeError):
+            list(map(option.settings.get("type", str), pair))
+            return pair
+    raise AssertionError(f"no sample values for {option.name}")
+
+
+def value_after(name, option, values):
+    """Parse the option alone, without the others that it or its subcommand requires."""
+    if name == "cli":
+        return getattr(shell.split([word for value in values for word in (option.name, value)]), option.dest)
+    option = option.without(())
+    option.only_with = []
+    alone = Subcommand(name, "test", print, [option], Writes.NOTHING, [])
+    return getattr(alone.parse([word for value in values for word in (option.flags[0], value)]), option.dest)
+
+
+@pytest.mark.parametrize("name", SUBCOMMANDS)
+def test_a_repeated_option_accumulates_or_is_refused_or_is_harmless(name, capsys):
+    for option in SUBCOMMANDS[name].all_options():
+        if option.is_positional or not option.takes_value or len(values := two_values(option)) < 2:
+            continue
+        first, second = (value_after(name, option, [value]) for value in values)
+        twice = value_after(name, option, values[:1] * 2)
+        assert twice == first or twice == first * 2, option.name
+        assert "different values" not in capsys.readouterr().err
+        try:
+            both = value_after(name, option, values)
+        except UsageError as error:
+            assert option.name in str(error)
+            continue
+        if both == second:
+            assert "only the last has an effect" in capsys.readouterr().err, option.name
+            assert option.name not in SELECTING
+        else:
+            assert all(item in both for item in (*first, *second)), option.name
+
+
+@pytest.mark.parametrize(
+    "line", ["call --only-replicas --only-masters a:1 PING", "reshard a:1 --cluster-to a --to b"]
+)
+def test_cluster_options_that_contradict_each_other_are_refused(line):
+    with pytest.raises(UsageError, match="choose one"):
+        cluster_syntax.parse(cluster.SUBCOMMANDS, line.split())
+
+
+def test_a_second_keep_adds_to_the_first(tmp_path):
+    pytest.importorskip("zstandard", reason="zstandard is not installed")
+    with gossamer.Server(repl_diskless_sync_delay=0) as server:
+        for _ in range(3):
+            succeeds("backup", server, tmp_path, "--keep", "last=10", "--keep", "weekly=4")
+    assert len(list(tmp_path.glob("2*"))) == 3
+
+
+@pytest.mark.parametrize(
+    ("line", "status", "reason"),
+    [
+        *(
+            (f"{tool} -h 127.0.0.1 -p PORT store", 2, "HOST:PORT")
+            for tool in ("backup", "restore", "compare", "doctor", "keys delete", "config get")
+        ),
+        ("backup", 2, "required"),
+        ("rdb", 2, "required"),
+        ("backup SERVER store --keep last=9 --keep last=1", 2, "both"),
+        ("restore SERVER a.rdb --db 0 --db 1", 2, "different values"),
+        ("backup SERVER SERVER", 2, "not a store"),
+        ("backup SERVER @other", 2, "not a store"),
+        ("restore SERVER .", 1, "FILE.rdb"),
+        ("restore SERVER ./a.rdb.gz", 1, "FILE.rdb"),
+        ("restore SERVER ./store", 1, "No such file"),
+    ],
+)
+def test_a_mistake_does_not_look_like_success(line, status, reason, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with gossamer.Server(repl_diskless_sync_delay=0) as server:
+        words = [{"SERVER": server, "PORT": server.port}.get(word, word) for word in shlex.split(line)]
+        assert reason in fails(*words, status=status)
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("line", ["backup -h", "backup list -h", "backup -h list", "restore a b -h", "keys"])
+def test_help_still_succeeds(line):
+    assert succeeds(*line.split()).startswith("usage:")

@@ -1,0 +1,176 @@
+"""--exact removes only what its source covers, and saves the keys before it removes most of a database or shard."""
+
+import pytest
+
+from support.clusters import ClusterOfProcesses
+from support.data_path import at, data, do, fails, library, succeeds
+from support.servers import wait_until
+
+pytestmark = pytest.mark.peers
+
+
+@pytest.fixture(autouse=True)
+def saved(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    return lambda: list(tmp_path.glob("state/gossamer/removed/*"))
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with ClusterOfProcesses(["redis-server-7.4"], 2, 0) as started:
+        yield started
+
+
+@pytest.fixture
+def nodes(cluster):
+    for node, tag, count in zip(cluster.nodes, "ba", (3, 20), strict=True):
+        do(
+            node,
+            "CONFIG SET repl-diskless-sync-delay 0",
+            "FLUSHALL",
+            "FUNCTION FLUSH",
+            fill(f"{{{tag}}}", count),
+        )
+    return cluster.nodes
+
+
+def fill(prefix, count):
+    return "MSET " + " ".join(f"{prefix}{number} 1" for number in range(count))
+
+
+def keys_in(path):
+    return sorted(succeeds("rdb", "-c", "justkeys", path).split())
+
+
+def test_most_of_a_database_is_saved_first_even_on_a_second_attempt(redis_pair, saved, tmp_path):
+    source, target = redis_pair
+    do(source, fill("new", 100))
+    do(target, fill("old", 9), "EXPIRE old1 9000", "XADD s 1 a b", "ZADD z 1 a")
+    before = data(target)
+    assert "would be saved" in succeeds("restore", source, target, "--exact", "--dry-run") and not saved()
+    (tmp_path / "file").touch()
+    assert "cannot be saved" in fails(
+        "restore", source, target, "--exact", "--save-removed", tmp_path / "file"
+    )
+    assert data(target).items() >= (before | data(source)).items()
+    output = succeeds("restore", source, target, "--exact")
+    [path] = saved()
+    assert str(path) in output and path.stat().st_mode & 0o077 == 0 and data(target) == data(source)
+    succeeds("restore", path, target, "--exact", "--save-removed", "none")
+    assert data(target) == before and saved() == [path]
+
+
+def test_an_ordinary_refresh_saves_nothing(redis_pair, nodes, saved, tmp_path):
+    targets = redis_pair[1], tmp_path / "copy.rdb"
+    for number in range(2):
+        do(nodes[1], f"DEL {{a}}{number}")
+        for target in targets:
+            succeeds("restore", nodes[0], target, "--exact")
+    succeeds("compare", *targets)
+    assert data(targets[0]) == data(*nodes) and not saved()
+
+
+def test_without_a_writable_home_the_temporary_directory_is_used(redis_pair, tmp_path, monkeypatch):
+    (tmp_path / "state").touch()
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    do(redis_pair[1], "SET a 1")
+    succeeds("restore", *redis_pair, "--exact", "--allow-shrink")
+    assert keys_in(tmp_path / "removed-*.rdb") == ["a"]
+
+
+@pytest.mark.parametrize("is_into_cluster", [False, True])
+def test_the_keys_of_one_small_shard_are_saved(redis_pair, nodes, saved, is_into_cluster):
+    pair = nodes[0], redis_pair[0]
+    succeeds("restore", *pair)
+    source, target = pair[::-1] if is_into_cluster else pair
+    do(source, "DEL {b}0 {b}1 {b}2")
+    succeeds("restore", source, target, "--exact")
+    assert keys_in(*saved()) == ["{b}0", "{b}1", "{b}2"] and data(*nodes) == data(redis_pair[0])
+
+
+@pytest.mark.parametrize("origin", ["backup", "cluster backup", "data directory"])
+def test_one_shards_file_removes_keys_only_in_its_slots(nodes, tmp_path, origin):
+    if origin == "data directory":
+        wait_until(lambda: nodes[0].info("persistence")["rdb_bgsave_in_progress"] == "0", 60)
+        do(nodes[0], "SAVE")
+        path = nodes[0].directory
+    else:
+        succeeds(*origin.split(), nodes[0], tmp_path)
+        [path] = [each for each in tmp_path.rglob("*.rdb*") if "{b}0" in keys_in(each)]
+    before = data(*nodes)
+    do(nodes[0], "SET {b}later 1", library())
+    assert "20 keys are kept" in succeeds("restore", path, nodes[0], "--exact")
+    assert data(*nodes) == before and do(nodes[0], "FCALL lib 0") == 1
+    if origin == "cluster backup":
+        path.unlink()
+        assert "lacks the snapshot" in fails("restore", tmp_path, nodes[0], "--exact")
+        assert data(*nodes) == before
+
+
+def test_a_cluster_does_not_cover_the_other_databases_of_a_server(redis_pair, nodes):
+    do(redis_pair[0], "SET gone 1", "SELECT 5", "SET mine 1")
+    succeeds("restore", nodes[0], redis_pair[0], "--exact")
+    assert data(redis_pair[0]).keys() == {*data(*nodes), (5, b"mine")}
+
+
+def test_a_file_is_guarded_like_a_server(redis_pair, saved, tmp_path):
+    full, other = redis_pair
+    do(full, fill("k", 9))
+    succeeds("restore", full, path := tmp_path / "good.rdb")
+    good = path.read_bytes()
+    assert "has no keys" in fails("restore", other, path, "--exact") and path.read_bytes() == good
+    for option, old, left in (
+        ("--replace", good, []),
+        ("--exact", good, ["a"]),
+        ("--exact", good[:-20], ["a"]),
+    ):
+        path.write_bytes(old)
+        output = succeeds("restore", other, path, option)
+        [copy] = saved()
+        assert str(copy) in output and copy.read_bytes() == old and keys_in(path) == left
+        copy.unlink()
+        do(other, "SET a 1")
+
+
+@pytest.mark.parametrize("options", ["", "--keys a*", "--db 0", "--into-db 4"])
+def test_filters_leave_the_same_in_a_file_as_in_a_server(kit_pair, tmp_path, options):
+    source, target = kit_pair
+    source.client().mset({"a1": 1, "a3": 1})
+    target.execute(*library())
+    target.execute("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+    for db in (0, 4):
+        target.client(db=db).mset({"a1": "old", "a2": 1, "b": 1})
+    succeeds("restore", target, path := tmp_path / "a.rdb")
+    for each in (target, path):
+        succeeds("restore", source, each, "--exact", *options.split())
+    succeeds("compare", path, target)
+
+
+def libraries(**functions):
+    code = "#!lua name={0}\nredis.register_function('{1}', function() return '{0}' end)"
+    return [["FUNCTION", "LOAD", code.format(*each)] for each in functions.items()]
+
+
+@pytest.mark.parametrize("wanted", ["gfh", "ghf", "ghx", "xfg"])
+def test_functions_may_move_between_libraries(redis_pair, wanted):
+    source, target = redis_pair
+    do(source, *libraries(**dict(zip("abc", wanted, strict=True))))
+    do(target, *libraries(a="f", b="g", c="h"))
+    succeeds("restore", source, target, "--exact")
+    assert [do(target, f"FCALL {name} 0") for name in wanted] == [b"a", b"b", b"c"]
+
+
+def test_libraries_that_cannot_be_replaced_stay(redis_pair):
+    source, target = redis_pair
+    do(source, *libraries(a="g", b="h"))
+    do(target, *libraries(a="f", b="g", c="h"))
+    assert "already exists" in fails("restore", source, target, "--replace")
+    assert [do(target, f"FCALL {name} 0") for name in "fgh"] == [b"a", b"b", b"c"]
+
+
+@pytest.mark.parametrize(("old", "new"), [(0, 5), (5, 0)])
+def test_a_copy_within_one_server_ignores_its_own_marker(redis_pair, old, new):
+    server = redis_pair[0]
+    do(server, f"SELECT {old}", "SET a 1")
+    assert "missing" not in succeeds("restore", f"{at(server)}/{old}", f"{at(server)}/{new}", "--exact")
+    assert data(server).keys() == {(0, b"a"), (5, b"a")}
