@@ -54,9 +54,14 @@ def test_a_repeated_option_accumulates_or_is_refused_or_is_harmless(name, capsys
         except UsageError as error:
             assert option.name in str(error)
             continue
-        if both == second:
+        if option.name == "--in":
+            assert both == value_after(name, option, values[::-1]) == max(first, second)
+            assert "only the longest has an effect" in capsys.readouterr().err
+        elif both == second:
             assert "only the last has an effect" in capsys.readouterr().err, option.name
-            assert option.name not in SELECTING
+            assert option.name not in SELECTING or (
+                name.startswith("rdb") and option.name == "--to"
+            )  # a format
         else:
             assert all(item in both for item in (*first, *second)), option.name
 

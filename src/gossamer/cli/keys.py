@@ -14,7 +14,16 @@ from gossamer.cli.session import JSON, WAIT, options_of, run_session
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import duration_s, number
 from gossamer.ops.admin.keys import KeysJob, run_keys
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.targets import with_database
+
+
+def longer(first_s: float, second_s: float) -> float:
+    """Of two TTLs, the one that deletes no key earlier than either asks for."""
+    print_error(
+        "gossamer keys expire: warning: --in is given with different values; only the longest has an effect"
+    )
+    return max(first_s, second_s)
 
 
 def keys(action: str, arguments: Arguments) -> int:
@@ -95,6 +104,7 @@ SUBCOMMANDS: Final = (
             Option(
                 "--in",
                 dest="ttl_s",
+                combine=longer,
                 type=duration_s,
                 metavar="DURATION",
                 required=True,

@@ -279,7 +279,9 @@ TO_HELP: Final = (
     "the server that will load it: redis-6.2, redis-7.0, redis-7.2, redis-7.4, redis-8, redis-8.6, "
     "redis-8.8, redis-8.10, redis-8.12, valkey-8, valkey-9, valkey-9.1, valkey-9.2"
 )
-TO: Final = Option("--to", default="", metavar="SERVER", help=f"{TO_HELP} (default: as the sources)")
+TO: Final = Option(
+    "--to", default="", metavar="SERVER", help=f"{TO_HELP} (default: as the sources)", overridable=True
+)
 ALLOW_LOSS: Final = flag("--allow-loss", help="write the file even if it cannot hold everything")
 STRICT: Final = flag(
     "--strict", help="fail rather than lose field TTLs, libraries or module keys", not_with="--allow-loss"
@@ -329,7 +331,7 @@ SUBCOMMANDS: Final = (
         [
             Option("source", help=SOURCE_HELP),
             Option("output", help="the new file; - for standard output"),
-            Option("--to", required=True, metavar="SERVER", help=TO_HELP),
+            Option("--to", required=True, metavar="SERVER", help=TO_HELP, overridable=True),
             flag("--keep-modules", help="keep module values and aux data; the server must have the modules"),
             FORCE,
             ALLOW_LOSS,
