@@ -10,7 +10,7 @@
 
 #include "lua_buffer.h"
 
-enum { CODEC_BYTES_MAX = 64 << 20, CODEC_ITEMS_MAX = 4 << 20, CODEC_DEPTH_MAX = 50, CODEC_SLOTS = 8, FEW_FIELDS = 24 };
+enum { CODEC_BYTES_MAX = 32 << 20, CODEC_ITEMS_MAX = 4 << 20, CODEC_DEPTH_MAX = 50, CODEC_SLOTS = 8, FEW_FIELDS = 24 };
 
 typedef struct {
     const char *name;
