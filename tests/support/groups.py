@@ -109,6 +109,15 @@ class GroupOfProcesses:
 
         return self.wait(whole, "a whole group")
 
+    def hand_over(self, successor: ServerProcess) -> None:
+        primary = self.wait_until_whole()
+        if primary is not successor:
+            assert (
+                self.value(primary, "FAILOVER", "TO", "127.0.0.1", successor.port, "TIMEOUT", 60_000) == b"OK"
+            )
+            self.primary([successor])
+            self.wait_until_whole()
+
     def wait(self, find: Any, what: str) -> Any:
         try:
             return wait_until(find, what=what)

@@ -63,6 +63,10 @@ class Disk:
         """Create an empty file, replacing any of that name."""
         raise NotImplementedError
 
+    def create_private(self, name: str) -> OutputFile:
+        """Like `create`, for a file that only its owner may read."""
+        return self.create(name)
+
     def append(self, name: str) -> OutputFile:
         """Open a file for appending, creating it if necessary."""
         raise NotImplementedError

@@ -26,14 +26,14 @@ def read_file(disk: Disk, name: str, limit_bytes: int) -> bytes | None:
         file.close()
 
 
-def replace_file(disk: Disk, name: str, temporary: str, content: bytes) -> None:
+def replace_file(disk: Disk, name: str, temporary: str, content: bytes, is_private: bool = False) -> None:
     """Replace the content of `name` via `temporary`, a name in the same directory.
 
     Raises OSError, after removing the temporary file if possible. If the last step fails, the new content is in
     place but may not survive a crash.
     """
     try:
-        file = disk.create(temporary)
+        file = disk.create_private(temporary) if is_private else disk.create(temporary)
         try:
             file.write(content)
             file.sync()

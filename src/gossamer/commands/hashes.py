@@ -410,7 +410,7 @@ def reply_pairs(session: Session, flat: list[bytes], with_values: bool) -> None:
 def hscan(session: Session, argv: list[bytes]) -> None:
     """HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]"""
     compat: Compat = session.limits.compat
-    cursor: i64 = parse_scan_cursor(argv[2], compat)
+    cursor: i64 = parse_scan_cursor(session, argv[2])
     value = session.db.lookup_hash(argv[1], False)
     if value is None:
         reply_empty_scan(session.reply)
@@ -429,7 +429,7 @@ def hscan(session: Session, argv: list[bytes]) -> None:
         flat = list_for_scan(options)
         cursor = scan_table_items(table, cursor, options, flat)
     if shows_all:
-        reply_scan(session.reply, cursor, flat)
+        reply_scan(session, cursor, flat)
         return
     items: list[bytes] = []
     size: i64 = len(flat)
@@ -440,7 +440,7 @@ def hscan(session: Session, argv: list[bytes]) -> None:
             if not options.novalues:
                 items.append(flat[index + 1])
         index += 2
-    reply_scan(session.reply, cursor, items)
+    reply_scan(session, cursor, items)
 
 
 _READ: Final = (KeySpec("RO access", index=1),)

@@ -4,6 +4,9 @@ A cursor is a position in the hash space read with its bits reversed (see dataty
 guarantee holds even if the table grows or shrinks between two calls. One call reads whole buckets until it has seen
 COUNT items or 10 * COUNT buckets.
 
+Each process has its own hash function. In a group, where a connection outlasts its primary, a cursor therefore ends
+with a tag of its process. On another process the scan starts over: it may repeat elements, but misses none.
+
 HSCAN, SSCAN and ZSCAN take these steps, so that errors come in Redis's order: parse_scan_cursor, the key lookup
 (reply_empty_scan if it is missing), parse_scan_options, then scan_table for a hash table. A listpack or intset is
 returned whole, with cursor 0.
@@ -32,6 +35,9 @@ SCAN_HASH: Final = 1
 SCAN_SET: Final = 2
 SCAN_ZSET: Final = 3
 
+CURSOR_TAG_BITS: Final = 22
+CURSOR_TAG_MAX: Final = (1 << CURSOR_TAG_BITS) - 1
+
 _COUNT_DEFAULT: Final = 10
 _COUNT_LIMIT: Final = 1 << 40  # a larger COUNT could overflow 10 * COUNT
 _CURSOR_MASK: Final = 0x7FFFFFFFFFFFFFFF
@@ -57,7 +63,22 @@ class ScanOptions:
         return pattern is None or match(pattern, name, False)
 
 
-def parse_scan_cursor(argument: bytes, compat: Compat) -> i64:
+def parse_scan_cursor(session: Session, argument: bytes) -> i64:
+    """The position at which a scan continues; raises CommandError."""
+    cursor: i64 = parse_cursor_number(argument, session.limits.compat)
+    tag: i64 = session.state.cursor_tag
+    if tag == 0 or cursor == 0:
+        return cursor
+    if cursor & CURSOR_TAG_MAX == tag:
+        return cursor >> CURSOR_TAG_BITS
+    if session.reads_own_member():  # a scan that alternates between members would start over forever
+        raise CommandError(
+            INVALID_CURSOR + b": it is from another member of the group, or from before a restart"
+        )
+    return 0
+
+
+def parse_cursor_number(argument: bytes, compat: Compat) -> i64:
     """The cursor of a SCAN command (any unsigned 64-bit number); raises CommandError."""
     is_integer, cursor = parse_int64(argument)
     if is_integer and cursor >= 0:
@@ -149,10 +170,13 @@ def scan_table_items(table: PackedTable, cursor: i64, options: ScanOptions, flat
             return cursor
 
 
-def reply_scan(reply: ReplyWriter, cursor: i64, items: list[bytes]) -> None:
+def reply_scan(session: Session, cursor: i64, items: list[bytes]) -> None:
     """Reply with the next cursor and the items."""
-    reply_scan_head(reply, cursor, len(items))
-    reply.bulks(items)
+    tag: i64 = session.state.cursor_tag
+    if tag != 0 and cursor != 0:
+        cursor = cursor << CURSOR_TAG_BITS | tag
+    reply_scan_head(session.reply, cursor, len(items))
+    session.reply.bulks(items)
 
 
 def reply_scan_head(reply: ReplyWriter, cursor: i64, items: i64) -> None:
@@ -170,7 +194,7 @@ def reply_empty_scan(reply: ReplyWriter) -> None:
 def scan(session: Session, argv: list[bytes]) -> None:
     """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]"""
     compat: Compat = session.limits.compat
-    cursor: i64 = parse_scan_cursor(argv[1], compat)
+    cursor: i64 = parse_scan_cursor(session, argv[1])
     options = parse_scan_options(argv, 2, SCAN_KEYSPACE, compat)
     db = session.db
     names = list_for_scan(options)
@@ -183,7 +207,7 @@ def scan(session: Session, argv: list[bytes]) -> None:
         buckets -= 1
         if cursor == 0 or buckets < 0 or i64(len(names)) >= count:
             break
-    reply_scan(session.reply, cursor, matching_keys(db, names, options, compat))
+    reply_scan(session, cursor, matching_keys(db, names, options, compat))
 
 
 def matching_keys(db: Database, names: list[bytes], options: ScanOptions, compat: Compat) -> list[bytes]:

@@ -51,6 +51,10 @@ class Session:
         """Whether a script sent the command."""
         return False
 
+    def reads_own_member(self) -> bool:
+        """Whether the client has sent READONLY."""
+        return False
+
     def changed(self, key: bytes, event_class: i64, event: bytes, changes: i64 = 1) -> None:
         """Report that `key` of the selected database changed: every write must do so.
 

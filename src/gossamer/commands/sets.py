@@ -189,7 +189,7 @@ def smembers(session: Session, argv: list[bytes]) -> None:
 def sscan(session: Session, argv: list[bytes]) -> None:
     """SSCAN key cursor [MATCH pattern] [COUNT count]"""
     compat: Compat = session.limits.compat
-    cursor: i64 = parse_scan_cursor(argv[2], compat)
+    cursor: i64 = parse_scan_cursor(session, argv[2])
     value = session.db.lookup_set(argv[1], False)
     if value is None:
         reply_empty_scan(session.reply)
@@ -210,7 +210,7 @@ def sscan(session: Session, argv: list[bytes]) -> None:
         cursor = scan_table(table, cursor, options, members)
     if options.pattern is not None:
         members = [member for member in members if options.accepts(member)]
-    reply_scan(session.reply, cursor, members)
+    reply_scan(session, cursor, members)
 
 
 # -- random members ---------------------------------------------------------------------------------------

@@ -258,7 +258,7 @@ def reply_rank(session: Session, argv: list[bytes], reverse: bool, name: bytes) 
 def zscan(session: Session, argv: list[bytes]) -> None:
     """ZSCAN key cursor [MATCH pattern] [COUNT count] [NOSCORES]"""
     compat: Compat = session.limits.compat
-    cursor: i64 = parse_scan_cursor(argv[2], compat)
+    cursor: i64 = parse_scan_cursor(session, argv[2])
     zset = session.db.lookup_zset(argv[1], False)
     if zset is None:
         reply_empty_scan(session.reply)
@@ -287,7 +287,7 @@ def zscan(session: Session, argv: list[bytes]) -> None:
             if not options.noscores:
                 items.append(flat[i + 1] if table is None else format_double_17(read_f64_le(flat[i + 1], 0)))
         i += 2
-    reply_scan(session.reply, cursor, items)
+    reply_scan(session, cursor, items)
 
 
 # -- random members ---------------------------------------------------------------------------------------

@@ -120,6 +120,9 @@ class Config:
         self.is_role_elected: bool = False
         self.is_aof_implied: bool = False  # only `group-members` has set `appendonly`
         self.overridden: list[bytes] = []  # lines that `group-members` has overruled at startup
+        # What standard input and the command line have set, and so override in a rewritten file.
+        self.command_line_directives: list[str] = []
+        self.command_line_users: list[bytes] = []
         self.directives: list[Directive] = directives_of(compat)
         self.names: dict[str, Directive] = {}
         self.values: dict[str, object] = {}
@@ -267,10 +270,9 @@ class Config:
         changed: list[tuple[str, Directive]] = []
         for directive, (name, word) in zip(directives, pairs, strict=True):
             current = self.values[directive.name]
-            words = split_words(word) if directive.flags & MULTIPLE else [word]
             shown = name.decode("latin-1").lower()
             try:
-                value = directive.parse(words, current, self.compat)
+                value = self.parse(directive, word)
                 if value == current and not directive.flags & VOLATILE:
                     continue
                 before.append((directive, current))
@@ -280,6 +282,11 @@ class Config:
                 raise set_error(shown, str(error)) from None
             changed.append((shown, directive))
         self.call_listeners(changed, before)
+
+    def parse(self, directive: Directive, word: bytes) -> object:
+        """The value for an argument of CONFIG SET. Raises ConfigError."""
+        words = split_words(word) if directive.flags & MULTIPLE else [word]
+        return directive.parse(words, self.values[directive.name], self.compat)
 
     def check_set(self, pairs: list[tuple[bytes, bytes]], protected: bool, loading: bool) -> list[Directive]:
         """The directive that each pair names; raises SetError if any of them may not be set."""

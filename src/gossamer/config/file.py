@@ -259,6 +259,8 @@ class Loader:
         directive = config.find(words[0])
         if directive is not None:
             self.named.add(directive.name)
+            if self.depth == 0 and number > self.file_lines:
+                config.command_line_directives.append(directive.name)
             self.apply_value(directive, words[1:])
             return
         name = words[0].lower()
@@ -301,6 +303,8 @@ class Loader:
         """
         config = self.config
         is_included = self.depth > 0
+        if not is_included and number > self.file_lines:
+            config.command_line_users.append(words[1])
         if not is_included and number <= self.file_lines:
             self.file_users.add(words[1])
         elif not is_included and words[1] in self.file_users:

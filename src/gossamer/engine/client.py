@@ -190,6 +190,10 @@ class Client(Session):
         self.has_logged_in: bool = (
             False  # by a password or a certificate, not as the default user without one
         )
+        self.credential: bytes = b""  # the hash of that password
+        self.confirmed_generation: bytes = (
+            b""  # its user's, once the login is confirmed (access/confirming.py)
+        )
         self.is_replay_source: bool = False  # its commands come from an AOF, the primary or a slot migration
         self.user: User = user
         self.name: bytes = b""
@@ -201,6 +205,12 @@ class Client(Session):
         self.over_unix_socket: bool = False
         self.is_forwarded: bool = False  # it is connected to another member of the group
         self.is_on_other_host: bool = False  # and so is that member, whatever `address` says
+        self.is_relayed: bool = False  # it is connected here, and its session is on the primary
+        self.is_forwarded_once: bool = False  # for one request only (dispatch/shared_changes.py)
+        self.acl_file: bytes | None = None  # for its ACL LOAD: the file of the member that it is connected to
+        self.uses_scripts: bool = False  # it may rely on the script cache
+        self.knows_its_id: bool = False  # others may name it by its ID
+        self.has_named_group: bool = False  # it is a member's link, and has sent REPLCONF group-identity
         self.created_us: i64 = self.loop_state.now_us
         self.last_interaction_us: i64 = self.loop_state.now_us
         self.last_command: Command | None = None
@@ -256,6 +266,9 @@ class Client(Session):
 
     def is_script(self) -> bool:
         return self.caller is not None
+
+    def reads_own_member(self) -> bool:
+        return (self.caller or self).reads_replica
 
     def push_writer(self, is_message: bool) -> ReplyWriter:
         """The writer for a push message: the reply buffer, or a buffer sent after the running command's reply.

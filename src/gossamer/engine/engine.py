@@ -65,6 +65,7 @@ from gossamer.engine.dispatch.forwarding import Forwarding
 from gossamer.engine.dispatch.lookup import CommandTable
 from gossamer.engine.dispatch.replica_clients import drop_reply
 from gossamer.engine.dispatch.request_flags import request_flags
+from gossamer.engine.dispatch.shared_changes import SharedChanges
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.keyspace_events import KeyspaceEvents
 from gossamer.engine.observation.command_log import wire_bytes
@@ -172,6 +173,7 @@ class Engine:
         self.blocking: Blocking = Blocking(self.keyspace, blocked_keys, self.calls, self.acl)
         self.pausing: Pausing = Pausing(self.loop_state, self.server_flags, self.state)
         self.forwarding: Forwarding = Forwarding(self.pausing)
+        self.shared_changes: SharedChanges = SharedChanges(self.forwarding)
         self.scripts: Scripts = Scripts(
             self.calls, self.commands, self.acl, self.config.settings, self.debug, self.new_hidden_client()
         )

@@ -38,6 +38,7 @@ class KeyspaceState:
         self.access_now: i64 = 0
         self.idle_added_at_load_s: i64 = 0  # added to the idle times that a snapshot states
         self.notify_mask: i64 = 0
+        self.cursor_tag: i64 = 0  # set in a group: marks this process's scan cursors (commands/scan.py)
         self.has_child: bool = False  # a fork is running: reads skip the access field, to avoid copy-on-write
         self.prefetcher: Prefetcher | None = None  # created once a database is large enough
         self.touches: bool = True  # reads update the access field (off for CLIENT NO-TOUCH)

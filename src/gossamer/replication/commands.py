@@ -16,6 +16,7 @@ from gossamer.engine.engine import Caller
 from gossamer.engine.interfaces import NO_REPLICATION
 from gossamer.replication.failover import NOTHING
 from gossamer.replication.group.hooks import GroupHooks
+from gossamer.replication.group.identity import IDENTITY_OPTION
 from gossamer.replication.history import COPY_OPTION
 from gossamer.replication.key_count import KEYS_MAX
 from gossamer.replication.primary_link import CONNECTED, STATE_NAMES
@@ -180,6 +181,10 @@ def replconf(client: Caller, argv: list[bytes]) -> None:
     if n == 3 and client.engine.forwarding.is_on and argv[1].lower() == b"group":
         require_member(client)
         group_of(client).on_request(client, argv[2].upper())
+        return
+    if n == 3 and client.engine.forwarding.is_on and argv[1].lower() == IDENTITY_OPTION:
+        require_member(client)
+        group_of(client).on_identity(client, argv[2])
         return
     shards = client.engine.backends.shards
     if n == 4 and shards is not None and argv[1].lower() == b"shard":

@@ -21,6 +21,7 @@ from gossamer.engine.client import ClientTransport
 from gossamer.engine.engine import Engine
 from gossamer.engine.observation.info_values import InfoFields
 from gossamer.engine.server_flags import SERVER_READ_ONLY, SERVER_STALE
+from gossamer.replication.group.identity import WRONG_GROUP
 from gossamer.replication.health import ReplicaHealth
 from gossamer.replication.incoming_stream import IncomingStream, WriteFailed
 from gossamer.replication.interfaces import LinkBackend
@@ -55,6 +56,7 @@ ASKED_PSYNC: Final = 6
 ASKED_QUORUM: Final = 7
 ASKED_KEY_COUNT: Final = 8
 ASKED_NODE_ID: Final = 9
+ASKED_GROUP: Final = 10
 ASKED_COPY: Final = 20  # this and the next two precede PSYNC if safe-start-guard is on
 ASKED_INFO: Final = 21
 ASKED_INFO_END: Final = 22
@@ -325,6 +327,9 @@ class PrimaryLink:
                 self.abort_link(
                     "this replica belongs to a quorum group, and its primary does not support one"
                 )
+        elif what == ASKED_GROUP:
+            if line.startswith(b"-" + WRONG_GROUP):
+                self.abort_link(text[1:])
         elif what == ASKED_NODE_ID:
             self.check_node_id(line)
         elif what == ASKED_CAPABILITIES and line[1:] == SEND_KEY_COUNT:
@@ -345,9 +350,12 @@ class PrimaryLink:
 
     def introduce(self) -> None:
         """Send our credentials, address and capabilities to the primary."""
-        login = self.login_request()
+        login = self.login_at(self.address())
         if login:
             self.send_request(ASKED_AUTH, login)
+        identity = self.replicas.quorum.identity_request()
+        if identity:
+            self.send_request(ASKED_GROUP, identity)
         port: i64 = self.announced_port()
         self.send_request(ASKED_PORT, [b"REPLCONF", b"listening-port", b"%d" % port])
         address = self.announced_host()
@@ -383,6 +391,13 @@ class PrimaryLink:
             self.abort_link(f"the primary's node ID cannot be checked: {line.decode('utf-8', 'replace')}")
         else:
             self.is_wrong_node = line != self.primary_node_id()
+
+    def address(self) -> bytes:
+        """The primary's, in the form of `group-members`."""
+        return b"%b:%d" % (self.host.lower(), self.port)
+
+    def login_at(self, address: bytes) -> list[bytes]:
+        return self.replicas.quorum.member_login(address) or self.login_request()
 
     def login_request(self) -> list[bytes]:
         config = self.engine.config

@@ -85,7 +85,7 @@ class GroupSwitch:
             elif caller is not None and caller.is_forwarded:
                 self.environment.add_timer(TICK_MS, self.switch_off)  # after its reply
             else:
-                self.close()
+                self.switch_off()
 
     def switch_on(self) -> None:
         from gossamer.server.group.sentinel_queries import COMMANDS
@@ -96,8 +96,10 @@ class GroupSwitch:
         self.start()
 
     def switch_off(self) -> int:
-        if not self.config.settings.group_members:
-            self.close()
+        node = self.node
+        if node is not None and not self.config.settings.group_members:
+            self.node = None
+            node.leave()
         return -1
 
     def add_info_fields(self, info_fields: InfoFields) -> None:
@@ -109,11 +111,13 @@ class GroupSwitch:
 
     def hand_over(self) -> bool:
         node = self.node
-        return node is not None and node.hand_over()
+        if node is not None:
+            node.handover.begin_stop()
+        return node is not None
 
     def has_handed_over(self) -> bool:
         node = self.node
-        return node is None or node.has_handed_over()
+        return node is None or node.handover.may_stop()
 
     def turn_clients_away(self) -> None:
         """Waiting for replicas and saving may take long."""
@@ -121,9 +125,26 @@ class GroupSwitch:
         if node is not None:
             self.listening.suspend()
             node.forwarder.close_clients()
+            node.resign()
 
     def cancel_stop(self) -> None:
         node = self.node
         if node is not None:
-            node.cancel_stop()
-            self.listening.resume()
+            node.elector.is_stopping = False
+            self.resume()
+
+    def resign_until_unblocked(self) -> None:
+        """Before a primary blocks on a full disk: let the members and the clients go on as if it had crashed."""
+        node = self.node
+        if node is not None and not node.has_resigned:
+            self.listening.suspend()
+            node.forwarder.drop_clients()
+            node.resign()
+            self.environment.add_timer(0, self.resume)
+
+    def resume(self) -> int:
+        node = self.node
+        if node is not None:
+            node.resume()
+        self.listening.resume()
+        return -1

@@ -200,6 +200,7 @@ def wait_for_space(server: Server, lifecycle: Lifecycle) -> bool:
     replication = server.replication
     if not replication.quorum.has_group() or not replication.role.is_primary() or server.loop.stopped:
         return False
+    server.group.resign_until_unblocked()
     server.host.sleep(1.0)
     return not lifecycle.signals.take_stop_request()
 

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 class SystemOutputFile(OutputFile):
     """A file descriptor that is written to; `mode` is O_TRUNC, O_APPEND or 0."""
 
-    def __init__(self, name: str, mode: int) -> None:
-        self.descriptor: int = open_file(name, os.O_WRONLY | os.O_CREAT | mode, 0o644)
+    def __init__(self, name: str, mode: int, permissions: int = 0o644) -> None:
+        self.descriptor: int = open_file(name, os.O_WRONLY | os.O_CREAT | mode, permissions)
         self.is_new: bool = mode == os.O_TRUNC
 
     def write(self, data: bytes) -> None:
@@ -100,6 +100,9 @@ class SystemDisk(Disk):
 
     def create(self, name: str) -> OutputFile:
         return SystemOutputFile(name, os.O_TRUNC)
+
+    def create_private(self, name: str) -> OutputFile:
+        return SystemOutputFile(name, os.O_TRUNC, 0o600)
 
     def append(self, name: str) -> OutputFile:
         return SystemOutputFile(name, os.O_APPEND)

@@ -37,33 +37,56 @@ def test_requirepass_is_enough_and_a_client_without_it_is_not_forwarded(group):
     assert group.value(follower, "INCR", "n") == 1
 
 
-def test_the_primary_applies_its_own_rules(group):
-    primary, follower = group.primary(), group.followers()[0]
-    set_user(group, [follower], "app", "~*", "+@all")
-    assert as_user(follower, "app", "SET", "app:1", 1).startswith(b"-WRONGPASS")
-    set_user(group, [primary], "app", "~app:*", "+set")
-    assert as_user(follower, "app", "SET", "app:1", 1) == b"+OK\r\n"
-    assert as_user(follower, "app", "SET", "other", 1).startswith(b"-NOPERM")
-    assert group.value(primary, "ACL", "SETUSER", "app", "off") == b"OK"
-    assert as_user(follower, "app", "SET", "app:1", 2).startswith(b"-WRONGPASS")
-    assert group.value(primary, "MGET", "app:1", "other") == [b"1", None]
+def test_the_primary_judges_every_login_while_the_members_users_differ():
+    with GroupOfProcesses(
+        arguments=[*PATIENT, "--group-election-timeout", "20000"], password="secret", start=False
+    ) as group:
+        strict, lax, _ = group.members
+        strict.arguments += [
+            "--user",
+            "app",
+            "on",
+            ">pw",
+            "~app:*",
+            "+set",
+            "--user",
+            "boss",
+            "on",
+            ">new",
+            "~*",
+            "+@all",
+        ]
+        lax.arguments += ["--user", "app", "on", ">pw", "~*", "+@all", "--user", "boss", "on", ">pw", "+ping"]
+        lax.arguments += ["--user", "extra", "on", ">pw", "~*", "+@all", "--requirepass", ""]
+        for member in group.members:
+            member.arguments += ["--masteruser", "default", "--masterauth", "secret"]
+        group.start()
+        group.hand_over(strict)
+        assert as_user(lax, "app", "SET", "app:1", 1) == b"+OK\r\n"
+        assert as_user(lax, "app", "SET", "other", 1).startswith(b"-NOPERM")
+        for name in ("extra", "boss", "default"):
+            assert as_user(lax, name, "SET", "app:1", 2).startswith(b"-WRONGPASS")
+        assert lax.value("SET", "app:1", 2).startswith(b"-NOAUTH")
+        assert lax.value("ACL", "SETUSER", "boss", ">mine").startswith(b"-NOAUTH")
+        assert group.value(strict, "MGET", "app:1", "other") == [b"1", None]
 
-
-def test_a_member_without_a_password_lets_nobody_into_the_primary(group):
-    follower = group.followers()[0]
-    assert group.value(follower, "ACL", "SETUSER", "default", "nopass") == b"OK"
-    try:
-        assert follower.value("SET", "k", 1).startswith(b"-NOAUTH")
-    finally:
-        assert follower.value("ACL", "SETUSER", "default", ">secret") == b"OK"
+        differing = "requirepass user:app user:boss user:default user:extra"
+        lax.wait_for_info(group_shared_differing=differing)
+        assert f"The members differ in {differing}" in strict.log.read_text()
+        assert group.value(lax, "ACL", "DELUSER", "extra", "boss") == 1
+        assert group.value(lax, "ACL", "SETUSER", "app") == b"OK"
+        assert group.value(lax, "CONFIG", "SET", "requirepass", "secret") == b"OK"
+        wait_until(lambda: "group_shared_differing" not in group.info(lax))
+        assert group.value(lax, "ACL", "LIST") == group.value(strict, "ACL", "LIST")
 
 
 def test_only_the_members_own_user_may_speak_for_clients(group):
     primary = group.primary()
     set_user(group, [primary], "replica", "+psync", "+replconf", "+ping")
-    assert as_user(primary, "replica", "REPLCONF", "GROUP", "FORWARD").startswith(
-        b"-NOPERM Only this server's"
-    )
+    for action in ("FORWARD", "STATE"):
+        assert as_user(primary, "replica", "REPLCONF", "GROUP", action).startswith(
+            b"-NOPERM Only this server's"
+        )
 
 
 def test_forwarded_clients_count_towards_the_primarys_maxclients(group):

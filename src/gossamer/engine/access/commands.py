@@ -12,7 +12,7 @@ from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.table import Command
 from gossamer.engine.access.acl_log import AclLogEntry
 from gossamer.engine.access.enforcing import long_text
-from gossamer.engine.access.managing import change_user, load_file, remove_user, save_file
+from gossamer.engine.access.managing import change_user, read_users, remove_user, replace_users, save_file
 from gossamer.engine.access.rules import Selector, has_blanks
 from gossamer.engine.access.users import (
     DEFAULT_USER,
@@ -25,6 +25,7 @@ from gossamer.engine.access.users import (
     OpenParenthesis,
     RuleRefused,
 )
+from gossamer.engine.dispatch.shared_changes import USER
 from gossamer.engine.engine import Caller
 from gossamer.resp.errors import NOT_INTEGER, quoted, wrong_arity, wrong_shape
 
@@ -119,6 +120,8 @@ def write_selector(client: Caller, selector: Selector) -> None:
 
 def acl_setuser(client: Caller, argv: list[bytes]) -> None:
     engine = client.engine
+    if engine.shared_changes.defer(client, argv):
+        return
     if has_blanks(argv[2]):
         raise CommandError(b"ERR Usernames can't contain spaces or null characters")
     try:
@@ -131,16 +134,20 @@ def acl_setuser(client: Caller, argv: list[bytes]) -> None:
         word = refused.word.partition(b"\0")[0].replace(b"\r", b" ").replace(b"\n", b" ")
         raise CommandError(b"ERR Error in ACL SETUSER modifier '" + word + b"': " + refused.reason) from None
     change_user(engine, draft)
+    engine.shared_changes.record(client, [USER + draft.name])
     client.reply.ok()
 
 
 def acl_deluser(client: Caller, argv: list[bytes]) -> None:
+    if client.engine.shared_changes.defer(client, argv):
+        return
     deleted: i64 = 0
     for name in argv[2:]:
         if name == DEFAULT_USER:
             raise CommandError(b"ERR The 'default' user cannot be removed")
         if remove_user(client.engine, name):
             deleted += 1
+        client.engine.shared_changes.record(client, [USER + name])
     client.reply.integer(deleted)
 
 
@@ -233,9 +240,26 @@ def acl_file_of(client: Caller) -> bytes:
 
 
 def acl_load(client: Caller, argv: list[bytes]) -> None:
-    errors = load_file(client.engine, acl_file_of(client))
+    """In a group, the file is that of the member which got the request, and the users are every member's."""
+    engine = client.engine
+    listener = engine.shared_changes.listener
+    carried, client.acl_file = client.acl_file, None
+    if carried is None:
+        users, errors = read_users(engine, acl_file_of(client))
+    else:
+        users, errors = engine.acl.parsed(b"aclfile", carried)
     if errors:
         raise CommandError(b"ERR " + errors.replace(b"\r", b" ").replace(b"\n", b" "))
+    is_deferred = engine.shared_changes.defer(client, argv)
+    if listener is not None and carried is None:
+        listener.on_acl_file_used(users)
+    if is_deferred:
+        client.acl_file = b"\n".join([b"user %b %b" % (name, user.text()) for name, user in users.items()])
+        return
+    keys = [USER + name for name in engine.acl.users | users]
+    replace_users(engine, users)
+    if listener is not None:
+        listener.on_changed(client, keys + listener.undecided_users())
     client.reply.ok()
 
 
@@ -244,6 +268,9 @@ def acl_save(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(
             b"ERR There was an error trying to save the ACLs. Please check the server logs for more information"
         )
+    listener = client.engine.shared_changes.listener
+    if listener is not None:
+        listener.on_acl_file_used(client.engine.acl.users)
     client.reply.ok()
 
 

@@ -23,9 +23,12 @@ from gossamer.engine.access.users import (
     DENIED_COMMAND,
     DENIED_DATABASE,
     DENIED_KEY,
+    MEMBER_KEYS_MAX,
+    MEMBER_USER,
     Acl,
     Denial,
     User,
+    hashed,
 )
 from gossamer.engine.client import CLIENT_ACL_RESTRICTED, Client
 from gossamer.engine.clients.listing import client_line
@@ -33,6 +36,7 @@ from gossamer.engine.clients.listing import client_line
 TOPLEVEL: Final = b"toplevel"
 IN_MULTI: Final = b"multi"
 IN_SCRIPT: Final = b"lua"
+BY_CERTIFICATE: Final = b"certificate"  # as a `Client.credential`
 
 RULES_CHANGED: Final = (
     b"NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command "
@@ -143,10 +147,17 @@ def log_denial(acl: Acl, client: Client, reason: i64, context: bytes, denied: by
 
 def log_in(acl: Acl, client: Client, argv: list[bytes], name: bytes, password: bytes) -> bool:
     """Authenticate the client as a user, logging a failure. `argv` is the AUTH or HELLO request."""
-    user = acl.login(name, password)
-    if user is not None:
-        client.log_in_as(user)
+    user = acl.users.get(name)
+    digest = hashed(password)
+    if user is not None and user.accepts_hash(digest):
+        record_login(acl, client, user, digest)
         return True
+    member = acl.member
+    if member is not None and name == MEMBER_USER:
+        for key in password.split(b" ", MEMBER_KEYS_MAX):
+            if member.accepts(key):
+                record_login(acl, client, member, hashed(key))
+                return True
     context = TOPLEVEL if client.queued is None and client.loop_state.depth == 0 else IN_MULTI
     log_denial(acl, client, DENIED_AUTHENTICATION, context, argv[0], name)
     return False
@@ -157,7 +168,7 @@ def log_in_by_certificate(acl: Acl, client: Client, names: list[bytes]) -> None:
     for name in names:
         user = acl.users.get(name)
         if user is not None and user.enabled:
-            client.log_in_as(user)
+            record_login(acl, client, user, BY_CERTIFICATE)
             return
     if names:
         log_denial(acl, client, DENIED_CERTIFICATE, TOPLEVEL, b"", names[0])
@@ -167,6 +178,23 @@ def act_as_default(acl: Acl, client: Client) -> None:
     """Assign the default user to a client that has not authenticated."""
     client.act_as(acl.default, not acl.default_needs_login())
     client.has_logged_in = False
+    record_credential(acl, client, b"")
+
+
+def record_login(acl: Acl, client: Client, user: User, credential: bytes) -> None:
+    client.log_in_as(user)
+    record_credential(acl, client, credential)
+
+
+def record_credential(acl: Acl, client: Client, credential: bytes) -> None:
+    """Keep what another member of a group needs to judge this login (confirming.py)."""
+    client.credential = credential
+    client.confirmed_generation = b""
+    if client.authenticated and client.user.generation:
+        if client.loop_state.clock.monotonic_us() < acl.current_until_us:
+            client.confirmed_generation = client.user.generation
+        else:
+            acl.has_unconfirmed = True
 
 
 def without_secrets(command: Command, argv: list[bytes], compat: Compat) -> list[bytes]:

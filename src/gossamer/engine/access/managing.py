@@ -52,7 +52,8 @@ def remove_user(engine: Engine, name: bytes) -> bool:
     for client in list(engine.clients.values()):
         if client.user is user:
             client.act_as(engine.acl.default, False)
-            disconnect_client(engine, client)
+            if not client.is_relayed:  # the primary knows which user it has now
+                disconnect_client(engine, client)
     return True
 
 
@@ -66,6 +67,8 @@ def replace_users(engine: Engine, users: dict[bytes, User]) -> None:
     users[DEFAULT_USER] = acl.default
     acl.users = users
     for client in list(engine.clients.values()):
+        if client.user is acl.member:
+            continue
         user = users.get(client.user.name)
         if user is None or (user is not acl.default and not engine.limits.compat.acl_load_keeps_clients):
             client.act_as(acl.default, False)
@@ -176,20 +179,27 @@ def declare_user(engine: Engine, name: bytes, rules: list[bytes]) -> None:
 
 def load_file(engine: Engine, path: bytes) -> bytes:
     """Load all users of an ACL file, or none if any is invalid. Returns the errors as one message."""
+    users, errors = read_users(engine, path)
+    if not errors:
+        replace_users(engine, users)
+    return errors
+
+
+def read_users(engine: Engine, path: bytes) -> tuple[dict[bytes, User], bytes]:
+    """The users of an ACL file, and its errors as one message."""
     try:
         content = engine.config.backend.read_file(path)
     except OSError as error:
         reason = (error.strerror or str(error)).encode()
-        return b"Error loading ACLs, opening file '" + path + b"': " + reason
+        return {}, b"Error loading ACLs, opening file '" + path + b"': " + reason
     users, errors = engine.acl.parsed(path, content)
     if not errors:
-        replace_users(engine, users)
-        return b""
+        return users, b""
     for number, line in enumerate(plain_text(content).split(b"\n"), 1):
         if any(path + b":%d%s" % (number, end) in errors for end in (b":", b" ")):
             for hint in user_hints(engine, line):
                 errors += f"\nHint: line {number}: {hint}".encode()
-    return errors
+    return users, errors
 
 
 def user_hints(engine: Engine, line: bytes) -> list[str]:

@@ -37,6 +37,8 @@ SANITIZE: Final = 1
 SKIP_SANITIZE: Final = 2
 
 DEFAULT_USER: Final = b"default"
+MEMBER_USER: Final = b"(member)"  # under this name the members of a group log in with their keys
+MEMBER_KEYS_MAX: Final = 4  # in one login
 NO_SUCH_PASSWORD: Final = b"The password you are trying to remove from the user does not exist"
 BAD_HASH: Final = (
     b"The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
@@ -99,6 +101,8 @@ class User:
         self.root: Selector = Selector(catalogue, all_channels)
         self.selectors: list[Selector] = []
         self.unrestricted: bool = False  # has every permission, so checks are skipped
+        # Set if a group shares this user. It tells the user from an earlier one of the same name.
+        self.generation: bytes = b""
 
     def copy_rights_of(self, other: User) -> None:
         """Copy everything but the name from another user."""
@@ -181,9 +185,11 @@ class User:
 
     def accepts(self, password: bytes) -> bool:
         """Whether the password authenticates this user."""
+        return self.accepts_hash(hashed(password))
+
+    def accepts_hash(self, digest: bytes) -> bool:
         import hmac
 
-        digest = hashed(password)
         found = False
         for known in self.passwords:
             if hmac.compare_digest(known, digest):
@@ -366,6 +372,10 @@ class Acl:
         self.default: User = self.initial_default_user()
         self.users: dict[bytes, User] = {DEFAULT_USER: self.default}
         self.log: AclLog = AclLog()
+        # With `group-members`; see confirming.py.
+        self.member: User | None = None  # MEMBER_USER, which is not among `users`
+        self.current_until_us: i64 = 0  # until then, the group acknowledges no change that these users lack
+        self.has_unconfirmed: bool = False
 
     def initial_default_user(self) -> User:
         """The initial default user: no password, everything allowed."""
@@ -396,6 +406,13 @@ class Acl:
         user = self.users.get(name)
         return user if user is not None and user.accepts(password) else None
 
+    def set_member_keys(self, hashes: list[bytes]) -> None:
+        member = self.member
+        if member is None:
+            member = self.with_rules(self.new_user(MEMBER_USER), [b"on", b"+psync", b"+replconf", b"+ping"])
+            self.member = member
+        member.passwords = hashes
+
     def new_user(self, name: bytes) -> User:
         return User(name, self.catalogue, self.all_channels_by_default)
 
@@ -405,6 +422,9 @@ class Acl:
         known = self.users.get(name)
         if known is not None:
             draft.copy_rights_of(known)
+        return self.with_rules(draft, rules)
+
+    def with_rules(self, draft: User, rules: list[bytes]) -> User:
         for rule in merged_selectors(rules, self.catalogue.merges_open_selectors):
             try:
                 draft.apply(rule)

@@ -26,6 +26,7 @@ FAR_FUTURE_MS: Final = 0x7FFFFFFFFFFFFFFF
 
 
 def client_id(client: Caller, argv: list[bytes]) -> None:
+    client.knows_its_id = True
     client.reply.integer(client.client_id)
 
 
@@ -170,8 +171,12 @@ def client_kill(client: Caller, argv: list[bytes]) -> None:
     old_form = len(argv) == 3
     wanted = ClientFilter(client, not old_form)
     wanted.parse([*argv[:2], b"addr", argv[2]] if old_form else argv)
+    selected = wanted.select()
+    names_one: bool = b"id" in wanted.values or b"addr" in wanted.values
+    if names_one and not selected and client.engine.shared_changes.defer_if_possible(client, argv):
+        return  # in a group, the primary has the sessions of the other members' clients
     killed: i64 = 0
-    for other in wanted.select():
+    for other in selected:
         if other is client:
             client.close_soon()
         else:

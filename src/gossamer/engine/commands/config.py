@@ -11,8 +11,11 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError, ConfigError
 from gossamer.base.limits import POLICY_LFU
 from gossamer.commands.table import Command
-from gossamer.config.config import MOST, NORMAL, Config, SetError, bounded, pairs_of
+from gossamer.config.config import MOST, NORMAL, Config, SetError, bounded, pairs_of, set_error
 from gossamer.config.file import FileError, rewrite
+from gossamer.config.shared import is_shared
+from gossamer.engine.access.users import DEFAULT_USER
+from gossamer.engine.dispatch.shared_changes import SETTING, USER
 from gossamer.engine.engine import Caller, Engine
 from gossamer.engine.observation.command_log import NEVER
 from gossamer.engine.server_flags import SERVER_ASYNC_LOADING, SERVER_LOADING, SERVER_MAXMEMORY
@@ -63,13 +66,55 @@ def config_set(client: Caller, argv: list[bytes]) -> None:
     try:
         pairs = pairs_of(argv)
         allowed = config.allows("enable-protected-configs", client.is_local())
-        config.set(pairs, allowed, engine.server_flags.bits & (SERVER_LOADING | SERVER_ASYNC_LOADING) != 0)
+        is_loading: bool = engine.server_flags.bits & (SERVER_LOADING | SERVER_ASYNC_LOADING) != 0
+        if engine.shared_changes.listener is None:
+            config.set(pairs, allowed, is_loading)
+        elif not set_in_group(client, argv, allowed, is_loading):
+            return
     except SetError as error:
         raise CommandError(error.reply) from None
     finally:
         for position in hidden:
             argv[position] = REDACTED  # keeps secrets out of the slow log, which reads argv after the call
     client.reply.ok()
+
+
+def set_in_group(client: Caller, argv: list[bytes], allowed: bool, is_loading: bool) -> bool:
+    """Set a member's own directives here, and the shared ones on the primary. False if the primary will reply.
+
+    Raises SetError and CommandError, and has then changed nothing.
+    """
+    config = client.engine.config
+    changes = client.engine.shared_changes
+    pairs = pairs_of(argv)
+    own: list[tuple[bytes, bytes]] = []
+    request = argv[:2]
+    keys: list[bytes] = []
+    for directive, (name, word) in zip(config.check_set(pairs, allowed, is_loading), pairs, strict=True):
+        if not is_shared(directive.name):
+            own.append((name, word))
+            continue
+        try:
+            config.parse(directive, word)
+        except ConfigError as error:
+            raise set_error(name.decode("latin-1").lower(), str(error)) from None
+        request += [name, word]
+        keys.append(SETTING + directive.name.encode())
+        if directive.name == "requirepass":
+            keys.append(USER + DEFAULT_USER)
+    if (
+        keys
+        and changes.runs_elsewhere(client)
+        and not client.is_forwarded
+        and changes.refusal(client) is None
+    ):
+        config.set(own, allowed, is_loading)
+        argv = request
+    if keys and changes.defer(client, argv):
+        return False
+    config.set(pairs_of(argv), allowed, is_loading)
+    changes.record(client, keys)
+    return True
 
 
 def config_rewrite(client: Caller, argv: list[bytes]) -> None:
@@ -80,6 +125,9 @@ def config_rewrite(client: Caller, argv: list[bytes]) -> None:
         rewrite(config)
     except OSError as error:
         raise CommandError(f"ERR Rewriting config file: {error.strerror}".encode()) from None
+    listener = client.engine.shared_changes.listener
+    if listener is not None:
+        listener.on_config_rewritten()
     client.reply.ok()
 
 

@@ -184,7 +184,7 @@ class Admission:
             return None
         if needs_primary(client, command):
             return FORWARDED
-        return self.forwarding.ping_error if command.name == b"ping" else None
+        return self.forwarding.refusal_of_ping(client) if command.name == b"ping" else None
 
     def quorum_verdict(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
         """PAUSED or an error, if `durability quorum` does not let the request run now."""

@@ -6,6 +6,7 @@ connections.
 Invariant: a client in `waiting` is paused, and its request in `blocked_argv` has not run.
 """
 
+from collections.abc import Callable
 from typing import Final, final
 
 from gossamer.commands.table import Command
@@ -55,7 +56,16 @@ class Forwarding:
         self.pausing: Pausing = pausing
         self.is_on: bool = False  # `group-members` is set
         self.ping_error: bytes | None = None  # while this member has long been without a primary
+        self.readiness_error: Callable[[], bytes | None] | None = None  # for PING, while it does not vote yet
         self.waiting: dict[Client, int] = {}  # with the time since which they wait
+        # Clients that go to the next primary even without a request, because others may name their IDs there.
+        self.idle: list[Client] = []
+
+    def refusal_of_ping(self, client: Client) -> bytes | None:
+        readiness_error = self.readiness_error
+        if self.ping_error is not None or readiness_error is None or client.is_forwarded:
+            return self.ping_error
+        return readiness_error()
 
     def hold(self, client: Client, command: Command, argv: list[bytes]) -> None:
         """Hold a request until it is forwarded, or this server is the primary."""
@@ -78,6 +88,8 @@ class Forwarding:
 
     def run_here(self) -> None:
         """Release the waiting requests of this server's own clients."""
+        self.idle = []
         for client in [each for each in self.waiting if not each.is_forwarded]:
             del self.waiting[client]
+            client.is_forwarded_once = False
             self.pausing.released.append(client)

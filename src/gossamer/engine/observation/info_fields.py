@@ -330,6 +330,9 @@ SECTIONS: Final = {
         group_clients_sent -
         group_clients_received -
         group_clients_waiting -
+        group_shared_version -
+        group_shared_differing -
+        group_shared_proposed -
         group_node* -""",
     b"cpu": """
         used_cpu_sys -

@@ -6,6 +6,7 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
 from gossamer.commands.table import Command, KeySpec
+from gossamer.engine.dispatch.shared_changes import SCRIPT, SCRIPT_FLUSH
 from gossamer.engine.engine import Caller
 from gossamer.engine.observation.command_commands import container_help
 from gossamer.engine.scripts.debugger import DEBUG_FORKED, DEBUG_OFF, DEBUG_SYNC, debug_script
@@ -19,6 +20,7 @@ DEBUG_MODES: Final = {b"no": DEBUG_OFF, b"yes": DEBUG_FORKED, b"sync": DEBUG_SYN
 
 def evaluate(client: Caller, argv: list[bytes], read_only: bool) -> None:
     keys_count = keys_of(argv)
+    client.uses_scripts = True
     scripts = client.engine.scripts
     if client.debug_mode != DEBUG_OFF and client.engine.loop_state.depth == 0:
         debug_script(scripts, client, argv, keys_count, read_only)
@@ -30,6 +32,7 @@ def evaluate_sha(client: Caller, argv: list[bytes], read_only: bool) -> None:
     scripts = client.engine.scripts
     if client.debug_mode != DEBUG_OFF:
         raise CommandError(b"ERR Please use EVAL instead of EVALSHA for debugging")
+    client.uses_scripts = True
     digest = argv[1]
     script = scripts.known.get(digest) if len(digest) == SHA1_LENGTH else None
     if script is None and len(digest) == SHA1_LENGTH:
@@ -63,11 +66,17 @@ def evalsha_ro(client: Caller, argv: list[bytes]) -> None:
 
 
 def script_load(client: Caller, argv: list[bytes]) -> None:
-    client.reply.bulk(client.engine.scripts.load(argv[2], False).digest)
+    engine = client.engine
+    if not engine.shared_changes.defer_if_possible(client, argv):
+        digest = engine.scripts.load(argv[2], False).digest
+        engine.shared_changes.record(client, [SCRIPT + digest])
+        client.uses_scripts = True
+        client.reply.bulk(digest)
 
 
 def script_exists(client: Caller, argv: list[bytes]) -> None:
     known = client.engine.scripts.known
+    client.uses_scripts = True
     client.reply.array(i64(len(argv) - 2))
     for digest in argv[2:]:
         client.reply.integer(1 if digest.lower() in known else 0)
@@ -76,8 +85,11 @@ def script_exists(client: Caller, argv: list[bytes]) -> None:
 def script_flush(client: Caller, argv: list[bytes]) -> None:
     if len(argv) > 3 or (len(argv) == 3 and argv[2].lower() not in (b"sync", b"async")):
         raise CommandError(b"ERR SCRIPT FLUSH only support SYNC|ASYNC option")
-    client.engine.scripts.flush()
-    client.reply.ok()
+    engine = client.engine
+    if not engine.shared_changes.defer(client, argv):
+        engine.scripts.flush()
+        engine.shared_changes.record(client, [SCRIPT_FLUSH])
+        client.reply.ok()
 
 
 def script_kill(client: Caller, argv: list[bytes]) -> None:

@@ -352,12 +352,17 @@ class Scripts:
             return
         for digest, script in self.known.items():
             if script.from_eval:
-                self.cached_bytes -= len(script.body)
-                self.from_eval -= 1
                 self.evicted += 1
-                del self.known[digest]
-                del self.by_body[script.body]
+                self.forget(digest)
                 return
+
+    def forget(self, digest: bytes) -> None:
+        script = self.known.pop(digest, None)
+        if script is not None:
+            del self.by_body[script.body]
+            self.cached_bytes -= len(script.body)
+            if script.from_eval:
+                self.from_eval -= 1
 
     def flush(self) -> None:
         """SCRIPT FLUSH: empty the cache and discard the runtime."""

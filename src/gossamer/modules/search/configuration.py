@@ -1,9 +1,11 @@
-"""FT.CONFIG. Settings belong to one server. Where the emulated release has `search-*` directives, they are the same."""
+"""FT.CONFIG. Settings belong to one server or group. They are the `search-*` directives, where those exist."""
 
 from gossamer.base.glob import match
 from gossamer.base.limits import SEARCH_SCORERS
 from gossamer.base.numbers import parse_int64
 from gossamer.config.config import Config
+from gossamer.config.directives import MODULE_DIRECTIVES
+from gossamer.engine.dispatch.shared_changes import SETTING
 from gossamer.engine.engine import Caller
 from gossamer.modules.api import CommandError
 from gossamer.modules.search.analysis import MIN_PHONETIC_BYTES, MIN_STEM_BYTES, VALUE_GAP
@@ -12,6 +14,11 @@ from gossamer.modules.search.options import QueryOptions
 from gossamer.modules.search.scoring import SCORERS
 
 _LOWEST = {b"TIMEOUT": 0, b"MAXSEARCHRESULTS": -1, b"MAXAGGREGATERESULTS": -1}
+_SHARED_KEYS = [
+    SETTING + each.name.encode()
+    for each in MODULE_DIRECTIVES
+    if each.limit_key or each.name == "search-default-scorer"
+]
 _FIXED = {
     b"ON_TIMEOUT": b"fail",
     b"MINSTEMLEN": b"%d" % MIN_STEM_BYTES,
@@ -56,8 +63,12 @@ def config(session: Caller, argv: list[bytes]) -> None:
     reply = session.reply
     action, name = argv[1].upper(), argv[2].upper()
     if action == b"SET" and len(argv) == 4:
+        changes = session.engine.shared_changes
+        if changes.defer(session, argv):
+            return
         _set(catalog, b"MAXEXPANSIONS" if name == b"MAXPREFIXEXPANSIONS" else name, argv[3])
         _update_directives(catalog, session.engine.config)
+        changes.record(session, _SHARED_KEYS)
         reply.ok()
     elif action == b"GET" and len(argv) == 3:
         found = [pair for pair in _values(catalog).items() if match(name, pair[0], False)]

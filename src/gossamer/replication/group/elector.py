@@ -27,7 +27,7 @@ from gossamer.replication.group.heartbeat import (
     Heartbeat,
 )
 from gossamer.replication.quorum.machine import Quorum, refusal_to_replace
-from gossamer.replication.quorum.messages import LEADER, OFF, Member, no_position
+from gossamer.replication.quorum.messages import LEADER, OFF, LogPosition, Member, no_position
 from gossamer.replication.quorum.node import GRACE_TICKS, TIMEOUT_TICKS
 
 PRIORITY_MAX: Final = 1000  # the ticks for which a failed candidacy counts
@@ -71,6 +71,7 @@ class View:
     def __init__(self, address: bytes) -> None:
         self.address: bytes = address
         self.heartbeat: Heartbeat = Heartbeat(b"", STARTING, no_position())  # the last one
+        self.position: LogPosition = no_position()  # the last one that it knew: it knows none while it loads
         self.silent_ticks: i64 = 0  # since that heartbeat
         self.unreachable_ticks: i64 = 0  # since any sign of its process
         self.has_restarted: bool = False  # since this node began to follow it
@@ -107,10 +108,17 @@ class Elector:
             if view.heartbeat.process != heartbeat.process and view.heartbeat.process:
                 view.has_restarted = True
             view.heartbeat = heartbeat
+            if heartbeat.state != STARTING or heartbeat.position.group:
+                view.position = heartbeat.position
             view.silent_ticks = 0
             view.unreachable_ticks = 0
             if heartbeat.process == self.process:
                 self.find_own_address()
+
+    def on_stranger(self, address: bytes) -> None:
+        """Forget what was heard from an address: the server there now belongs to another group."""
+        if address in self.views:
+            self.views[address] = View(address)
 
     def on_echo(self, address: bytes) -> None:
         """Record that the process at an address runs, although it may be too busy to answer."""

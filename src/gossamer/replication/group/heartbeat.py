@@ -9,6 +9,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.replication.group.identity import Identity, read_identity
 from gossamer.replication.quorum.messages import LogPosition, Words, no_position, read_position
 
 # The states of an elector.
@@ -37,6 +38,15 @@ class Heartbeat:
         # 0 if it will not stand for election. It falls with a candidacy and then rises, so that others get a turn.
         self.priority: i64 = 0
         self.pre_votes: i64 = 0  # the seeking members that it hears, unless it leads
+        # Release 0.4.0 sends none of these.
+        self.identity: Identity | None = None
+        self.shares_state: bool = False
+        self.can_write: bool = True  # it is not stopping, and knows of no disk error
+
+    def group(self) -> bytes:
+        """Unlike that of `position`, it is also known while the member loads."""
+        identity = self.identity
+        return self.position.group if identity is None else identity.group
 
     def outranks(self, other: Heartbeat) -> bool:
         """Whether it is the better primary: it has the longer log, so that it need not fetch writes."""
@@ -49,7 +59,7 @@ class Heartbeat:
         return self.priority > other.priority or (self.priority == other.priority and self.outranks(other))
 
     def encode(self) -> bytes:
-        return b"%b %d %b %b %d %d %d %b" % (
+        text = b"%b %d %b %b %d %d %d %b" % (
             self.process,
             self.state,
             self.position.encode(),
@@ -59,6 +69,10 @@ class Heartbeat:
             self.pre_votes,
             self.member_id or b"-",
         )
+        identity = self.identity
+        if identity is None:
+            return text
+        return b"%b %b %d %d" % (text, identity.encode(), int(self.shares_state), int(self.can_write))
 
 
 def decode_heartbeat(text: bytes) -> Heartbeat:
@@ -72,4 +86,8 @@ def decode_heartbeat(text: bytes) -> Heartbeat:
     heartbeat.priority = words.number()
     heartbeat.pre_votes = words.number()
     heartbeat.member_id = words.text()
+    if words.has_more():
+        heartbeat.identity = read_identity(words)
+        heartbeat.shares_state = words.number() != 0
+        heartbeat.can_write = words.number() != 0
     return heartbeat

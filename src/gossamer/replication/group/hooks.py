@@ -31,6 +31,24 @@ class GroupHooks:
         """Why clients of this member reach no primary; empty if they do, or if the quorum knows the reason."""
         return b""
 
+    def member_login(self, address: bytes) -> list[bytes]:
+        """As in QuorumHooks."""
+        return []
+
+    def identity_request(self) -> list[bytes]:
+        """As in QuorumHooks."""
+        return []
+
+    def prepare_handover(self) -> bool:
+        """Called repeatedly during FAILOVER. Returns whether a successor would have all but the log."""
+        return True
+
+    def may_succeed(self, member_id: bytes) -> bool:
+        return True
+
+    def on_identity(self, client: Client, text: bytes) -> None:
+        """REPLCONF group-identity text. Raises CommandError."""
+
     def on_request(self, client: Client, action: bytes) -> None:
         """REPLCONF GROUP action. Raises CommandError."""
 

@@ -13,6 +13,7 @@ from mypy_extensions import i64
 from gossamer.engine.engine import Engine
 from gossamer.engine.server_flags import SERVER_LOADING
 from gossamer.persistence.replay_errors import printable
+from gossamer.replication.group.identity import IDENTITY_UNKNOWN
 from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.position import NO_OFFSET, offset_of
 from gossamer.replication.primary_link import CONNECT, CONNECTED, CONNECTING, HANDSHAKE, PrimaryLink
@@ -86,9 +87,9 @@ class ControlLink:
             channel.open(self.environment, self.link.host, self.link.port)
 
     def greeting(self) -> list[list[bytes]]:
-        login = self.link.login_request()
+        login = self.link.login_at(self.link.address())
         report = [b"REPLCONF", b"QUORUM", b"REPORT", self.machine.report().encode()]
-        return [login, report] if login else [report]
+        return [each for each in (login, self.link.replicas.quorum.identity_request(), report) if each]
 
     def close(self) -> None:
         channel = self.channel
@@ -147,7 +148,7 @@ class ControlLink:
                     self.read_line(line)
 
     def read_line(self, line: bytes) -> None:
-        if line == b"+OK":
+        if line == b"+OK" or line == IDENTITY_UNKNOWN:
             return
         try:
             if line.startswith(STATUS_PREFIX):
@@ -163,7 +164,8 @@ class ControlLink:
             return
         if line.startswith(b"-LOADING"):
             return
-        self.retry_at_tick = self.machine.ticks + UNSUPPORTED_RETRY_TICKS
+        if not self.engine.forwarding.is_on:  # a member may have another login by the next tick
+            self.retry_at_tick = self.machine.ticks + UNSUPPORTED_RETRY_TICKS
         if line.startswith(b"-ERR syntax error"):
             self.groupless_at_tick = self.machine.ticks
             self.record_error("it is a server without durability quorum")

@@ -37,6 +37,14 @@ class QuorumHooks:
         """The request by which a replica states its position before PSYNC."""
         return []
 
+    def member_login(self, address: bytes) -> list[bytes]:
+        """With `group-members`: the AUTH request for that member; empty for the one that the directives give."""
+        return []
+
+    def identity_request(self) -> list[bytes]:
+        """With `group-members`: the request by which a link names its group."""
+        return []
+
     def refusal_to_supply(self, replica: Replica) -> str:
         """Why the replica may not receive a snapshot or the stream now; empty if it may."""
         return ""

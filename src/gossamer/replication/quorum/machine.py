@@ -368,7 +368,7 @@ class Quorum(QuorumNode):
             return
         offsets.sort()
         stamps.sort()
-        self.committed = max(self.committed, i64(offsets[-majority]))
+        self.committed = max(self.committed, min(i64(offsets[-majority]), self.commit_limit))
         until_us: i64 = i64(stamps[-majority]) + LEASE_US
         if stamps[-majority] > 0 and until_us > self.lease_until_us:
             self.lease_until_us = until_us

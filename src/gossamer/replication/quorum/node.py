@@ -9,6 +9,7 @@ from typing import Final, final
 
 from mypy_extensions import i64, mypyc_attr
 
+from gossamer.replication.quorum.hooks import EVERYTHING
 from gossamer.replication.quorum.messages import (
     CANDIDATE,
     LEADER,
@@ -154,6 +155,8 @@ class QuorumNode:
         self.allowed_until_offset: i64 = 0
         self.membership_offset: i64 = 0
         self.serves_from: i64 = 0  # the offset that must be committed before it serves
+        # With `group-members`: the log commits no further until a change of the shared state does.
+        self.commit_limit: i64 = EVERYTHING
         self.committed_at_tick: i64 = 0
         self.stalled_ticks: i64 = 0
         self.lease_until_us: i64 = 0

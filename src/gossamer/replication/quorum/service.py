@@ -272,6 +272,22 @@ class QuorumService(QuorumHooks):
     def has_group(self) -> bool:
         return self.machine.membership is not None
 
+    def group_id(self) -> bytes:
+        """The group of this node's log, also while that is being loaded; empty if it has none."""
+        membership = self.machine.membership
+        if membership is not None:
+            return membership.group
+        vote = self.state.vote
+        return (
+            self.state.synced.group if not self.is_started and vote is not None and vote.log_term > 0 else b""
+        )
+
+    def member_login(self, address: bytes) -> list[bytes]:
+        return self.group.member_login(address)
+
+    def identity_request(self) -> list[bytes]:
+        return self.group.identity_request()
+
     def before_follow(self) -> None:
         if not self.group.is_on():
             self.close_waiting_clients()
@@ -315,11 +331,15 @@ class QuorumService(QuorumHooks):
         machine = self.machine
         if not self.group.is_on() or not self.has_group():
             return replica.acknowledged == offset
+        if not self.group.prepare_handover():
+            return False
         if machine.committed < offset or self.engine.reply_hold.queue or self.engine.loop_state.pending:
             return False
         return any(
             [
-                each.sender.address == replica.endpoint() and each.acknowledged == offset
+                each.sender.address == replica.endpoint()
+                and each.acknowledged == offset
+                and self.group.may_succeed(each.sender.member_id)
                 for each in machine.attached_members()
             ]
         )
@@ -582,6 +602,8 @@ class QuorumService(QuorumHooks):
             return b"%d of %d members are attached and %d are needed" % counts
         if not self.log.is_intact():
             return b"this primary lacks writes that it could not apply"
+        if machine.commit_limit != EVERYTHING:
+            return b"waiting for a majority of the members to save the group's users and settings: see their logs"
         return b"waiting for a majority of the members to confirm this primary's writes"
 
     # -- control connections of replicas ------------------------------------------------------------------

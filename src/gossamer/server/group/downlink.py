@@ -34,7 +34,7 @@ from gossamer.server.group.frames import (
     FrameReader,
     FrameWriter,
 )
-from gossamer.server.group.sessions import read_fields, restore_session, take_session
+from gossamer.server.group.sessions import read_fields, restore_id, restore_session, take_session
 from gossamer.server.loop import Loop
 from gossamer.server.network.acceptor import Acceptor
 from gossamer.server.network.connection import Connection
@@ -81,6 +81,7 @@ class Downlink(OutgoingHandler):
         self.engine: Engine = acceptor.engine
         self.loop: Loop = acceptor.loop
         self.user: User = member.client.user
+        self.credential: bytes = member.client.credential
         self.is_from_this_host: bool = member.client.is_local()
         self.reader: FrameReader = FrameReader()
         self.connections: dict[i64, Connection] = {}
@@ -106,7 +107,9 @@ class Downlink(OutgoingHandler):
     def flush(self) -> None:
         if self.released and not self.engine.loop_state.runs_command():
             for stream_id, connection in list(self.released.items()):
-                if is_settled(connection):
+                client = connection.client
+                is_paused: bool = client.is_forwarded_once and client in self.engine.pausing.clients
+                if is_settled(connection) and not is_paused:
                     self.give_back(stream_id, connection)
         self.writer.flush()
 
@@ -168,9 +171,6 @@ class Downlink(OutgoingHandler):
 
     def open(self, stream_id: i64, session: bytes) -> None:
         engine = self.engine
-        if engine.acl.users.get(self.user.name) is not self.user:
-            self.close()  # like any connection of a deleted user
-            return
         is_full: bool = i64(len(engine.clients)) >= self.acceptor.maxclients
         client = engine.new_client()
         client.is_forwarded = True
@@ -180,6 +180,7 @@ class Downlink(OutgoingHandler):
         self.connections[stream_id] = connection
         try:
             fields = read_fields(connection, session)
+            restore_id(engine, client, fields)
             client.address = fields.get(b"addr", b"")
             client.local_address = fields.get(b"laddr", b"")
             client.over_unix_socket = fields.get(b"unix") == b"1"

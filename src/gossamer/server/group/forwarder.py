@@ -7,11 +7,13 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
-from gossamer.engine.client import Client
+from gossamer.engine.access.confirming import is_login_valid
+from gossamer.engine.client import CLIENT_NO_DATA_ACCESS, Client, is_blocked
 from gossamer.engine.dispatch.forwarding import Forwarding, is_movable, stays_local
 from gossamer.engine.engine import Engine
 from gossamer.replication.group.elector import Elector
 from gossamer.replication.primary_link import PrimaryLink
+from gossamer.replication.shutdown import is_blocked_in_shutdown
 from gossamer.server.group.downlink import Downlink, recall
 from gossamer.server.group.uplink import Uplink
 from gossamer.server.network.connection import connection_of
@@ -79,14 +81,20 @@ class Forwarder:
         return uplink.is_retired and not uplink.clients
 
     def has_vanished(self, downlink: Downlink) -> bool:
-        """Whether the entry is silent, and not merely busy. Its blocked clients would pop what nobody receives."""
-        if downlink.silent_ticks < self.elector.timeout_ticks:
+        """Whether the entry is silent, and not merely busy. Its blocked clients would pop what nobody receives.
+
+        Only a member that this one reaches keeps its link when its login is revoked.
+        """
+        is_valid: bool = is_login_valid(self.engine, downlink.user, downlink.credential)
+        if is_valid and downlink.silent_ticks < self.elector.timeout_ticks:
             return False
         return not any([each.heartbeat.process == downlink.process for each in self.elector.peers()])
 
     def flush(self) -> None:
         if self.forwarding.waiting and not self.engine.loop_state.runs_command():
             self.move_waiting()
+        if self.forwarding.idle and not self.engine.loop_state.runs_command():
+            self.move_idle()
         for uplink in self.uplinks:
             uplink.flush()
         for downlink in self.downlinks:
@@ -107,14 +115,37 @@ class Forwarder:
             elif uplink is not None:
                 connection.close()
 
-    def stop_serving(self) -> None:
-        """Prepare the clients of a former primary for the next one. Those with unconfirmed replies are gone."""
+    def move_idle(self) -> None:
+        uplink = self.uplink()
+        if uplink is None or self.engine.loop_state.resumed:
+            return
+        for client in self.forwarding.idle:
+            connection = connection_of(client)
+            if connection is not None and not (is_blocked(client) or stays_local(client)):
+                client.paused = True
+                client.blocked_command = client.last_command
+                uplink.forward(connection)
+        self.forwarding.idle = []
+
+    def stop_serving(self, can_move_sessions: bool, has_shared_scripts: bool) -> None:
+        """Prepare the clients of a former primary for the next one. Those with unconfirmed replies are gone.
+
+        A client is closed if it may rely on something that the next primary lacks.
+        """
         engine = self.engine
         for client in list(engine.blocking.blocked_keys.clients.values()):
             self.suspend_blocked(client)
         for client in list(engine.clients.values()):
-            if not is_movable(client) and not stays_local(client):
+            if stays_local(client):
+                continue
+            has_used_data: bool = client.flags & CLIENT_NO_DATA_ACCESS == 0
+            is_losing: bool = (has_used_data and not can_move_sessions) or (
+                client.uses_scripts and not has_shared_scripts
+            )
+            if not is_movable(client) or (is_losing and not is_blocked_in_shutdown(client)):
                 client.transport.close()
+            elif client.knows_its_id and not client.is_forwarded:
+                self.forwarding.idle.append(client)
         for downlink in self.downlinks:
             downlink.retire()
 
@@ -143,7 +174,17 @@ class Forwarder:
                     client.transport.close()
         self.flush()
 
+    def drop_clients(self) -> None:
+        """Close the clients and the other members' links without a reply, because this primary is about to block."""
+        if not self.engine.loop_state.runs_command():
+            for downlink in self.downlinks:
+                downlink.close()
+            for client in list(self.engine.clients.values()):
+                if not stays_local(client):
+                    client.transport.close()
+
     def close(self) -> None:
+        self.forwarding.idle = []
         for client in list(self.forwarding.waiting):
             client.close_soon()
         for uplink in self.uplinks:

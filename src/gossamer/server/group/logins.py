@@ -1,4 +1,4 @@
-"""The start of every connection to another member: AUTH, and one REPLCONF GROUP request that answers +OK."""
+"""The start of every connection to another member: AUTH, the group's identity, and a REPLCONF GROUP request."""
 
 from typing import Final
 
@@ -6,7 +6,9 @@ from mypy_extensions import i64
 
 from gossamer.base.outgoing import OutgoingHandler
 from gossamer.config.group import split_address
+from gossamer.engine.access.users import MEMBER_USER
 from gossamer.persistence.replay_errors import printable
+from gossamer.replication.group.identity import IDENTITY_UNKNOWN
 from gossamer.replication.primary_link import PrimaryLink
 from gossamer.resp.requests import request_bytes
 from gossamer.server.network.outgoing import OutgoingConnection
@@ -24,9 +26,14 @@ class MemberConnection(OutgoingHandler):
     ) -> None:
         self.address: bytes = address
         self.connection: OutgoingConnection = OutgoingConnection(environment.loop, self)
-        login = link.login_request()
+        login = link.login_at(address)
+        self.has_key: bool = len(login) == 3 and login[1] == MEMBER_USER
+        self.is_login_refused: bool = False
         self.requests: list[list[bytes]] = [login] if login else []  # those whose replies are due
+        if purpose != b"WATCH":  # each heartbeat has the identity, and its receiver judges it
+            self.requests.append(link.replicas.quorum.identity_request())
         self.requests.append([b"REPLCONF", b"GROUP", purpose])
+        self.is_peer_older: bool = False  # it does not know that request
         self.buffer: bytes = b""
         self.is_ready: bool = False
         self.silent_ticks: i64 = 0
@@ -72,7 +79,10 @@ class MemberConnection(OutgoingHandler):
             if not found and len(line) <= LINE_MAX_BYTES:
                 return
             self.buffer = rest
-            if line != b"+OK":
+            if line == IDENTITY_UNKNOWN:
+                self.is_peer_older = True
+            elif line != b"+OK":
+                self.is_login_refused = line.startswith((b"-WRONGPASS", b"-NOAUTH", b"-NOPERM", b"-ERR AUTH"))
                 self.on_lost(reason_in(line))
                 return
             del self.requests[0]

@@ -11,6 +11,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.commands.scan import CURSOR_TAG_MAX
 from gossamer.config.config import Config, bounded
 from gossamer.config.group import member_addresses, split_address
 from gossamer.engine.client import Client
@@ -18,11 +19,9 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.observation.info_values import InfoFields
 from gossamer.engine.server_flags import SERVER_FORWARDING
 from gossamer.persistence.aof_batches import MEMBERSHIP_FIELD
-from gossamer.replication.failover import NOTHING
 from gossamer.replication.group.elector import Elector, ElectorBackend
 from gossamer.replication.group.heartbeat import (
     COPIED_DATA,
-    FOLLOWING,
     LEADING,
     NO_DATA,
     OWN_DATA,
@@ -30,29 +29,53 @@ from gossamer.replication.group.heartbeat import (
     STANDING,
 )
 from gossamer.replication.group.hooks import GroupHooks
+from gossamer.replication.group.identity import IDENTITY_OPTION, WRONG_GROUP, mismatch, read_identity
+from gossamer.replication.group.sharing import Sharing
 from gossamer.replication.primary_link import CONNECTED, HANDSHAKE
 from gossamer.replication.quorum.control_link import own_address
 from gossamer.replication.quorum.machine import TICK_MS, Quorum
-from gossamer.replication.quorum.messages import LEADER, OFF, PENDING, Member
+from gossamer.replication.quorum.messages import (
+    LEADER,
+    OFF,
+    PENDING,
+    MalformedMessage,
+    Member,
+    Membership,
+    Vote,
+    Words,
+)
 from gossamer.replication.quorum.node import GRACE_TICKS
 from gossamer.replication.quorum.service import QuorumService
 from gossamer.replication.replicas import NOT_RETAINED
 from gossamer.replication.role import Role
-from gossamer.replication.shutdown import HANDING_OVER_MS
 from gossamer.server.group.downlink import Downlink
 from gossamer.server.group.echoes import Echoes
 from gossamer.server.group.forwarder import Forwarder
+from gossamer.server.group.handover import Handover
+from gossamer.server.group.peer_watch import PeerWatch
 from gossamer.server.group.peers import HEARTBEAT_PREFIX, Peer
+from gossamer.server.group.readiness import NOT_READY, Readiness
 from gossamer.server.group.reports import add_member_fields, election_problem, login_problem
+from gossamer.server.group.state_links import Publication
 from gossamer.server.network.acceptor import Acceptor
 from gossamer.server.network.connection import Connection, connection_of
 from gossamer.server.replication import ServerEnvironment
 
 PEER: Final = b"peer"  # the `quorum_member` of a connection that watches this member
 PROBLEM_LOG_TICKS: Final = 20
+CLIENT_ID_RANGES: Final = 999_999
+CLIENT_IDS_PER_RANGE: Final = 1_000_000_000
 MAY_NOT_FORWARD: Final = (
     b"NOPERM Only this server's masteruser, or a user without restrictions, may forward clients"
 )
+
+
+def mark_identifiers(engine: Engine, process: bytes) -> None:
+    """Give this process its own scan cursors and client IDs. Both stay exact as JavaScript or Lua numbers."""
+    if engine.state.cursor_tag == 0:
+        number = int(process, 16)
+        engine.state.cursor_tag = 1 + number % CURSOR_TAG_MAX
+        engine.next_client_id += (1 + number % CLIENT_ID_RANGES) * CLIENT_IDS_PER_RANGE
 
 
 @final
@@ -72,7 +95,16 @@ class GroupNode(GroupHooks):
         self.elector: Elector = Elector(ServerElectorBackend(self), quorum.machine, process)
         self.forwarder: Forwarder = Forwarder(environment, quorum.link, self.elector)
         self.echoes: Echoes = Echoes()
-        self.peers: dict[bytes, Peer] = {}
+        joining_login = quorum.link.login_request()  # before the group's settings replace this server's own
+        self.sharing: Sharing = Sharing(quorum, self.elector)
+        self.watch: PeerWatch = PeerWatch(environment, self.sharing, joining_login, self.on_heard)
+        self.peers: dict[bytes, Peer] = self.watch.peers
+        self.readiness: Readiness = Readiness(quorum, self.elector, self.sharing, self.peers)
+        self.handover: Handover = Handover(quorum, self.elector, self.forwarder)
+        self.new_links: list[tuple[Connection, bytes]] = []  # with their REPLCONF GROUP action
+        self.shared_vote: Vote | None = None  # the machine's, when the shared state was last attended to
+        self.shared_membership: Membership | None = None
+        self.has_resigned: bool = False
         self.is_closed: bool = False
         self.is_due: bool = False  # the elector has something new to act on
         self.announced_state: i64 = -1
@@ -80,12 +112,15 @@ class GroupNode(GroupHooks):
         self.unavailable_ticks: i64 = 0
         self.logged_problem: bytes = b""
         self.configure()
+        mark_identifiers(engine, process)
         engine.forwarding.is_on = True
+        engine.forwarding.readiness_error = self.readiness.ping_error
         quorum.group = self
         acceptor.is_member_host = self.is_member_host
         environment.loop.after_replies = self.flush
         environment.add_timer(0, self.tick)
         self.service_changed()
+        quorum.control.close()  # the next connection names the group
 
     def configure(self) -> None:
         settings = self.config.settings
@@ -106,11 +141,20 @@ class GroupNode(GroupHooks):
         forwarding = self.engine.forwarding
         forwarding.is_on = False
         forwarding.ping_error = None
+        forwarding.readiness_error = None
         self.engine.server_flags.set(SERVER_FORWARDING, False)
         self.forwarder.close()
         self.echoes.close()
-        for peer in self.peers.values():
-            peer.close()
+        self.watch.close()
+        self.sharing.close()
+        for connection, _ in self.new_links:
+            connection.close()
+
+    def leave(self) -> None:
+        """Close because the directive was unset. The server keeps the group's users and settings as its own."""
+        self.close()
+        self.sharing.copy.file.remove()
+        self.quorum.control.close()  # the next connection tells the primary not to wait for this server's copy
 
     # -- each tick and each loop iteration ----------------------------------------------------------------
 
@@ -118,7 +162,11 @@ class GroupNode(GroupHooks):
         if self.is_closed:
             return -1
         self.elector.tick()
-        self.watch_peers()
+        self.watch.tick()
+        if not self.quorum.is_busy():
+            self.share(True)
+        self.handover.tick()
+        self.readiness.tick()
         self.forwarder.tick(self.primary_address())
         self.echoes.reap()
         self.after_decisions()
@@ -129,32 +177,45 @@ class GroupNode(GroupHooks):
         return TICK_MS
 
     def flush(self) -> None:
-        if self.is_due and not self.quorum.is_busy():
-            self.elector.advance()
-            self.after_decisions()
+        if not self.quorum.is_busy():
+            if self.is_due:
+                self.elector.advance()
+                self.after_decisions()
+            machine = self.machine
+            if (
+                machine.vote is not self.shared_vote
+                or machine.membership is not self.shared_membership
+                or self.sharing.is_due
+            ):
+                self.share(False)
+            if self.new_links:
+                self.take_over_links()
         self.forwarder.flush()
 
     def on_heard(self) -> None:
         self.is_due = True
 
-    def watch_peers(self) -> None:
-        elector = self.elector
-        wanted = [
-            each.address for each in elector.views.values() if each.heartbeat.process != elector.process
-        ]
-        for address in [each for each in self.peers if each not in wanted]:
-            self.peers.pop(address).close()
-        for address in wanted:
-            if address not in self.peers:
-                self.peers[address] = Peer(
-                    self.environment, self.quorum.link, elector, address, self.on_heard
-                )
-            self.peers[address].tick()
+    def share(self, is_tick: bool) -> None:
+        self.shared_vote = self.machine.vote
+        self.shared_membership = self.machine.membership
+        self.watch.exchange_state(is_tick)
+        self.route_changes()
+
+    def route_changes(self) -> None:
+        """Decide where the commands run that change the shared state. Until the members share, each has its own."""
+        is_shared: bool = self.sharing.has_state()
+        leader = self.elector.leader()
+        if leader is not None:
+            is_shared = leader.heartbeat.identity is not None and (is_shared or leader.heartbeat.shares_state)
+        self.engine.shared_changes.needs_primary = is_shared and self.is_forwarding()
 
     def after_decisions(self) -> None:
         elector = self.elector
         self.is_due = False
         self.announce_address()
+        self.route_changes()
+        if not self.quorum.has_group():
+            self.sharing.founds_with_data = self.machine.state == PENDING or elector.data() == OWN_DATA
         self.config.is_role_elected = self.quorum.has_group()
         if elector.state != self.announced_state:
             self.announced_state = elector.state
@@ -181,7 +242,7 @@ class GroupNode(GroupHooks):
         mine = self.machine.position()
         oldest: i64 = NOT_RETAINED
         for view in self.elector.views.values():
-            theirs = view.heartbeat.position
+            theirs = view.position
             if backlog is not None and view.address in self.peers and theirs.group == mine.group:
                 if backlog.holds(theirs.offset + 1):
                     oldest = min(oldest, theirs.offset - backlog.size_bytes)  # it may have synced less
@@ -198,7 +259,7 @@ class GroupNode(GroupHooks):
         )
         error: bytes | None = None
         if self.unavailable_ticks * TICK_MS >= self.config.settings.quorum_timeout * 1000:
-            error = b"NOREPLICAS No quorum: " + (self.problem() or self.quorum.problem())
+            error = NOT_READY + (self.problem() or self.quorum.problem())
         self.engine.forwarding.ping_error = error
 
     def log_problem(self) -> None:
@@ -234,6 +295,7 @@ class GroupNode(GroupHooks):
         info_fields[b"group_clients_received"] = self.forwarder.incoming_clients()
         info_fields[b"group_clients_waiting"] = len(self.engine.forwarding.waiting)
         add_member_fields(info_fields, self.elector)
+        self.sharing.add_info_fields(info_fields)
 
     # -- hooks --------------------------------------------------------------------------------------------
 
@@ -242,6 +304,18 @@ class GroupNode(GroupHooks):
 
     def may_join(self, member: Member) -> bool:
         return self.elector.may_join(member)
+
+    def member_login(self, address: bytes) -> list[bytes]:
+        return self.watch.login_at(address)
+
+    def identity_request(self) -> list[bytes]:
+        return [b"REPLCONF", IDENTITY_OPTION, self.watch.identity().encode()]
+
+    def prepare_handover(self) -> bool:
+        return self.sharing.prepare_handover()
+
+    def may_succeed(self, member_id: bytes) -> bool:
+        return self.handover.may_succeed(member_id)
 
     def on_followed(self) -> None:
         self.elector.on_followed()
@@ -266,10 +340,17 @@ class GroupNode(GroupHooks):
         self.engine.server_flags.set(SERVER_FORWARDING, is_forwarding)
         self.is_due = True
         if is_forwarding and not was_forwarding:
-            self.forwarder.stop_serving()
+            is_founder: bool = (
+                self.machine.state == LEADER and self.sharing.leader is None
+            )  # it stays the primary
+            self.forwarder.stop_serving(
+                self.sharing.can_move_sessions(), is_founder or self.sharing.has_shared_scripts()
+            )
         elif not is_forwarding:
             self.engine.forwarding.ping_error = None
             self.engine.forwarding.run_here()
+        self.sharing.follow_role()
+        self.route_changes()
 
     def problem(self) -> bytes:
         if self.machine.state == OFF or self.elector.state == LEADING:
@@ -287,79 +368,100 @@ class GroupNode(GroupHooks):
 
     # -- requests of other members ------------------------------------------------------------------------
 
+    def on_identity(self, client: Client, text: bytes) -> None:
+        try:
+            reason = mismatch(read_identity(Words(text)), self.watch.identity())
+        except MalformedMessage:
+            reason = b"the identity is malformed"
+        if reason:
+            client.close_soon()  # so that the requests behind this one do not run
+            raise CommandError(WRONG_GROUP + reason)
+        client.has_named_group = True
+        client.reply.ok()
+
     def on_request(self, client: Client, action: bytes) -> None:
-        """REPLCONF GROUP WATCH | HEARTBEAT | NEWS | ECHO | FORWARD"""
+        """REPLCONF GROUP WATCH | HEARTBEAT | NEWS | ECHO | FORWARD | STATE"""
         connection = connection_of(client)
         if connection is None or client.is_forwarded or client.executing:
             raise CommandError(b"ERR REPLCONF GROUP needs a connection of its own")
+        if self.has_resigned and self.machine.state == LEADER:
+            raise CommandError(b"ERR this primary has resigned")
         client.quorum_member = PEER
         client.no_evict = True
         if action == b"HEARTBEAT" or action == b"NEWS":
             self.send_heartbeat(client, action == b"NEWS")
-        elif action == b"WATCH":
+            return
+        if action == b"WATCH":
             client.reply.ok()
-        elif action == b"ECHO" and self.environment.loop.host.has_real_sockets():
-            self.environment.add_timer(0, lambda: self.take_over(connection, False))
-        elif action == b"FORWARD":
-            if not client.user.unrestricted and client.user.name != self.quorum.link.login_user():
-                raise CommandError(MAY_NOT_FORWARD)
-            self.environment.add_timer(0, lambda: self.take_over(connection, True))
-        else:
-            raise CommandError(b"ERR Usage: REPLCONF GROUP WATCH | HEARTBEAT | NEWS | ECHO | FORWARD")
+            return
+        if action == b"FORWARD" or action == b"STATE":
+            self.check_link(client, action)
+        elif action != b"ECHO" or not self.environment.loop.host.has_real_sockets():
+            raise CommandError(b"ERR Usage: REPLCONF GROUP WATCH | HEARTBEAT | NEWS | ECHO | FORWARD | STATE")
+        self.new_links.append((connection, action))
+
+    def check_link(self, client: Client, action: bytes) -> None:
+        """Raise CommandError unless the client may speak for other clients, and read every password."""
+        user = client.user
+        if not (
+            user.unrestricted or user is self.engine.acl.member or user.name == self.quorum.link.login_user()
+        ):
+            raise CommandError(MAY_NOT_FORWARD)
+        if not client.has_named_group and not (action == b"FORWARD" and self.watch.has_older_member()):
+            raise CommandError(WRONG_GROUP + b"this link does not name its group")
 
     def send_heartbeat(self, client: Client, has_news: bool) -> None:
         if self.engine.scripts.running is not None:
             raise CommandError(self.engine.scripts.busy_error())
-        client.reply.raw(HEARTBEAT_PREFIX + self.elector.heartbeat().encode() + b"\r\n")
+        heartbeat = self.elector.heartbeat()
+        heartbeat.identity = self.watch.identity()
+        heartbeat.shares_state = self.sharing.has_state()
+        heartbeat.can_write = self.handover.can_write()
+        client.reply.raw(HEARTBEAT_PREFIX + heartbeat.encode() + b"\r\n")
         if has_news:
             for peer in self.peers.values():
                 peer.refresh()
 
-    def take_over(self, connection: Connection, forwards: bool) -> int:
-        """Answer ECHO or FORWARD between commands, and take the socket from its client."""
+    def take_over_links(self) -> None:
+        """Between commands. A link for clients waits while this member is elected, and about to serve."""
+        is_early: bool = self.machine.state == LEADER and not (
+            self.machine.is_serving or self.machine.is_stalled
+        )
+        links = self.new_links
+        self.new_links = []
+        for connection, action in links:
+            if is_early and action == b"FORWARD" and not connection.closed:
+                self.new_links.append((connection, action))
+            elif not connection.closed:
+                self.take_over(connection, action)
+
+    def take_over(self, connection: Connection, action: bytes) -> None:
+        """Answer ECHO, FORWARD or STATE, and take the socket from its client."""
         client = connection.client
-        if self.is_closed or (forwards and not self.machine.is_serving):
+        if action == b"FORWARD" and not self.machine.is_serving:
             client.reply.error(b"NOREPLICAS this member does not serve")
             client.close_soon()
-            return -1
+            return
         client.reply.ok()
         connection.flush()
         if connection.closed or client.transport.unsent_bytes() > 0:
             connection.close()
-        elif forwards:
+        elif action == b"FORWARD":
             self.forwarder.downlinks.append(Downlink(self.acceptor, connection))
+        elif action == b"STATE":
+            self.watch.publications.append(Publication(self.environment.loop, connection, self.sharing))
         else:
             self.echoes.add(connection.detach())
-        return -1
 
-    # -- a planned stop -----------------------------------------------------------------------------------
+    # -- before the event loop blocks ---------------------------------------------------------------------
 
-    def hand_over(self) -> bool:
-        """Give the primary role to another member, and wait for the replies to forwarded requests."""
-        self.elector.is_stopping = True
-        self.forwarder.take_clients_back()
-        failover = self.role.failover
-        if (
-            self.elector.state == LEADING
-            and not self.engine.is_replica
-            and failover.state == NOTHING
-            and self.quorum.replicas.attached()
-        ):
-            failover.begin(b"", 0, False, HANDING_OVER_MS)
-        return True
+    def resign(self) -> None:
+        """Stop answering the other members, so that they do not take this one for a busy primary, and wait for it."""
+        self.has_resigned = True
+        self.echoes.close()
 
-    def has_handed_over(self) -> bool:
-        if self.role.failover.state != NOTHING and self.elector.state != SEEKING:
-            return False
-        is_returning: bool = not self.machine.is_serving and self.forwarder.incoming_clients() > 0
-        # The successor may need this member's vote.
-        is_electing: bool = (
-            self.elector.state == FOLLOWING and self.is_forwarding() and not self.primary_address()
-        )
-        return not (is_returning or is_electing or self.forwarder.outgoing_clients() > 0)
-
-    def cancel_stop(self) -> None:
-        self.elector.is_stopping = False
+    def resume(self) -> None:
+        self.has_resigned = False
 
 
 @final
@@ -369,7 +471,7 @@ class ServerElectorBackend(ElectorBackend):
 
     def primary(self) -> bytes:
         link = self.node.role.link
-        return b"%b:%d" % (link.host.lower(), link.port) if link.has_primary() else b""
+        return link.address() if link.has_primary() else b""
 
     def follow(self, address: bytes) -> None:
         role = self.node.role

@@ -1,7 +1,8 @@
-"""The two connections by which a member watches the server at one address.
+"""The connections by which a member watches the server at one address.
 
 On the first it asks for a heartbeat at every tick, which the peer's event loop answers. On the second it sends a byte
 at every tick, which a thread of the peer echoes (echoes.py). An echo without a heartbeat means that the peer is busy.
+On the third it subscribes to the peer's shared state (state_links.py).
 """
 
 from collections.abc import Callable
@@ -10,11 +11,13 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.replication.group.elector import Elector
-from gossamer.replication.group.heartbeat import decode_heartbeat
+from gossamer.replication.group.heartbeat import Heartbeat, decode_heartbeat
+from gossamer.replication.group.sharing import Sharing
 from gossamer.replication.primary_link import PrimaryLink
 from gossamer.replication.quorum.messages import MalformedMessage
 from gossamer.resp.requests import request_bytes
 from gossamer.server.group.logins import LINE_MAX_BYTES, MemberConnection, reason_in
+from gossamer.server.group.state_links import SILENT_MAX_TICKS, Subscription
 from gossamer.server.replication import ServerEnvironment
 
 HEARTBEAT_PREFIX: Final = b"+HEARTBEAT "
@@ -29,7 +32,7 @@ REFUSED_RETRY_TICKS: Final = 5
 class HeartbeatConnection(MemberConnection):
     def __init__(self, peer: "Peer") -> None:
         self.elector: Elector = peer.elector
-        self.when_heard: Callable[[], None] = peer.when_heard
+        self.when_heard: Callable[[bytes, Heartbeat], None] = peer.when_heard
         self.unanswered: i64 = 0
         super().__init__(peer.environment, peer.link, peer.address, b"WATCH")
 
@@ -59,8 +62,7 @@ class HeartbeatConnection(MemberConnection):
             heartbeat = decode_heartbeat(line[len(HEARTBEAT_PREFIX) :])
         except MalformedMessage:
             return False
-        self.elector.on_heartbeat(self.address, heartbeat)
-        self.when_heard()
+        self.when_heard(self.address, heartbeat)
         return True
 
 
@@ -79,7 +81,7 @@ class EchoConnection(MemberConnection):
 
 @final
 class Peer:
-    """Keeps both connections open."""
+    """Keeps the connections open, and finds the login that the peer accepts."""
 
     def __init__(
         self,
@@ -87,16 +89,61 @@ class Peer:
         link: PrimaryLink,
         elector: Elector,
         address: bytes,
-        when_heard: Callable[[], None],
+        sharing: Sharing,
+        when_heard: Callable[[bytes, Heartbeat], None],
     ) -> None:
         self.environment: ServerEnvironment = environment
         self.link: PrimaryLink = link
         self.elector: Elector = elector
         self.address: bytes = address
-        self.when_heard: Callable[[], None] = when_heard
+        self.sharing: Sharing = sharing
+        self.when_heard: Callable[[bytes, Heartbeat], None] = when_heard
+        self.subscription: Subscription | None = None
         self.heartbeats: HeartbeatConnection | None = None
         self.echoes: EchoConnection | None = None
         self.problem: bytes = b""  # why the last attempt failed
+        self.refusal: bytes = b""  # why it answers, but not as a member of this group
+        self.is_tried: bool = False  # an attempt has succeeded or failed
+        self.heard: Heartbeat | None = None  # the last heartbeat, also of another group
+        self.takes_key: bool = True  # as far as is known, it accepts this member's key
+
+    def on_heartbeat(self, heartbeat: Heartbeat, refusal: bytes) -> None:
+        before = self.heard
+        if before is None or before.shares_state != heartbeat.shares_state:
+            self.takes_key = heartbeat.shares_state
+        self.heard = heartbeat
+        self.refusal = refusal
+        self.is_tried = True
+        if refusal or heartbeat.identity is None or heartbeat.process == self.elector.process:
+            self.unsubscribe()
+        elif self.subscription is None:
+            self.subscribe()
+
+    def subscribe(self) -> None:
+        self.subscription = Subscription(self.environment, self.link, self.address, self.sharing)
+
+    def unsubscribe(self) -> None:
+        """The next heartbeat renews the subscription."""
+        subscription = self.subscription
+        self.subscription = None
+        if subscription is not None:
+            subscription.close()
+
+    def tick_subscription(self) -> None:
+        subscription = self.subscription
+        if subscription is None:
+            return
+        subscription.silent_ticks += 1
+        if subscription.is_login_refused:
+            self.takes_key = not subscription.has_key
+        if (
+            subscription.is_closed()
+            or subscription.silent_ticks > SILENT_MAX_TICKS + self.elector.timeout_ticks
+        ):
+            self.unsubscribe()
+        elif not subscription.has_key and self.takes_key and self.sharing.copy.keys.login:
+            self.unsubscribe()  # before a change of the password ends it
+            self.subscribe()
 
     def send_news(self) -> None:
         heartbeats = self.heartbeats
@@ -112,8 +159,10 @@ class Peer:
             heartbeats.ask(ASK)
 
     def tick(self) -> None:
+        self.tick_subscription()
         heartbeats = self.heartbeats
         if heartbeats is None or self.needs_replacing(heartbeats):
+            self.unsubscribe()
             self.heartbeats = HeartbeatConnection(self)
         elif heartbeats.is_ready:
             self.problem = b""
@@ -140,14 +189,23 @@ class Peer:
         heartbeats.silent_ticks += 1
         if heartbeats.is_closed():
             self.problem = heartbeats.problem
+            self.refusal = self.problem if heartbeats.is_login_refused else b""
+            self.is_tried = True
+            if heartbeats.is_login_refused:
+                self.takes_key = not heartbeats.has_key
+                if heartbeats.has_key:
+                    return True
             return not heartbeats.requests or heartbeats.silent_ticks >= REFUSED_RETRY_TICKS
         if heartbeats.silent_ticks < self.elector.timeout_ticks:
             return False
         self.problem = b"it does not answer"
+        self.refusal = b""
+        self.is_tried = True
         heartbeats.close()
         return True
 
     def close(self) -> None:
+        self.unsubscribe()
         heartbeats, echoes = self.heartbeats, self.echoes
         if heartbeats is not None:
             heartbeats.close()

@@ -23,7 +23,7 @@ def unreachable(elector: Elector, peers: dict[bytes, Peer]) -> bytes:
     for address, view in elector.views.items():
         peer = peers.get(address)
         if peer is not None and not elector.is_reachable(view):
-            reasons.append(b"%b (%b)" % (address, peer.problem or b"connecting"))
+            reasons.append(b"%b (%b)" % (address, peer.refusal or peer.problem or b"connecting"))
     return b" and ".join(reasons)
 
 

@@ -1,7 +1,7 @@
 """SENTINEL on a member: the queries by which Sentinel clients find the primary and the replicas.
 
-Each member reports the others as replicas and as Sentinels. Without a primary it names itself, since a client can wait
-on any member for the next one.
+Each member reports the others as replicas and as Sentinels. During an election it names the likely winner, since a
+client can wait there. A member that is cut off names nobody, so that the client asks another one.
 """
 
 from typing import Final
@@ -14,8 +14,11 @@ from gossamer.engine.dispatch.lookup import CommandTable
 from gossamer.engine.engine import Caller
 from gossamer.replication.commands import group_of
 from gossamer.replication.group.elector import View
-from gossamer.replication.group.heartbeat import FOLLOWING
+from gossamer.replication.group.heartbeat import FOLLOWING, STANDING
+from gossamer.replication.quorum.messages import PENDING
 from gossamer.server.group.node import GroupNode
+
+RECENT_TICKS: Final = 3  # less than a cut-off primary takes to lose its lease
 
 Fields = list[tuple[bytes, bytes]]
 
@@ -34,8 +37,23 @@ def named_node(client: Caller, argv: list[bytes]) -> GroupNode:
     return node
 
 
-def primary_of(node: GroupNode, client: Caller) -> bytes:
-    return node.primary_address() or node.elector.own_address or client.server_address()
+def primary_of(node: GroupNode) -> bytes:
+    """Where clients should go; empty if this member is cut off from the majority."""
+    elector = node.elector
+    heard = [each for each in elector.peers() if each.unreachable_ticks <= RECENT_TICKS]
+    membership = node.machine.membership
+    majority = len(elector.listed) // 2 + 1 if membership is None else membership.majority()
+    if node.primary_address() or len(heard) + 1 < majority:
+        return node.primary_address() or (elector.own_address if node.machine.state == PENDING else b"")
+    if elector.state == STANDING or not heard:
+        return elector.own_address
+    return max(heard, key=lambda each: each.heartbeat.state).address
+
+
+def last_primary_of(node: GroupNode, client: Caller) -> bytes:
+    """For the replies that must have an address, even if it is reported as down."""
+    elector = node.elector
+    return primary_of(node) or elector.backend.primary() or elector.own_address or client.server_address()
 
 
 def others_than(node: GroupNode, address: bytes) -> list[View]:
@@ -55,24 +73,27 @@ def is_up(node: GroupNode, view: View) -> bool:
     return view.heartbeat.process == node.elector.process or node.elector.is_reachable(view)
 
 
-def common_fields(node: GroupNode, name: bytes, address: bytes, flags: bytes) -> Fields:
+def common_fields(
+    node: GroupNode, name: bytes, address: bytes, flags: bytes, is_down: bool = False
+) -> Fields:
     host, port = split_address(address)
     view = node.elector.views.get(address)
+    is_down = is_down or (view is not None and not is_up(node, view))
     return [
         (b"name", name),
         (b"ip", host),
         (b"port", b"%d" % port),
         (b"runid", b"" if view is None else view.heartbeat.process),
-        (b"flags", flags if view is None or is_up(node, view) else b"s_down," + flags + b",disconnected"),
+        (b"flags", b"s_down," + flags + b",disconnected" if is_down else flags),
         (b"down-after-milliseconds", b"%d" % node.config.settings.group_election_timeout),
     ]
 
 
 def primary_fields(node: GroupNode, client: Caller) -> Fields:
-    address = primary_of(node, client)
+    address = last_primary_of(node, client)
     others = len(others_than(node, address))
     return [
-        *common_fields(node, node.config.settings.group_name, address, b"master"),
+        *common_fields(node, node.config.settings.group_name, address, b"master", not primary_of(node)),
         (b"role-reported", b"master"),
         (b"config-epoch", b"%d" % node.machine.vote.term),
         (b"num-slaves", b"%d" % others),
@@ -111,10 +132,11 @@ def write_list(client: Caller, instances: list[Fields]) -> None:
 
 def address_by_name(client: Caller, argv: list[bytes]) -> None:
     node = node_of(client, argv)
-    if argv[2] != node.config.settings.group_name:
+    address = primary_of(node)
+    if argv[2] != node.config.settings.group_name or not address:
         client.reply.null_array()
         return
-    host, port = split_address(primary_of(node, client))
+    host, port = split_address(address)
     client.reply.bulk_array([host, b"%d" % port])
 
 
@@ -128,7 +150,7 @@ def primary(client: Caller, argv: list[bytes]) -> None:
 
 def replicas(client: Caller, argv: list[bytes]) -> None:
     node = named_node(client, argv)
-    address = primary_of(node, client)
+    address = last_primary_of(node, client)
     write_list(client, [replica_fields(node, view, address) for view in others_than(node, address)])
 
 

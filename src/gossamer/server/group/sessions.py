@@ -11,7 +11,9 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError, ProtocolError
 from gossamer.base.numbers import is_int64, to_int64
-from gossamer.engine.access.enforcing import act_as_default
+from gossamer.engine.access.confirming import accepts_credential
+from gossamer.engine.access.enforcing import act_as_default, record_login
+from gossamer.engine.access.users import DEFAULT_USER
 from gossamer.engine.client import (
     CLIENT_CAPA_REDIRECT,
     CLIENT_MULTI,
@@ -21,12 +23,20 @@ from gossamer.engine.client import (
     REPLY_SKIPPING,
     Client,
 )
+from gossamer.engine.commands.connection import WRONG_PASSWORD
 from gossamer.engine.engine import Engine
 from gossamer.resp.parser import RequestParser
 from gossamer.resp.requests import write_request
 from gossamer.server.network.connection import Connection
 
 MALFORMED: Final = b"malformed session"
+
+
+def take_input(connection: Connection) -> bytes:
+    """Remove the requests that a client has sent after the one that is held."""
+    unparsed = connection.parser.unparsed()
+    connection.parser = RequestParser(connection.engine.limits)
+    return unparsed
 
 
 def take_session(connection: Connection) -> bytes:
@@ -37,7 +47,15 @@ def take_session(connection: Connection) -> bytes:
     fields = [b"user", client.user.name if client.has_logged_in else b""]
     fields += [b"name", client.name, b"lib-name", client.library_name, b"lib-ver", client.library_version]
     fields += [b"addr", client.address, b"laddr", client.server_address()]
+    fields += [b"credential", client.credential, b"confirmed", client.confirmed_generation]
+    acl_file = client.acl_file
+    if acl_file is not None and client.blocked_argv is not None:
+        fields += [b"acl-file", acl_file]
     for name, value in [
+        (b"id", int(client.client_id)),
+        (b"knows-id", int(client.knows_its_id)),
+        (b"scripts", int(client.uses_scripts)),
+        (b"once", int(client.is_forwarded_once)),
         (b"db", int(client.db.index)),
         (b"protocol", int(client.reply.protocol)),
         (b"reply", int(client.reply_mode)),
@@ -59,8 +77,7 @@ def take_session(connection: Connection) -> bytes:
     pending = client.blocked_argv
     if pending is not None:
         write_request(out, pending)
-    out.write(connection.parser.unparsed())
-    connection.parser = RequestParser(engine.limits)
+    out.write(take_input(connection))
     engine.discard_transaction(client)
     engine.forwarding.waiting.pop(client, None)
     client.blocked_argv = None
@@ -98,6 +115,10 @@ def restore_session(connection: Connection, fields: dict[bytes, bytes]) -> None:
     client.library_name = fields.get(b"lib-name", b"")
     client.library_version = fields.get(b"lib-ver", b"")
     client.reads_replica = fields.get(b"readonly") == b"1"
+    client.knows_its_id = fields.get(b"knows-id") == b"1"
+    client.uses_scripts = fields.get(b"scripts") == b"1"
+    client.is_forwarded_once = client.is_forwarded and fields.get(b"once") == b"1"
+    client.acl_file = fields.get(b"acl-file")
     client.no_evict = fields.get(b"no-evict") == b"1"
     client.is_import_source = fields.get(b"import-source") == b"1"
     client.set_no_touch(fields.get(b"no-touch") == b"1")
@@ -110,15 +131,42 @@ def restore_session(connection: Connection, fields: dict[bytes, bytes]) -> None:
 
 
 def restore_user(engine: Engine, client: Client, fields: dict[bytes, bytes]) -> None:
-    """The other member has checked the password. A client that gave none gets what a new one gets here."""
+    """Judge the login by this server's users, unless it is confirmed (engine/access/confirming.py).
+
+    A client that gave no password and is not confirmed gets what a new one gets here.
+    """
+    acl = engine.acl
     name = fields.get(b"user", b"")
-    if not name or fields.get(b"authenticated") != b"1":
-        act_as_default(engine.acl, client)
+    user = acl.users.get(name or DEFAULT_USER)
+    confirmed = fields.get(b"confirmed", b"")
+    is_confirmed: bool = user is not None and confirmed != b"" and confirmed == user.generation
+    if fields.get(b"authenticated") != b"1" or not (name or is_confirmed):
+        act_as_default(acl, client)
         return
-    user = engine.acl.users.get(name)
-    if user is None or not user.enabled:
-        raise CommandError(b"WRONGPASS This user is missing or disabled on another member of the group")
-    client.log_in_as(user)
+    credential = fields.get(b"credential")
+    if user is None:
+        raise CommandError(WRONG_PASSWORD)
+    if credential is None:  # release 0.4.0 sends only the name
+        is_accepted = user.enabled
+        credential = client.credential if client.user is user else b""
+    else:
+        is_accepted = is_confirmed or accepts_credential(engine, user, credential)
+    if not is_accepted:
+        raise CommandError(WRONG_PASSWORD)
+    record_login(acl, client, user, credential)
+    client.has_logged_in = name != b""
+    if is_confirmed:
+        client.confirmed_generation = confirmed
+
+
+def restore_id(engine: Engine, client: Client, fields: dict[bytes, bytes]) -> None:
+    """Give a new client the ID that it has on its own member. Only IDs from before `group-members` can be taken."""
+    if b"id" in fields:
+        client_id: i64 = number_in(fields, b"id", 1, 1 << 60)
+        if client_id not in engine.clients:
+            del engine.clients[client.client_id]
+            client.client_id = client_id
+            engine.clients[client_id] = client
 
 
 def restore_transaction(connection: Connection, count: i64) -> None:

@@ -31,7 +31,7 @@ from gossamer.server.group.frames import (
     FrameWriter,
 )
 from gossamer.server.group.logins import MemberConnection
-from gossamer.server.group.sessions import read_fields, restore_session, take_session
+from gossamer.server.group.sessions import read_fields, restore_session, take_input, take_session
 from gossamer.server.network.connection import Connection, Relay
 from gossamer.server.replication import ServerEnvironment
 
@@ -49,6 +49,7 @@ class ForwardedClient(Relay):
         self.stream_id: i64 = connection.client.client_id
         self.uncredited_bytes: i64 = 0
         self.is_released: bool = False
+        self.kept_input: bytes = b""  # what followed the request, if only that one was forwarded
 
     def accepts_input(self) -> bool:
         if self.is_released:
@@ -82,6 +83,7 @@ class ForwardedClient(Relay):
 
     def detach(self) -> None:
         self.connection.relay = None
+        self.connection.client.is_relayed = False
         self.uplink.clients.pop(self.stream_id, None)
         self.uplink.throttled.pop(self, None)
 
@@ -95,8 +97,11 @@ class ForwardedClient(Relay):
         self.detach()
         connection = self.connection
         client = connection.client
+        if self.uplink.is_peer_older and self.uplink.is_retired:
+            client.close_soon()  # release 0.4.0 hands over without its scripts
+            return
         try:
-            restore_session(connection, read_fields(connection, session))
+            restore_session(connection, read_fields(connection, session + self.kept_input))
         except (CommandError, ProtocolError):
             client.close_soon()  # no reply may be due, so an error could be mistaken for a later one
             return
@@ -105,6 +110,8 @@ class ForwardedClient(Relay):
         client.last_interaction_us = client.loop_state.now_us
         client.loop_state.resumed.append(client)
         connection.read_again()
+        if client.knows_its_id:
+            self.uplink.engine.forwarding.idle.append(client)
 
 
 @final
@@ -138,8 +145,14 @@ class Uplink(MemberConnection):
         if not connection.closed and not connection.client.close_after_reply:
             client = ForwardedClient(self, connection)
             self.clients[client.stream_id] = client
+            is_once: bool = connection.client.is_forwarded_once
+            if is_once:
+                client.kept_input = take_input(connection)
             self.writer.put(OPEN, client.stream_id, take_session(connection))
             connection.relay = client
+            connection.client.is_relayed = True
+            if is_once:
+                client.release()
 
     def retire(self) -> None:
         self.is_retired = True

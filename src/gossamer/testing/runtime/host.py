@@ -93,6 +93,9 @@ class InProcessDisk(Disk):
     def create(self, name: str) -> OutputFile:
         return InProcessFile(self.directory, self.disk.create(self.directory.path_of(name)))
 
+    def create_private(self, name: str) -> OutputFile:
+        return InProcessFile(self.directory, self.disk.create_private(self.directory.path_of(name)))
+
     def append(self, name: str) -> OutputFile:
         return InProcessFile(self.directory, self.disk.append(self.directory.path_of(name)))
 

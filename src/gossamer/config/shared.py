@@ -1,0 +1,23 @@
+"""The directives that belong to a whole group (`group-members`): those that change what commands do or reply.
+
+All others describe one member's process, machine or files, or its links to the other members.
+"""
+
+from typing import Final
+
+NAMES: Final = frozenset(
+    """requirepass acl-pubsub-default group-name timeout notify-keyspace-events busy-reply-threshold
+    client-query-buffer-limit client-output-buffer-limit proto-max-bulk-len tracking-table-max-keys
+    sanitize-dump-payload allow-newer-data active-expire-effort extended-redis-compatibility
+    lazyexpire-nested-arbitrary-keys rdb-version-check""".split()
+)
+PREFIXES: Final = (
+    "maxmemory", "lfu-", "lazyfree-", "min-replicas-", "hash-max-", "list-", "set-max-", "zset-", "hll-", "stream-",
+    "array-", "search-", "bf-", "cf-", "ts-",
+)  # fmt: skip
+THREADS: Final = ("search-workers", "ts-num-threads")
+
+
+def is_shared(name: str) -> bool:
+    """`name` is a directive's own, not its alias."""
+    return name in NAMES or (name.startswith(PREFIXES) and name not in THREADS)

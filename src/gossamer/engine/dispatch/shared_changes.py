@@ -1,0 +1,88 @@
+"""With `group-members`: the commands that change users, shared settings or scripts run on the primary, and say so.
+
+Such a command begins with `if shared_changes.defer(...): return`, and calls `record` after its change. Unlike a data
+command it does not keep its connection on the primary, so a later INFO or CONFIG REWRITE is still the member's own.
+"""
+
+from typing import Final, final
+
+from mypy_extensions import mypyc_attr
+
+from gossamer.base.errors import CommandError
+from gossamer.engine.access.users import User
+from gossamer.engine.client import Client
+from gossamer.engine.clients.pausing import BY_FAILOVER
+from gossamer.engine.dispatch.forwarding import Forwarding, is_movable
+
+# The keys of the shared state; the first three are followed by a name.
+USER: Final = b"user:"
+SETTING: Final = b"setting:"
+SCRIPT: Final = b"script:"
+SCRIPT_FLUSH: Final = b"script-flush"
+
+CANNOT_REACH_PRIMARY: Final = (
+    b"ERR This changes the whole group, but this connection must stay on a follower: use a new one"
+)
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class ChangeListener:
+    def on_changed(self, client: Client, keys: list[bytes]) -> None:
+        raise NotImplementedError
+
+    def on_config_rewritten(self) -> None:
+        raise NotImplementedError
+
+    def on_acl_file_used(self, users: dict[bytes, User]) -> None:
+        """This server's ACL file, which has these users, was saved or is being loaded."""
+        raise NotImplementedError
+
+    def undecided_users(self) -> list[bytes]:
+        """The keys of the users in which the members differ. This server may not have them."""
+        raise NotImplementedError
+
+
+@final
+class SharedChanges:
+    def __init__(self, forwarding: Forwarding) -> None:
+        self.forwarding: Forwarding = forwarding
+        self.listener: ChangeListener | None = None
+        self.needs_primary: bool = False  # the group shares its state, and this member does not serve
+
+    def runs_elsewhere(self, client: Client) -> bool:
+        return self.needs_primary and client.descriptor >= 0 and not client.is_replay_source
+
+    def refusal(self, client: Client) -> bytes | None:
+        """Why a request that runs elsewhere cannot be sent there."""
+        if client.loop_state.depth > 0 or not is_movable(client):
+            return CANNOT_REACH_PRIMARY
+        return None if client.is_forwarded else self.forwarding.ping_error
+
+    def defer(self, client: Client, argv: list[bytes]) -> bool:
+        """Whether the request now waits for the primary, or for the end of a handover. Raises CommandError."""
+        command = client.last_command
+        if self.listener is None or command is None:
+            return False
+        if self.runs_elsewhere(client):
+            refusal = self.refusal(client)
+            if refusal is not None:
+                raise CommandError(refusal)
+            self.forwarding.hold(client, command, list(argv))
+            client.is_forwarded_once = not client.is_forwarded
+            return True
+        pausing = self.forwarding.pausing
+        if pausing.holders & BY_FAILOVER and client.loop_state.depth == 0:
+            pausing.hold(client, command, list(argv))
+            return True
+        return False
+
+    def defer_if_possible(self, client: Client, argv: list[bytes]) -> bool:
+        """Like `defer`, for a request that a READONLY client also needs on a member without a primary."""
+        return not (self.runs_elsewhere(client) and self.refusal(client) is not None) and self.defer(
+            client, argv
+        )
+
+    def record(self, client: Client, keys: list[bytes]) -> None:
+        listener = self.listener
+        if listener is not None and keys:
+            listener.on_changed(client, keys)

@@ -1,0 +1,130 @@
+"""One member's copy of the shared state: in its file, and in effect on its server, beneath its own proposals."""
+
+from gossamer.config.shared import is_shared
+from gossamer.engine.access.confirming import end_revoked_logins
+from gossamer.engine.dispatch.shared_changes import SCRIPT, SCRIPT_FLUSH, SETTING, USER
+from gossamer.replication.group.member_keys import MEMBER_KEY, MemberKeys
+from gossamer.replication.group.proposals import Proposals
+from gossamer.replication.group.shared_file import SharedFile
+from gossamer.replication.group.shared_state import Change, SharedState, with_prefix
+from gossamer.replication.group.shared_values import (
+    UNDECIDED,
+    SharedValues,
+    describe,
+    digest_of,
+    is_credential,
+)
+from gossamer.replication.quorum.messages import MalformedMessage
+from gossamer.replication.quorum.service import QuorumService
+
+
+class SharedCopy:
+    def __init__(self, quorum: QuorumService) -> None:
+        self.engine = engine = quorum.engine
+        self.link = quorum.link
+        self.log = quorum.events
+        self.state = SharedState()
+        self.values = SharedValues(engine)
+        self.file = SharedFile(quorum.persistence.disk, f"{quorum.state.name()}-shared", self.log, self.state)
+        self.undecided: set[bytes] = set()
+        self.load()
+        self.keys = MemberKeys(engine, self.file)
+        self.proposals = Proposals(self.file, self.values)
+        self.proposals.find_edits()
+        if self.state.version.group:
+            self.adopt()
+
+    def load(self) -> None:
+        try:
+            self.file.load()
+        except (OSError, MalformedMessage) as error:
+            self.log.warning(
+                f"{self.file.name} is damaged ({error}): getting the group's users and settings from the others"
+            )
+            self.file.set_own({b"damaged": b"1"})
+
+    def is_damaged(self) -> bool:
+        """Whether this member may have forgotten a version that it had confirmed."""
+        return self.file.own.get(b"damaged") == b"1"
+
+    def record_repair(self) -> None:
+        if self.is_damaged():
+            self.file.set_own({b"damaged": b"0"})
+
+    def value_of(self, key: bytes) -> bytes:
+        proposal = self.proposals.open.get(key)
+        return self.state.entries.get(key, b"") if proposal is None else proposal.value
+
+    def adopt(self) -> None:
+        """Replace this server's own users and settings by the group's, and log where they differ."""
+        keys = list(dict.fromkeys([*self.values.configured_keys(), *with_prefix(self.state.entries, USER)]))
+        differing = [
+            key
+            for key, digest in self.values.digests(keys).items()
+            if (value := self.value_of(key)) != UNDECIDED
+            and (value or key.startswith(USER))
+            and digest != digest_of(key, value)
+        ]
+        if differing:
+            self.log.warning(
+                f"This member's configuration differs from the group's, which is used: {describe(differing)}"
+            )
+        self.use([*keys, *with_prefix(self.state.entries, SCRIPT)])
+
+    def use(self, keys: list[bytes]) -> None:
+        """Put the values of these keys into effect."""
+        if SCRIPT_FLUSH in keys:
+            keys = [*keys, *with_prefix(self.state.entries, SCRIPT)]
+        self.values.write(keys, self.value_of)
+        self.find_undecided(keys)
+        if any(map(is_credential, keys)):
+            end_revoked_logins(self.engine)
+
+    def find_undecided(self, keys: list[bytes]) -> None:
+        found = {key for key in keys if self.state.entries.get(key) == UNDECIDED}
+        if not found <= self.undecided:
+            self.log.warning(
+                f"The members differ in {describe(found)}. Each keeps its own until you choose for the group, "
+                "with ACL SETUSER, ACL DELUSER or CONFIG SET"
+            )
+        self.undecided = self.undecided.difference(keys) | found
+
+    def apply(self, change: Change, is_in_effect: bool) -> None:
+        """Move to a later version. The leader's own changes are in effect already."""
+        is_first = self.state.version.group != change.version.group
+        changed = self.state.apply(change)
+        self.file.add_change(change)
+        if with_prefix(changed, MEMBER_KEY):
+            self.keys.follow_state()
+        if is_first:
+            self.proposals.record_start()
+        elif USER + self.link.login_user() in changed:
+            self.keys.renew()
+        if is_in_effect:
+            self.find_undecided(changed)
+        elif is_first:
+            self.adopt()
+        else:
+            self.use(changed)
+
+    def record_rewrite(self) -> None:
+        """After CONFIG REWRITE. What the command line overrides will be the same at the next start."""
+        config = self.engine.config
+        keys = [
+            SETTING + each.name.encode()
+            for each in config.directives
+            if is_shared(each.name) and each.name not in config.command_line_directives
+        ]
+        self.proposals.record_files(self.values.digests(keys), False)
+        if not config.settings.aclfile:
+            self.record_users({USER + name: self.values.read(USER + name) for name in self.engine.acl.users})
+        self.file.save()
+
+    def record_users(self, users: dict[bytes, bytes]) -> None:
+        """This member's files have exactly these users, which a command has written or read."""
+        digests = {key: digest_of(key, value) for key, value in users.items()}
+        for key in [USER + name for name in self.engine.config.command_line_users]:
+            if key in self.proposals.configured:
+                digests[key] = self.proposals.configured[key]
+        self.proposals.record_files(digests, True)
+        self.file.save()

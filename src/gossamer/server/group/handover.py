@@ -1,0 +1,90 @@
+"""How a primary gives up its role without a crash: FAILOVER, a planned stop, and a disk that it cannot write."""
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.replication.failover import NOTHING, WAITS_FOR_SYNC, Failover
+from gossamer.replication.group.elector import Elector
+from gossamer.replication.group.heartbeat import FOLLOWING, LEADING, SEEKING
+from gossamer.replication.quorum.service import QuorumService
+from gossamer.replication.shutdown import HANDING_OVER_MS
+from gossamer.server.group.forwarder import Forwarder
+
+RETRY_TICKS: Final = 50
+
+
+@final
+class Handover:
+    def __init__(self, quorum: QuorumService, elector: Elector, forwarder: Forwarder) -> None:
+        self.quorum: QuorumService = quorum
+        self.elector: Elector = elector
+        self.forwarder: Forwarder = forwarder
+        self.failover: Failover = quorum.role.failover
+        self.paused_ticks: i64 = 0
+        self.retry_at_tick: i64 = 0
+
+    def can_write(self) -> bool:
+        """Whether this member would accept writes as the primary."""
+        return not self.elector.is_stopping and self.quorum.persistence.refusal() is None
+
+    def successors(self) -> list[bytes]:
+        """The IDs of the other members that would."""
+        heartbeats = [each.heartbeat for each in self.elector.peers()]
+        return [
+            each.member_id
+            for each in heartbeats
+            if each.can_write and each.state == FOLLOWING and self.quorum.machine.is_member(each.member_id)
+        ]
+
+    def may_succeed(self, member_id: bytes) -> bool:
+        """A member that is stopping or cannot write is chosen only by name, or if there is no other."""
+        if self.failover.host or not self.successors():
+            return True
+        heartbeats = [each.heartbeat for each in self.elector.views.values()]
+        return all([each.can_write for each in heartbeats if each.member_id == member_id])
+
+    def tick(self) -> None:
+        failover = self.failover
+        self.paused_ticks = self.paused_ticks + 1 if failover.state == WAITS_FOR_SYNC else i64(0)
+        if self.paused_ticks > self.elector.timeout_ticks and not failover.forced:
+            target = self.elector.views.get(b"%b:%d" % (failover.host, failover.port))
+            if target is not None and not self.elector.is_reachable(target):
+                failover.abort("The target does not answer")
+            elif failover.until_us == 0 and self.paused_ticks > self.elector.timeout_ticks * 3 // 2:
+                failover.abort("No member has caught up in time; FAILOVER TIMEOUT waits longer")
+        ticks: i64 = self.quorum.machine.ticks
+        if self.elector.state == LEADING and ticks >= self.retry_at_tick:
+            if self.quorum.persistence.refusal() is not None and self.successors():
+                self.retry_at_tick = ticks + RETRY_TICKS
+                self.quorum.events.warning(
+                    "This primary cannot save its data: handing over to another member"
+                )
+                self.begin(0)
+
+    def begin(self, timeout_ms: i64) -> None:
+        """The elector does not count as leading for a moment after each change of members, while the quorum serves."""
+        if (
+            (
+                self.elector.state == LEADING
+                or (self.quorum.machine.is_serving and self.elector.state != SEEKING)
+            )
+            and not self.quorum.engine.is_replica
+            and self.failover.state == NOTHING
+            and self.quorum.replicas.attached()
+        ):
+            self.failover.begin(b"", 0, False, timeout_ms)
+
+    def begin_stop(self) -> None:
+        """Give the primary role to another member, and wait for the replies to forwarded requests."""
+        self.elector.is_stopping = True
+        self.forwarder.take_clients_back()
+        self.begin(HANDING_OVER_MS)
+
+    def may_stop(self) -> bool:
+        if self.failover.state != NOTHING and self.elector.state != SEEKING:
+            return False
+        is_returning: bool = not self.quorum.machine.is_serving and self.forwarder.incoming_clients() > 0
+        # The successor may need this member's vote.
+        is_electing: bool = self.elector.state == FOLLOWING and self.elector.leader() is None
+        return not (is_returning or is_electing or self.forwarder.outgoing_clients() > 0)

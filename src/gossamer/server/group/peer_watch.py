@@ -1,0 +1,138 @@
+"""A member's links to all the others: whose heartbeats count, how it logs in, and the exchange of the shared state."""
+
+from collections.abc import Callable
+from typing import final
+
+from gossamer.engine.engine import Engine
+from gossamer.replication.group.elector import Elector
+from gossamer.replication.group.heartbeat import Heartbeat
+from gossamer.replication.group.identity import ANOTHER_GROUP, Identity, mismatch
+from gossamer.replication.group.shared_state import pack
+from gossamer.replication.group.sharing import Sharing
+from gossamer.replication.quorum.service import QuorumService
+from gossamer.server.group.peers import Peer
+from gossamer.server.group.state_links import KEEPALIVE_TICKS, Publication
+from gossamer.server.replication import ServerEnvironment
+
+
+@final
+class PeerWatch:
+    def __init__(
+        self,
+        environment: ServerEnvironment,
+        sharing: Sharing,
+        joining_login: list[bytes],
+        when_heard: Callable[[], None],
+    ) -> None:
+        self.environment: ServerEnvironment = environment
+        self.engine: Engine = environment.engine
+        self.sharing: Sharing = sharing
+        self.quorum: QuorumService = sharing.quorum
+        self.elector: Elector = sharing.elector
+        self.joining_login: list[bytes] = joining_login  # from this server's own configuration
+        self.when_heard: Callable[[], None] = when_heard
+        self.peers: dict[bytes, Peer] = {}
+        self.publications: list[Publication] = []
+        self.ticks: int = 0
+
+    def tick(self) -> None:
+        elector = self.elector
+        self.ticks += 1
+        wanted = [
+            each.address for each in elector.views.values() if each.heartbeat.process != elector.process
+        ]
+        for address in [each for each in self.peers if each not in wanted]:
+            self.peers.pop(address).close()
+        for address in wanted:
+            if address not in self.peers:
+                link = self.quorum.link
+                self.peers[address] = Peer(
+                    self.environment, link, elector, address, self.sharing, self.on_heartbeat
+                )
+            self.peers[address].tick()
+        for publication in self.publications:
+            publication.tick()
+        self.publications = [each for each in self.publications if each.subscriber is not None]
+
+    def close(self) -> None:
+        for peer in self.peers.values():
+            peer.close()
+        for publication in self.publications:
+            publication.close()
+
+    # -- identity -----------------------------------------------------------------------------------------
+
+    def identity(self) -> Identity:
+        quorum = self.quorum
+        identity = Identity(
+            self.engine.config.settings.group_name, quorum.group_id(), quorum.machine.origin().group
+        )
+        for address, view in self.elector.views.items():
+            peer = self.peers.get(address)
+            heard = view.heartbeat if peer is None else peer.heard
+            identity.add_server(address, b"" if heard is None else heard.process)
+        return identity
+
+    def on_heartbeat(self, address: bytes, heartbeat: Heartbeat) -> None:
+        refusal = b"" if heartbeat.process == self.elector.process else self.refusal(heartbeat)
+        self.peers[address].on_heartbeat(heartbeat, refusal)
+        if refusal:
+            self.elector.on_stranger(address)
+        else:
+            self.elector.on_heartbeat(address, heartbeat)
+        self.when_heard()
+
+    def refusal(self, heartbeat: Heartbeat) -> bytes:
+        """Why a heartbeat is not from this group. Release 0.4.0 sends only the group's ID, once it has loaded."""
+        mine = self.identity()
+        theirs = heartbeat.identity
+        if theirs is not None:
+            return mismatch(mine, theirs)
+        group = heartbeat.position.group
+        if not group:
+            return b""
+        if mine.group:
+            return mismatch(mine, Identity(b"", group, heartbeat.origin.group))
+        for peer in self.peers.values():
+            heard = peer.heard
+            if heard is not None and heard.process != heartbeat.process and heard.group() == group:
+                return b""
+        return ANOTHER_GROUP + b" than the other listed servers"
+
+    def has_older_member(self) -> bool:
+        """Whether a server of release 0.4.0, whose links name no group, may be in this group."""
+        heartbeats = [each.heartbeat for each in self.elector.views.values()]
+        if any([each.process != b"" and each.identity is None for each in heartbeats]):
+            return True
+        return not self.sharing.can_move_sessions()
+
+    def login_at(self, address: bytes) -> list[bytes]:
+        """The AUTH request for a member; empty for the one that the directives give."""
+        peer = self.peers.get(address)
+        key_login: list[bytes] = self.sharing.copy.keys.login
+        if key_login and peer is not None and peer.takes_key:
+            return key_login
+        # After ACL SETUSER default, the group's `requirepass` is no longer the password.
+        default = self.engine.acl.default
+        joining, configured = self.joining_login, self.quorum.link.login_request()
+        if len(joining) != 2 or self.engine.config.text("masterauth") or default.needs_no_password:
+            return []
+        return (
+            joining
+            if default.accepts(joining[1]) and not (configured and default.accepts(configured[-1]))
+            else []
+        )
+
+    # -- the shared state ---------------------------------------------------------------------------------
+
+    def exchange_state(self, is_tick: bool) -> None:
+        """Between commands. The leader gets a report at every tick, because its answers renew this member's lease."""
+        subscriptions = [each.subscription for each in self.peers.values() if each.subscription is not None]
+        for subscription in subscriptions:
+            subscription.receive()
+        self.sharing.advance()
+        report, offer = pack(self.sharing.report()), self.sharing.offer()
+        leader = self.elector.leader()
+        for subscription in subscriptions:
+            is_leader: bool = leader is not None and leader.address == subscription.address
+            subscription.send(report, offer, is_tick and (is_leader or self.ticks % KEEPALIVE_TICKS == 0))

@@ -1,0 +1,181 @@
+"""The members' own files beside the group's users and settings."""
+
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from gossamer.config.directives import DIRECTIVES
+from gossamer.config.kinds import IMMUTABLE, PROTECTED
+from gossamer.config.shared import NAMES, PREFIXES, is_shared
+from gossamer.replication.group.heartbeat import LEADING, decode_heartbeat
+from gossamer.replication.group.shared_file import read_records, record
+from gossamer.replication.quorum.messages import MalformedMessage
+from support.groups import GroupOfProcesses
+from support.servers import program_of, wait_until
+
+TESTS = Path(__file__).resolve().parents[2]
+RELEASED = TESTS / "data/released/group"
+PATIENT = ["--quorum-timeout", "60"]
+
+
+@pytest.fixture
+def group():
+    with GroupOfProcesses(arguments=PATIENT, start=False) as group:
+        for member in group.members:
+            words = [
+                *program_of("gossamer"),
+                str(member.directory / "server.conf"),
+                "--port",
+                str(member.port),
+            ]
+            member.command_line = lambda words=words, member=member: [*words, *member.arguments]
+        yield group
+
+
+def configure(members, text):
+    for member in members:
+        (member.directory / "server.conf").write_text(f'save ""\n{text}\n')
+
+
+def restart(group, member):
+    assert member.terminate() == 0
+    member.start()
+    group.wait(lambda: "group_shared_proposed" not in group.info(member), "the end of its proposals")
+    group.wait_until_whole()
+
+
+def assert_everywhere(group, expected, *argv):
+    group.wait(lambda: [group.value(each, *argv) for each in group.members] == [expected] * 3, f"{expected}")
+
+
+def test_an_edited_file_takes_effect_and_an_old_one_does_not(group):
+    first, second, third = group.members
+    configure(group.members, "requirepass one\nmaxmemory 1gb\nuser old on >pw\nuser dropped on >pw")
+    group.password = "one"
+    group.start()
+    assert group.value(first, "ACL", "DELUSER", "old") == 1
+    assert group.value(first, "CONFIG", "SET", "timeout", 500) == b"OK"
+
+    configure(group.members, "requirepass two\nuser old on >pw\nuser new on >pw")
+    group.password = "two"
+    restart(group, first)
+    assert_everywhere(group, [b"default", b"new"], "ACL", "USERS")
+    assert_everywhere(
+        group, [b"maxmemory", b"0", b"timeout", b"500"], "CONFIG", "GET", "maxmemory", "timeout"
+    )
+
+    assert group.value(first, "ACL", "DELUSER", "new") == 1
+    assert group.value(first, "CONFIG", "SET", "requirepass", "three") == b"OK"
+    group.password = "three"
+    restart(group, second)  # its file is new to it, but no longer to the group
+    assert_everywhere(group, [b"default"], "ACL", "USERS")
+    assert "has had and replaced: requirepass user:default user:new" in second.log.read_text()
+
+    third.crash()
+    shutil.rmtree(third.directory)
+    third.directory.mkdir()
+    configure([third], "requirepass two")
+    third.start()
+    third.wait_for_log("WRONGPASS")
+    third.crash()
+    configure([third], "requirepass three\nuser mine on >pw")
+    group.start()
+    assert_everywhere(group, [b"default"], "ACL", "USERS")
+    assert re.findall("differs from the group's, which is used: (.*)", third.log.read_text()) == [
+        "timeout user:mine"
+    ]
+
+
+def test_a_rewritten_file_is_no_edit_but_an_edit_of_it_is(group):
+    member = group.members[0]
+    configure(group.members, "")
+    member.arguments += ["--lfu-log-factor", "10"]
+    group.start()
+    for line in (
+        "CONFIG SET timeout 100 lfu-log-factor 5",
+        "ACL SETUSER deleted",
+        "ACL SETUSER edited",
+        "CONFIG REWRITE",
+        "CONFIG SET timeout 200",
+        "ACL DELUSER deleted",
+    ):
+        assert not member.call(*line.split()).is_error
+    file = member.directory / "server.conf"
+    file.write_text(file.read_text().replace("user edited", "# user edited"))
+    restart(group, member)
+    assert_everywhere(group, [b"default"], "ACL", "USERS")
+    assert_everywhere(
+        group, [b"timeout", b"200", b"lfu-log-factor", b"5"], "CONFIG", "GET", "timeout", "lfu-log-factor"
+    )
+
+
+def test_acl_load_reads_the_file_of_the_member_that_gets_it(group):
+    configure(group.members, "aclfile users.acl")
+    for member in group.members:
+        (member.directory / "users.acl").write_text("user old on >pw\n")
+    group.start()
+    follower, other = group.followers()
+    (follower.directory / "users.acl").write_text("user new on >pw +gett\n")
+    assert b"users.acl:1" in follower.value("ACL", "LOAD")
+    (follower.directory / "users.acl").write_text("user new on >pw +get\n")
+    with follower.client() as client:
+        replies = client.pipeline([("ACL", "LOAD"), ("ROLE",)])
+    assert (replies[0].plain(), replies[1].plain()[0]) == (b"OK", b"slave")
+    restart(group, other)
+    assert_everywhere(group, [b"default", b"new"], "ACL", "USERS")
+
+
+def test_the_replication_stream_has_no_credentials():
+    with GroupOfProcesses(arguments=[*PATIENT, "--repl-diskless-sync-delay", "0"]) as group:
+        primary = group.primary()
+        with primary.client() as replica:
+            replica.send("SYNC")
+            stream = replica.socket.recv(1)
+            assert (
+                primary.value("ACL", "SETUSER", "shopper", ">hunter2")
+                == primary.value("SET", "last", 1)
+                == b"OK"
+            )
+            while b"last" not in stream:
+                stream += replica.socket.recv(1 << 16)
+        assert b"shopper" not in stream and b"hunter2" not in stream
+
+
+def test_a_crash_may_cut_the_last_record_but_no_change_of_a_byte_goes_unnoticed():
+    first, last = record({b"a": b"1"}), record({b"b": b"2"})
+    for size in range(len(last)):
+        assert read_records(first + last[:size]) == read_records(first + bytes(size)) == [{b"a": b"1"}]
+    for position in range(len(first + last)):
+        content = bytearray(first + last)
+        content[position] ^= 0x40
+        with pytest.raises(MalformedMessage):
+            read_records(bytes(content))
+
+
+def test_the_manual_lists_the_shared_directives_and_any_client_can_set_them():
+    manual = (TESTS.parent / "docs/groups.md").read_text("utf-8")
+    assert [name for name in [*NAMES, *[each + "*" for each in PREFIXES]] if f"`{name}`" not in manual] == []
+    shared = [each for each in DIRECTIVES if is_shared(each.name)]
+    assert {each.name for each in shared} >= NAMES
+    assert [each.name for each in shared if each.flags & (IMMUTABLE | PROTECTED)] == []
+
+
+def test_a_heartbeat_of_release_0_4_0_is_read_and_written_alike():
+    text = (RELEASED / "heartbeat.txt").read_bytes().strip()
+    heartbeat = decode_heartbeat(text)
+    assert (heartbeat.state, heartbeat.identity, heartbeat.encode()) == (LEADING, None, text)
+
+
+def test_a_directory_of_release_0_4_0_opens_and_its_group_begins_to_share():
+    with GroupOfProcesses(arguments=PATIENT, start=False) as group:
+        first = group.members[0]
+        shutil.copytree(RELEASED / "member", first.directory, dirs_exist_ok=True)
+        first.arguments += ["--allowed-peers", group.listed.replace(",", " ")]  # its log has other addresses
+        first.start()
+        wait_until(lambda: first.value("REPLCONF", "QUORUM", "FORCE").startswith(b"A new quorum group"))
+        group.start()
+        assert group.members[1].value("GET", "greeting") == b"hello"
+        assert group.members[2].value("CONFIG", "SET", "timeout", 500) == b"OK"
+        assert_everywhere(group, [b"timeout", b"500"], "CONFIG", "GET", "timeout")
