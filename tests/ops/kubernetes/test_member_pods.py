@@ -88,3 +88,18 @@ def test_a_sentinel_release_becomes_a_group_and_cannot_go_back(pods, durability)
     pods.replace(SERVERS[2])
     assert pods.processes[SERVERS[2]].wait(60) == 1
     assert "holds a group member" in pods.log(SERVERS[2])
+
+
+def test_the_users_follow_the_chart_through_restarts_and_a_bad_rule_removes_nobody(pods):
+    start_group(pods)
+    pods.write("secret/USER_shop", "one")
+    pods.write("secret/USER_gone", "two")
+    pods.configure(sentinels=0, users={"shop": "+ping", "gone": "+ping"})
+    files = [pods.directory / f"data-{ip}/.group-users" for ip in SERVERS]
+    wait_until(lambda: all(each.exists() and "gone" in each.read_text() for each in files), 60, "the users")
+    pods.stop(*SERVERS)
+    pods.configure(sentinels=0, users={"shop": "+pingg"})
+    pods.start(*SERVERS)
+    pods.wait_ready()
+    wait_until(lambda: not any(pods.accepts(ip, "two", "gone") for ip in SERVERS), 60, "the removal")
+    assert all(pods.accepts(ip, "one", "shop") for ip in SERVERS)

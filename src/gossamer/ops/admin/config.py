@@ -178,7 +178,11 @@ def run_set(session: Session, target: Target, wanted: Settings) -> int:
 
 def warn_of_stale_logins(session: Session, opened: OpenSystem, target: Target, wanted: Settings) -> None:
     system = opened.system
-    settings = {str(server): server.settings() for server in opened.servers}
+    settings = {
+        str(server): server.settings()
+        for server in opened.servers
+        if not status_of(server).quorum.has_member_key
+    }
     warnings = [
         f"{stale} Run `gossamer config set TARGET masterauth ...`."
         for stale in stale_logins(system.kind, system.shards, settings, target.access, session.connect)

@@ -150,9 +150,11 @@ def gather(targets: list[Target], connect: Connect) -> Evidence:
                 indexed.add(address)
             if is_open(address, link.access, connect):
                 evidence.passwordless.append(str(address))
+        with_keys = {node.address for node in second.nodes if node.status.quorum.has_member_key}
+        logins = {address: each for address, each in evidence.settings.items() if address not in with_keys}
         for system in monitor.systems:
             evidence.stale_logins += stale_logins(
-                system.kind, system.shards, evidence.settings, system.target.access, connect
+                system.kind, system.shards, logins, system.target.access, connect
             )
             if indexed.intersection(system.addresses()):
                 evidence.unable_to_search += refused_by_shards(

@@ -19,6 +19,7 @@ from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem
 from gossamer.ops.common.targets import Address, Target
 
 GROUP_MEMBERS: Final = "group-members"
+GROUP_NAME: Final = "group-name"  # a server without a log joins only the group that it names
 Steps = list[tuple[InspectedServer, dict[str, str]]]
 
 
@@ -106,6 +107,9 @@ class GroupSwitch:
                 f"[ERR] The primary {primary} is not in the list: add it, or run `gossamer failover` first."
             )
         self.servers = [each for each in opened.servers if each in named or quorum_of(each).is_self_electing]
+        names = [each.settings(GROUP_NAME)[GROUP_NAME] for each in (primary, *named)] if self.is_on else []
+        if len(set(names)) > 1 and GROUP_NAME not in wanted:
+            self.settings[GROUP_NAME] = names[0]
         if not self.is_on:
             self.settings |= {name: wanted[name] for name in ("masteruser", "masterauth") if name in wanted}
             for server in self.servers:

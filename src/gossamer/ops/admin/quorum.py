@@ -11,7 +11,7 @@ from typing import Final
 
 from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.admin.failover import agreed, declined, save_role
-from gossamer.ops.admin.group_members import connect_member, set_list, wait_until_online
+from gossamer.ops.admin.group_members import GROUP_NAME, connect_member, set_list, wait_until_online
 from gossamer.ops.admin.quorum_group import Participant, QuorumGroup, groups_in
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, require_status, wait_for_status
 from gossamer.ops.common.client import Refused, text_of
@@ -131,6 +131,7 @@ def run_add(session: Session, target: Target, address: Address) -> int:
         server = connect_member(session, target, opened, primary.server, address)
         if not agreed(session, f"{address} joins; group-members becomes {','.join(map(str, listed))}"):
             return declined(session)
+        server.call("CONFIG", "SET", GROUP_NAME, primary.status.group_name)
         set_list(session, opened, listed, server)
         wait_until_online(session, primary.server, [address])
         session.document["added"] = str(address)

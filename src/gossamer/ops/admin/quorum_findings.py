@@ -59,6 +59,13 @@ def self_electing(shard: Sequence[NodeSample]) -> Iterator[Finding]:
                 WARNING, "group-differs", odd, f"The members differ in {directive}",
                 f"{why} {shown}.", f"`gossamer config set TARGET {directive} ...`",
             )  # fmt: skip
+    for differing, address in {status.differing: address for address, status in members.items()}.items():
+        if differing:
+            yield Finding(
+                WARNING, "group-differs", address, f"The members differ in {differing}",
+                "They differed when they began to share their users, so each has kept its own.",
+                "Choose for the group: send ACL SETUSER, ACL DELUSER or CONFIG SET requirepass to any member.",
+            )  # fmt: skip
     answering = {node.address for node in shard}
     for address, status in members.items():
         for other in status.nodes:

@@ -6,6 +6,7 @@ server the list of members, and reports whether it can serve clients.
 
 from __future__ import annotations
 
+import json
 import time
 from typing import Final
 
@@ -17,14 +18,16 @@ from gossamer.ops.common.session import Session, SessionOptions
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.kubernetes.config_files import Directive
-from gossamer.ops.kubernetes.credentials import Credentials
+from gossamer.ops.kubernetes.credentials import Credentials, Users
 from gossamer.ops.kubernetes.decisions import should_delay_stop
 from gossamer.ops.kubernetes.release import Release, StatusLog, connect, in_parallel, log
 from gossamer.ops.kubernetes.server_pod import MEMBER_MARK, ServerPod
-from gossamer.ops.kubernetes.supervisor import LINGER_S, TICK_S
+from gossamer.ops.kubernetes.supervisor import LINGER_S, TICK_S, write_private
+from gossamer.resp.reply_reader import ErrorReply
 
 ELECTION_S: Final = 4.0  # a member without a primary stays ready for this long, and its clients wait
 CONVERT_WAIT_S: Final = 240.0
+USERS_FILE: Final = ".group-users"  # the rules that this pod has last applied, with hashes of the passwords
 
 
 def member_list(release: Release) -> str:
@@ -42,7 +45,21 @@ class MemberPod(ServerPod):
         self.members = member_list(self.release)
         return [(GROUP_MEMBERS, self.members)]
 
+    def kept_users(self) -> Users:
+        """The group keeps its users, so a pod must remember which ones it has added, to remove them later."""
+        try:
+            return dict(json.loads((self.pod.data_directory / USERS_FILE).read_bytes()))
+        except FileNotFoundError:
+            return {}
+        except (ValueError, TypeError) as error:
+            self.log_problem(
+                f"{USERS_FILE} is damaged ({error}): check ACL USERS for users that you have removed"
+            )
+            return {}
+
     def follow_configuration(self) -> None:
+        if self.users != self.kept_users():
+            write_private(self.pod.data_directory / USERS_FILE, json.dumps(self.users))
         if (wanted := member_list(self.release)) != self.members:
             self.call("CONFIG", "SET", GROUP_MEMBERS, wanted)
             self.members = wanted
@@ -56,7 +73,8 @@ class MemberPod(ServerPod):
         quorum = status.quorum
         if status.is_loading:
             return "loading"
-        if quorum.is_serving or (quorum.is_following and quorum.is_member and status.is_in_sync):
+        is_following = quorum.is_following and quorum.is_member and status.is_in_sync
+        if quorum.is_serving or (is_following and not isinstance(self.call("PING"), ErrorReply)):
             self.served_s = time.monotonic()
         elif not self.has_joined or time.monotonic() - self.served_s > ELECTION_S:
             return quorum.problem or "not in sync with a primary"

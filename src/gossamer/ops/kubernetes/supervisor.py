@@ -101,6 +101,10 @@ class Supervisor:
     def follow_configuration(self) -> None:
         """Apply the directives that change without a restart."""
 
+    def kept_users(self) -> Users:
+        """The users that the child has from before its start, whatever its file says."""
+        return {}
+
     def drain(self, end_s: float) -> None:
         """Do what must precede the child's shutdown; nothing, for a server without peers."""
 
@@ -172,12 +176,14 @@ class Supervisor:
     def spawn(self) -> None:
         check_change(f"start the server of {self.pod.name}")
         self.users, self.password = self.wanted_users(), self.credentials.outgoing
+        kept = self.kept_users()
         if self.defers_users:
-            self.users = {name: self.users[name] for name in ("default", self.release.user)}
+            self.users = kept | {name: self.users[name] for name in ("default", self.release.user)}
         self.certificate = self.release.certificate()
         earlier = self.read_working_config() if self.status.is_config_rejected else None
         self.template = self.release.config_text(self.config_name) if earlier is None else earlier
         self.child = subprocess.Popen([sys.executable, "-m", "gossamer", *self.prepare()])
+        self.users |= kept  # so that what has changed since is applied by commands too
         self.status.answered_s = time.monotonic()
         self.status.phase = RUNNING
 
