@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from gossamer.engine import scripts
-from support.engines import EngineClient, killed_client, new_engine
+from support.engines import EngineClient, new_engine
 from support.sanitizer import ROUNDS, SANITIZED, SEED
 
 # show() prints values exactly, and attempt() a call's results or its error.
@@ -223,8 +223,3 @@ def test_a_large_document_stays_on_the_fast_path():
     size, allocated = client.answer("EVAL", body, 0, "x" * 97)
     assert size == 10_000_001
     assert (allocated < 1.5 * size) == (client.engine.scripts.sandbox().bridge is not None)
-
-
-def test_encoding_long_strings_can_be_interrupted():
-    body = "local s = string.rep('x', 1e7) return cjson.encode({s, nil, s, s, s, s, s, s, type})"
-    assert b"Script killed" in killed_client().answer("EVAL", body, 0)

@@ -14,7 +14,7 @@ work.install()
 from support.engines import new_client
 
 client = new_client()
-client.call("CONFIG", "SET", "maxmemory", "1gb")
+modules = client.engine.keyspace.modules
 for count in (20, 200):
     for number in range(count):
         client.call(*f"FT.CREATE i{number} PREFIX 1 t{number:03}: SCHEMA t TAG".split())
@@ -22,7 +22,8 @@ for count in (20, 200):
         before = work.done[0]
         client.call("SET", "other", value)
         client.call("HSET", "t000:a", "t", value)
-        client.call("SET", "other", value)
+        modules.deliver()
+        modules.used_bytes()  # as with maxmemory
     print(work.done[0] - before)
 """
 
