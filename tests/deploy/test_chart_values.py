@@ -42,6 +42,8 @@ SAMPLES = {
     "storageSize": "1Gi",
     "store": "s3://sample",
 }
+# They need a cluster or another value to have an effect: see test_subchart.py.
+CONDITIONAL = {"global.defaultStorageClass", "persistence.ignoreGlobalClass"}
 REFUSED = {
     "enabled",
     "templateOnly",
@@ -113,7 +115,7 @@ def test_every_value_is_described():
     assert [path for path, entry, _ in schema_nodes() if not entry.get("description")] == []
 
 
-@pytest.mark.parametrize("name", LEAVES)
+@pytest.mark.parametrize("name", [name for name in LEAVES if name not in CONDITIONAL])
 def test_every_value_is_used_or_refused(name):
     path = name.split(".")
     topology = "cluster" if "agent" in path else path[0] if path[0] in ("group", "cluster") else "sentinel"
@@ -265,7 +267,8 @@ def test_two_services_do_not_share_a_node_port():
 
 
 def test_the_aliases_of_a_subchart_are_separate(tmp_path):
-    values = {"cache": {"networkPolicy": {"enabled": True}}}
+    rendered = {"templateOnly": True, "auth": {"existingSecret": "mine"}}
+    values = {"cache": rendered | {"networkPolicy": {"enabled": True}}, "job_Queue": rendered}
     objects = objects_of(helm(values, chart=parent_chart(tmp_path, "cache", "job_Queue")))
     assert {"StatefulSet/orders-cache", "StatefulSet/orders-job-queue"} <= set(objects)
     (selector,) = objects["NetworkPolicy/orders-cache"]["spec"]["podSelector"]["matchExpressions"]

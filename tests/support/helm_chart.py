@@ -75,10 +75,12 @@ def merged(base, changes):
     return base | {key: merged(base.get(key), value) for key, value in changes.items()}
 
 
-def parent_chart(directory, *aliases):
-    """A chart that depends on this one under each alias."""
+def parent_chart(directory, *aliases, version=None, values=None):
+    """A chart that depends on this one, or on a released version of it, under each alias."""
     (directory / "charts").mkdir(parents=True)
-    (directory / "charts" / "gossamer").symlink_to(CHART)
+    source = PROJECT / f"tests/data/released/charts/gossamer-{version}.tgz" if version else CHART
+    (directory / "charts" / source.name).symlink_to(source)
+    (directory / "values.yaml").write_text(json.dumps(values or {}))
     dependencies = [{"name": "gossamer", "version": "*", "alias": alias} for alias in aliases]
     chart = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": dependencies}
     (directory / "Chart.yaml").write_text(json.dumps(chart))

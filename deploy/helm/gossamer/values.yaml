@@ -3,7 +3,7 @@
 # standalone, group, sentinel or cluster. An installed release can change only from sentinel to group.
 topology: sentinel
 # The name of the StatefulSet and of the clients' Service, and the prefix of all others.
-# Default: RELEASE, or RELEASE-ALIAS in a subchart. An installed release cannot change it.
+# Default: RELEASE, or RELEASE-ALIAS in a subchart (README.md has the exceptions). An installed release cannot change it.
 fullnameOverride: ""
 nameOverride: "" # makes that name RELEASE-nameOverride
 commonLabels: {} # of all objects and pods
@@ -32,7 +32,8 @@ resources:
 persistence: # cannot be changed in an installed release
   enabled: true
   size: 4Gi
-  storageClass: ""
+  storageClass: "" # default: the global one, or else the cluster's; "-": no class
+  ignoreGlobalClass: false
 
 group:
   members: 3 # 3 to 9; three tolerate one failure, five tolerate two
@@ -152,7 +153,7 @@ zoneKey: topology.kubernetes.io/zone # pods prefer different zones; "" ignores t
 onePodPerNode: false # never put two servers, or two Sentinels, on one node
 
 # For all pods.
-podSecurityContext: # on OpenShift, set the three numbers to null
+podSecurityContext: # on OpenShift, set the three numbers to ""
   runAsNonRoot: true
   runAsUser: 999
   runAsGroup: 999

@@ -7,6 +7,27 @@ absence of a value that chart 0.3.0 did not have.
 {{- if contains "/charts/" .Template.BasePath }}true{{ end -}}
 {{- end -}}
 
+{{/* An API server answers with a list even if that has no items. Without one, `lookup` returns an empty map. */}}
+{{- define "gossamer.seesCluster" -}}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace "" }}true{{ end -}}
+{{- end -}}
+
+{{/*
+Whether this subchart may have been installed by chart 0.3.0, with no cluster to ask. It then keeps that version's names
+and claim templates. 0.3.0 had no templateOnly, nameOverride or groups.
+*/}}
+{{- define "gossamer.keepsFirstLayout" -}}
+{{- if and (include "gossamer.isSubchart" .) (not (or .Values.templateOnly .Values.nameOverride (eq .Values.topology "group"))) -}}
+{{- if not (include "gossamer.seesCluster" .) }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* A global value, if it is a string: the parent may use the key for something else. A list: the root context, and the key. */}}
+{{- define "gossamer.globalString" -}}
+{{- $value := get ((first .).Values.global | default dict) (last .) -}}
+{{- if kindIs "string" $value }}{{ $value }}{{ end -}}
+{{- end -}}
+
 {{/* It is stored in the root context, because finding it can take requests to the API server. */}}
 {{- define "gossamer.name" -}}
 {{- if not (hasKey . "ObjectName") -}}
@@ -23,10 +44,11 @@ absence of a value that chart 0.3.0 did not have.
 {{- .ObjectName -}}
 {{- end -}}
 
-{{/* RELEASE-ALIAS, unless the subchart is installed under the release's name, or has left its Secret there. */}}
+{{/* RELEASE-ALIAS, unless the subchart is or may be installed under the release's name, or has left its Secret there. */}}
 {{- define "gossamer.subchartName" -}}
 {{- $name := printf "%s-%s" .Release.Name (.Chart.Name | lower | replace "_" "-") -}}
 {{- if not (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) -}}
+{{- if include "gossamer.keepsFirstLayout" . }}{{ $name = .Release.Name }}{{ end -}}
 {{- range list (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name) (lookup "v1" "Secret" .Release.Namespace .Release.Name) -}}
 {{- if and (include "gossamer.isOfRelease" (list $ .)) (eq (dig "metadata" "annotations" "gossamer/chart" $.Chart.Name .) $.Chart.Name) -}}
 {{- $name = $.Release.Name -}}

@@ -16,6 +16,9 @@ component's name, and the YAML of what is particular to the pod. Its first conta
 {{- $restricted := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) -}}
 {{- $role := include "gossamer.merged" (list (dict "containerSecurityContext" $restricted) $common (get ($.Values.roles | default dict) $roleName)) | fromJson -}}
 
+{{- include "gossamer.dropUnset" $role.podSecurityContext -}}
+{{- include "gossamer.dropUnset" $role.containerSecurityContext -}}
+
 {{- $spec := $pod.spec -}}
 {{- $_ := set $spec "enableServiceLinks" false -}}
 {{- $_ := set $spec "securityContext" ($role.podSecurityContext | default dict) -}}
@@ -26,13 +29,17 @@ component's name, and the YAML of what is particular to the pod. Its first conta
 {{- include "gossamer.spread" (list $ $suffix $spec) -}}
 {{- end -}}
 {{- $pullSecrets := list -}}
-{{- range concat (($.Values.global).imagePullSecrets | default list) ($.Values.image.pullSecrets | default list) -}}
-{{- $pullSecrets = append $pullSecrets (kindIs "map" . | ternary . (dict "name" .)) -}}
+{{- $global := ($.Values.global).imagePullSecrets | default list -}}
+{{- range $secret := concat (kindIs "slice" $global | ternary $global (list $global)) ($.Values.image.pullSecrets | default list) -}}
+{{- if kindIs "map" $secret }}{{ $secret = get $secret "name" }}{{ end -}}
+{{- if and $secret (kindIs "string" $secret) }}{{ $pullSecrets = append $pullSecrets (dict "name" $secret) }}{{ end -}}
 {{- end -}}
 {{- with $pullSecrets }}{{ $_ := set $spec "imagePullSecrets" (uniq .) }}{{ end -}}
 
 {{- range $container := concat $spec.containers ($spec.initContainers | default list) -}}
 {{- $_ := set $container "securityContext" $role.containerSecurityContext -}}
+{{- include "gossamer.dropUnset" ($container.resources).requests -}}
+{{- include "gossamer.dropUnset" ($container.resources).limits -}}
 {{- include "gossamer.limitRequests" $container.resources -}}
 {{- include "gossamer.extend" (list $container "env" "name" $role.extraEnv) -}}
 {{- include "gossamer.extend" (list $container "volumeMounts" "mountPath" $role.extraVolumeMounts) -}}
@@ -57,6 +64,13 @@ component's name, and the YAML of what is particular to the pod. Its first conta
 
 metadata: {{- include "gossamer.labelsAndAnnotations" (list $ $suffix (dict "labels" $role.podLabels "annotations" $role.podAnnotations) $pod.metadata) | nindent 2 }}
 spec: {{- toYaml $spec | nindent 2 }}
+{{- end -}}
+
+{{/* Removes a map's empty strings. They stand for null, which Helm 4 does not pass from a parent's values.yaml to a subchart. */}}
+{{- define "gossamer.dropUnset" -}}
+{{- range $key, $value := . -}}
+{{- if eq (toJson $value) `""` }}{{ $_ := unset $ $key }}{{ end -}}
+{{- end -}}
 {{- end -}}
 
 {{/* Appends to a list in a map. A list: the map, the list's key, the field that identifies an item, and the items. */}}
@@ -120,7 +134,7 @@ Zones are an anti-affinity: with a spread constraint for them, the scheduler wou
 {{- define "gossamer.image" -}}
 {{- $image := .Values.image -}}
 {{- $repository := $image.repository -}}
-{{- with (.Values.global).imageRegistry | default $image.registry -}}
+{{- with include "gossamer.globalString" (list . "imageRegistry") | default $image.registry -}}
 {{- $registry := printf "%s/" (trimSuffix "/" .) -}}
 {{- $repository = print $registry (regexReplaceAll "^(localhost|[^/]*[.:][^/]*)/" (trimPrefix $registry $repository) "") -}}
 {{- end -}}

@@ -47,21 +47,41 @@ spec:
     matchLabels: {app: {{ $name }}}
   template: {{- $template | nindent 4 }}
   {{- if $.Values.persistence.enabled }}
-  {{- /* The class cannot change, so the global one is only for a new StatefulSet. */}}
-  {{- $class := ($.Values.global).storageClass }}
-  {{- range dig "spec" "volumeClaimTemplates" list $installed }}
-  {{- $class = .spec.storageClassName }}
-  {{- end }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with $.Values.persistence.storageClass | default $class }}
-        storageClassName: {{ . | quote }}
+        {{- with include "gossamer.storageClass" (list $ $installed) }}
+        storageClassName: {{ eq . "-" | ternary "" . | quote }}
         {{- end }}
         resources:
           requests: {storage: {{ .size | quote }}}
   {{- end }}
+{{- end -}}
+
+{{/*
+The class of a claim template: empty for the cluster's default, "-" for none. It cannot change, so a global one is only for a
+new StatefulSet. A list: the root context, and the installed StatefulSet.
+*/}}
+{{- define "gossamer.storageClass" -}}
+{{- $ := first . -}}
+{{- $volumes := $.Values.persistence -}}
+{{- $global := include "gossamer.globalString" (list $ "storageClass") -}}
+{{- $default := include "gossamer.globalString" (list $ "defaultStorageClass") -}}
+{{- if $volumes.storageClass -}}
+{{- $volumes.storageClass -}}
+{{- else if last . -}}
+{{- range dig "spec" "volumeClaimTemplates" list (last .) -}}
+{{- if hasKey .spec "storageClassName" }}{{ .spec.storageClassName | default "-" }}{{ end -}}
+{{- end -}}
+{{- else if not $volumes.ignoreGlobalClass -}}
+{{- if $global -}}
+{{- if not (include "gossamer.keepsFirstLayout" $) }}{{ $global }}{{ end -}}
+{{- else if $default -}}
+{{- /* Charts up to 0.4.0 did not read it, and only a cluster can show that the StatefulSet is new. */ -}}
+{{- if include "gossamer.seesCluster" $ }}{{ $default }}{{ end -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}
 
 {{/*

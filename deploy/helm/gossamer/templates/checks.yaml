@@ -7,6 +7,14 @@
 {{- if has $name (list "y" "n" "yes" "no" "on" "off" "true" "false" "null") }}
 {{- fail (printf "YAML does not read the name %q as text: set fullnameOverride" $name) }}
 {{- end }}
+{{- /* .Release is the only map that the subcharts of a release share. */}}
+{{- $nameKey := print "gossamer/" $name }}
+{{- with get .Release $nameKey }}
+{{- if ne .path $.Template.BasePath }}
+{{- fail (printf "the subcharts %s and %s would both be named %s: set nameOverride to its alias in each one that is not installed under that name" $.Chart.Name .alias $name) }}
+{{- end }}
+{{- end }}
+{{- $_ := set .Release $nameKey (dict "alias" .Chart.Name "path" .Template.BasePath) }}
 {{- if eq $v.topology "group" }}
 {{- if eq $v.durability "async" }}
 {{- fail "a group cannot have durability async: set durability=quorum" }}
