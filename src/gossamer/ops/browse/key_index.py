@@ -97,12 +97,17 @@ class KeyIndex:
         for row in rows:
             self.count(row.key, 1, row.memory_bytes)
 
-    def remove(self, db_index: int, key: bytes) -> None:
+    def remove(self, db_index: int, key: bytes) -> KeyRow | None:
+        """Remove a key; returns its row, if it had one."""
         where, values = "WHERE depth = ? AND key = ? AND db = ?", (self.depth_of(key), key, db_index)
         with self.lock:
-            for (size,) in self.database.execute(f"SELECT memory_bytes FROM keys {where}", values).fetchall():
-                self.database.execute(f"DELETE FROM keys {where}", values)
-                self.count(key, -1, -size)
+            found = self.database.execute(f"SELECT {COLUMNS} FROM keys {where}", values).fetchall()
+            if not found:
+                return None
+            row = KeyRow(*found[0])
+            self.database.execute(f"DELETE FROM keys {where}", values)
+            self.count(key, -1, -row.memory_bytes)
+            return row
 
     def count(self, key: bytes, keys: int, memory_bytes: int) -> None:
         if key.startswith(self.large_stems):

@@ -10,7 +10,7 @@ from typing import Any, Final
 from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.key_filter import TTL_FILTERS, NameFilter, ScanFilter
 from gossamer.ops.browse.key_index import KeyIndex, KeyRow
-from gossamer.ops.browse.memory import MemoryReport, ttl_group
+from gossamer.ops.browse.memory import LARGEST, MemoryReport, ttl_group
 from gossamer.ops.browse.source import DataSource, SourceRouter
 from gossamer.ops.browse.text import Document, escape
 from gossamer.ops.browse.walk import KeyWalk
@@ -91,9 +91,12 @@ class KeyScan(Job):
                 rows = self.measure(router, None, db_index, [key])
             with self.index.lock:
                 self.updated.add((db_index, key))
-                self.index.remove(db_index, key)
+                if (old := self.index.remove(db_index, key)) is not None:
+                    self.unmeasured -= not old.memory_bytes
+                    self.is_report_outdated |= not self.report.remove(old)
                 self.index.add(rows)
-                self.is_report_outdated = True
+                self.report.add(rows, max(self.source.now_ms() - self.report.summary.now_ms, 0))
+                self.unmeasured += sum(not row.memory_bytes for row in rows)
 
     def passing(
         self, router: SourceRouter, address: Address | None, db_index: int, keys: list[bytes]
@@ -229,10 +232,12 @@ class KeyScan(Job):
 
     def memory(self) -> Document:
         with self.index.lock:
-            if self.is_report_outdated:  # a report cannot subtract a key
+            if self.is_report_outdated:
                 self.report = MemoryReport(self.source.now_ms(), self.index.separator)
                 for rows in self.index.batches(REBUILD_BATCH):
                     self.report.add(rows)
                 self.is_report_outdated = False
+            if self.report.lacks_largest:
+                self.report.set_largest(self.index.sorted_rows(b"", "largest", 0, LARGEST))
             export = self.report.export()
         return {**self.report.document(export), "largest": list(map(self.row_document, export.largest))}

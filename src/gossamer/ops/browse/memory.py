@@ -18,8 +18,10 @@ from gossamer.rdb.summary import (
     WEEK_MS,
     YEAR_MS,
     Summary,
+    Tally,
     character_classes,
     has_stem,
+    prefix_above,
     prefix_of,
 )
 
@@ -71,7 +73,8 @@ class Export(NamedTuple):
 class MemoryReport:
     """The memory of a scan's keys by prefix, TTL and type, and the largest keys.
 
-    Types and the largest keys are tracked here, because `Summary` counts all module types as one.
+    Types and the largest keys are tracked here, because `Summary` counts all module types as one. Of its sums, only
+    those by prefix and by TTL are shown, and `remove` corrects only those.
     """
 
     def __init__(self, now_ms: int, separator: bytes) -> None:
@@ -79,6 +82,8 @@ class MemoryReport:
         self.summary = Summary(now_ms, separator, 0)
         self.types: dict[str, list[int]] = {}
         self.largest: list[tuple[int, KeyRow]] = []
+        self.lacks_largest = False  # one of them was removed, and its successor is unknown
+        self.delays_ms: dict[tuple[int, bytes], int] = {}  # how long after the report's time a key was edited
 
     def stems(self, keys_min: int) -> list[bytes]:
         """The stems that have so many keys, without their final *."""
@@ -88,10 +93,14 @@ class MemoryReport:
             if tally.keys >= keys_min and has_stem(prefix, self.summary.classes)
         ]
 
-    def add(self, rows: Sequence[KeyRow]) -> None:
+    def add(self, rows: Sequence[KeyRow], delay_ms: int = 0) -> None:
+        """Count keys, with the TTL that they have `delay_ms` after the report's time."""
         stats, attributes = KeyStats(), KeyAttributes()
         for row in rows:
             key, attributes.db_index, kind, attributes.expire_at_ms, size = row
+            if delay_ms and row.expire_at_ms >= 0:
+                attributes.expire_at_ms -= delay_ms
+                self.delays_ms[row.db, key] = delay_ms
             stats.memory_bytes = size
             self.summary.on_key_stats(key, stats, attributes)
             total = self.types.get(kind) or self.types.setdefault(kind, [0, 0])
@@ -101,6 +110,32 @@ class MemoryReport:
                 heapq.heappush(self.largest, (size, row))
             elif size > self.largest[0][0]:
                 heapq.heapreplace(self.largest, (size, row))
+
+    def remove(self, row: KeyRow) -> bool:
+        """Subtract a key that was added. False if its prefix cannot be found, so the report must be rebuilt."""
+        summary, size = self.summary, row.memory_bytes
+        prefix = prefix_of(row.key, summary.classes)
+        # Among very many prefixes, a key may be counted in a parent of its own.
+        while not can_contain(summary.prefixes.get(prefix), size):
+            if not prefix:
+                return False
+            prefix = prefix_above(prefix, summary.classes)
+        left_ms = row.expire_at_ms - self.delays_ms.pop((row.db, row.key), 0) - summary.now_ms
+        group = ttl_group(-1 if row.expire_at_ms < 0 else max(left_ms, 0))
+        for tally in (summary.prefixes[prefix], summary.ttl_groups[group]):
+            tally.keys -= 1
+            tally.memory_bytes -= size
+        total = self.types[row.type]
+        total[KEYS] -= 1
+        total[MEMORY] -= size
+        if not total[KEYS]:
+            del self.types[row.type]
+        self.lacks_largest |= (size, row) in self.largest
+        return True
+
+    def set_largest(self, rows: Sequence[KeyRow]) -> None:
+        self.largest = sorted((row.memory_bytes, row) for row in rows)
+        self.lacks_largest = False
 
     def export(self) -> Export:
         """A copy of the state, which further keys do not change."""
@@ -124,6 +159,12 @@ class MemoryReport:
                 for name, row in sorted(export.types.items(), key=lambda item: -item[1][MEMORY])
             ],
         }
+
+
+def can_contain(tally: Tally | None, size: int) -> bool:
+    if tally is None or not tally.keys:
+        return False
+    return tally.memory_bytes == size if tally.keys == 1 else tally.memory_bytes >= size
 
 
 def amounts(row: Sequence[int]) -> dict[str, Any]:
