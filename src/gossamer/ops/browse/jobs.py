@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
 from gossamer.ops.browse.source import FAILURES
-from gossamer.ops.browse.text import BrowseError, Document
+from gossamer.ops.browse.text import OUT_OF_MEMORY, BrowseError, Document
 from gossamer.ops.common.guard import Blocked
 
 UNWATCHED_S: Final = 4.0
@@ -57,6 +57,8 @@ class Job:
             self.state = "stopped"
         except (*FAILURES, Blocked, OSError, sqlite3.OperationalError) as error:
             self.error, self.state = str(error), "failed"
+        except MemoryError:
+            self.error, self.state = OUT_OF_MEMORY, "failed"
         except Exception as error:
             self.error, self.state = f"{type(error).__name__}: {error}", "failed"
             raise

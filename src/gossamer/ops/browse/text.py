@@ -15,6 +15,10 @@ ESCAPE: Final = re.compile(rb"\\(x[0-9a-fA-F]{2}|.|$)", re.DOTALL)
 GLOB_SPECIAL: Final = re.compile(rb"[*?\[\]\\]")
 NOT_PLAIN: Final = re.compile(r"[^ -\[\]-~]")
 CONTROL: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ufeff]")
+OUT_OF_MEMORY: Final = (
+    "`gossamer browse` ran out of memory. Each value must fit into its memory several times over: "
+    "give it more, or leave out the largest keys."
+)
 
 
 class BrowseError(Exception):

@@ -24,7 +24,7 @@ from typing import Final
 from urllib.parse import parse_qsl, urlsplit
 
 from gossamer.ops.browse.source import FAILURES
-from gossamer.ops.browse.text import BrowseError, Document, NeedsConfirmation
+from gossamer.ops.browse.text import OUT_OF_MEMORY, BrowseError, Document, NeedsConfirmation
 from gossamer.ops.browse.values import string_chunks
 from gossamer.ops.browse.workspace import Workspace
 from gossamer.ops.common.guard import Blocked
@@ -185,6 +185,8 @@ class BrowseRequest(MonitorRequest):
             self.answer_error(HTTPStatus.PRECONDITION_REQUIRED, str(question), version=question.version)
         except (*FAILURES, Blocked) as error:
             self.answer_error(HTTPStatus.CONFLICT, str(error))
+        except MemoryError:
+            self.answer_error(HTTPStatus.INTERNAL_SERVER_ERROR, OUT_OF_MEMORY)
         except OSError:
             raise
         except Exception as error:
