@@ -129,7 +129,9 @@ def test_csv_cells_stay_text(tab, pair, tmp_path):
     tab.listed(pair.reading, db=0)
     tab.click("button", "Export")
     tab.choose("dialog select", "csv")
-    head, *rows = csv.reader(tab.download(tmp_path, f"Export {KEYS - 1} keys").read_text().splitlines())
+    head, *rows = csv.reader(
+        tab.download(tmp_path, f"Export {KEYS - 1} keys").read_text("utf-8-sig").splitlines()
+    )
     assert head == ["database", "key", "type", "expires", "field", "value"]
     assert len({row[1] for row in rows}) == KEYS - 1
     assert not [cell for row in rows for cell in row if cell.startswith(tuple("=+-@\t\r"))]
@@ -326,7 +328,7 @@ def test_csv_protects_what_a_spreadsheet_would_alter(tab, pair, tmp_path):
     tab.listed(pair.writing)
     tab.click("button", "Export")
     tab.choose("dialog select", "csv")
-    _, *rows = csv.reader(tab.download(tmp_path, "Export 1 key").read_text().splitlines())
+    _, *rows = csv.reader(tab.download(tmp_path, "Export 1 key").read_text("utf-8-sig").splitlines())
     assert rows[0][:5] == ["0", "'0042", "list", "2096-10-02 07:06:40", "0"]
     assert [row[5] for row in rows] == [f"'{each}" for each in altered.split("|")] + kept.split("|")
 

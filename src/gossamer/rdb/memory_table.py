@@ -71,7 +71,7 @@ def _two_digits(writer: BytesWriter, value: i64) -> None:
 
 
 def is_plain(key: bytes) -> bool:
-    """Whether a key can appear in a table as it is: printable, no comma or quote, no spreadsheet formula."""
+    """Whether a key can appear in a table as it is: printable, no separator or quote, no spreadsheet formula."""
     size: i64 = len(key)
     if size == 0:
         return False
@@ -81,7 +81,7 @@ def is_plain(key: bytes) -> bool:
     position: i64 = 0
     while position < size:
         code: i64 = key[position]
-        if code < 32 or code > 126 or code == 34 or code == _COMMA:
+        if code < 32 or code > 126 or code == 34 or code == 59 or code == _COMMA:
             return False
         position += 1
     return True

@@ -1,4 +1,4 @@
-"""Writes keys as CSV for spreadsheets, with one row for each element. Cells are escaped as by `gossamer rdb`.
+r"""Writes keys as CSV for spreadsheets, with one row for each element.
 
     database,key,type,expires,field,value
     0,greeting,string,2030-01-01 12:00:00,,hello
@@ -7,11 +7,14 @@
 `field` is a hash field, a list index, a sorted set's member, or a stream entry's ID and field. `expires` is in UTC.
 
 A key, field or value gets a leading apostrophe if a spreadsheet would run or alter it, or if it begins with one.
-Removing one leading apostrophe therefore always restores the text.
+A spreadsheet that splits at semicolons ignores the quotes, so a formula or an apostrophe after a semicolon or a line
+break gets one too. Control characters, bytes that are not UTF-8, and the backslash of a literal `\xNN` become `\xNN`.
+Removing one apostrophe at each of those places, and replacing each `\xNN`, therefore always restores the bytes.
 """
 
 from __future__ import annotations
 
+import codecs
 import re
 from collections.abc import Callable
 from typing import Final
@@ -20,14 +23,15 @@ from gossamer.datatypes.stream_ids import format_id
 from gossamer.datatypes.streams import Stream
 from gossamer.ops.data.dataset import label
 from gossamer.ops.data.digest import visit
-from gossamer.ops.files.rdb_report import spelled_cell, time_text
+from gossamer.ops.files.rdb_report import time_text
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.elements import ElementVisitor
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.modules import decoded_module
 from gossamer.rdb.registry import MODULE_TYPE
 
-HEAD: Final = b"database,key,type,expires,field,value\r\n"
+# Without the byte order mark, Excel assumes the system's code page.
+HEAD: Final = codecs.BOM_UTF8 + b"database,key,type,expires,field,value\r\n"
 FLUSH_BYTES: Final = 1 << 18
 UNDECODED: Final = "module values that cannot be written as text; their rows have no value"
 MONTH: Final = (
@@ -42,16 +46,28 @@ CONVERTED: Final = re.compile(
 )
 PLAIN_NUMBER: Final = re.compile(rb"(?:0|[1-9]\d*)(?:\.\d*[1-9])?")
 PLAIN_NUMBER_BYTES: Final = 11  # Excel shows a longer number rounded or with an exponent, and saves it so
+# Some East Asian versions of Excel also run the full-width forms of = + - @.
+NEEDS_APOSTROPHE: Final = re.compile(
+    r"""\A(?=[\t\r'=+\-@\uff1d\uff0b\uff0d\uff20])|(?<=[;\r\n])(?='|["\t]*[=+\-@\uff1d\uff0b\uff0d\uff20])"""
+)
+NEEDS_ESCAPE: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\udc80-\udcff]|\\(?=x[0-9a-fA-F]{2})")
+NEEDS_QUOTES: Final = re.compile(r'[,;"\t\r\n]')
 
 
 def is_altered(data: bytes) -> bool:
     if len(data) <= PLAIN_NUMBER_BYTES and PLAIN_NUMBER.fullmatch(data):
         return False
-    return data.startswith(b"'") or CONVERTED.fullmatch(data.decode("utf-8", "replace")) is not None
+    return CONVERTED.fullmatch(data.decode("utf-8", "replace")) is not None
+
+
+def escaped(found: re.Match[str]) -> str:
+    return "\\x" + found[0].encode("utf-8", "surrogateescape").hex(" ").replace(" ", "\\x")
 
 
 def cell(data: bytes) -> bytes:
-    return spelled_cell(b"'" + data if is_altered(data) else data, "") if data else b""
+    text = NEEDS_ESCAPE.sub(escaped, data.decode("utf-8", "surrogateescape"))
+    text = "'" + text if is_altered(data) else NEEDS_APOSTROPHE.sub("'", text)
+    return ('"' + text.replace('"', '""') + '"' if NEEDS_QUOTES.search(text) else text).encode()
 
 
 class CsvRows(ElementVisitor):

@@ -30,7 +30,8 @@ POINTER_BYTES: Final = 8
 LEAST_SHARE: Final = 0.01  # the terminal omits prefixes with a smaller share of the total
 DEEPEST: Final = 4
 KEY_CHARACTERS: Final = 80
-FORMULA: Final = re.compile(rb"[=+\-@\t\r]")
+# A spreadsheet that splits at semicolons ignores the quotes, and starts a cell after each semicolon and line break.
+FORMULA: Final = re.compile(rb'\A(?=[=+\-@\t\r])|(?<=[;\r\n])(?=["\t]*[=+\-@])')
 NEEDS_QUOTES: Final = re.compile(rb'[,"\r\n]')
 
 Row = list[int]
@@ -255,8 +256,7 @@ def spelled_cell(key: bytes, escape: str) -> bytes:
     `escape` is one of ESCAPES. If it is empty, all printable characters stay as they are.
     """
     text = spelled_key(key, escape) if escape else printable(utf8_of(key)).encode()
-    if FORMULA.match(text):
-        text = b"'" + text
+    text = FORMULA.sub(b"'", text)
     return b'"' + text.replace(b'"', b'""') + b'"' if NEEDS_QUOTES.search(text) or not text else text
 
 
