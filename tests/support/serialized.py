@@ -85,3 +85,33 @@ PROTOBUF = (
 )
 # A JSON array of 40 times "abc".
 LZ4 = b'\x04"M\x18d@\xa7\x11\x00\x00\x00\x7f["abc",\x06\x00\xd2Pabc"]\x00\x00\x00\x00\r\x95\x1b&'
+# References on both sides of a Serializable object that calls serialize(); the second one encodes the result.
+PHP_NESTED = (
+    b'a:7:{s:5:"first";O:1:"U":2:{s:1:"v";s:3:"eve";s:1:"w";N;}s:5:"token";C:1:"T":22:{a:2:{i:0;'
+    b'i:1;i:1;i:2;}}s:6:"author";O:1:"U":2:{s:1:"v";s:3:"ada";s:1:"w";N;}s:8:"reviewer";O:1:"U":'
+    b'2:{s:1:"v";s:3:"bob";s:1:"w";N;}s:5:"owner";r:9;s:5:"early";r:2;s:4:"same";r:5;}'
+)
+PHP_NESTED_ENCODED = (
+    b'a:7:{s:5:"first";O:1:"U":2:{s:1:"v";s:3:"eve";s:1:"w";N;}s:5:"token";C:1:"Z":32:{YToyOntpO'
+    b'jA7aToxO2k6MTtpOjI7fQ==}s:6:"author";O:1:"U":2:{s:1:"v";s:3:"ada";s:1:"w";N;}s:8:"reviewer'
+    b'";O:1:"U":2:{s:1:"v";s:3:"bob";s:1:"w";N;}s:5:"owner";r:9;s:5:"early";r:2;s:4:"same";r:5;}'
+)
+# [map, node], where map = {list: [node, map]} and node.owner is the list.
+JAVA_CYCLES = unpacked(
+    "eJxb85aBtbSIQTjaJyuxLFEvJzEvXc8/KSs1ucR6wrmI+QLFmjlMDAwVBQwMDEzFRQyCYFWlJZk5eh6JxRm+iQWs7LcOHhZLuMjM"
+    "wOTGwJWTn5jilphckl/kycBZklGUWpyRn5NSUWDvwAACPOUcQFIAiBlLGFhyMotLgGYKI8x0LCpKrPQBClc0XpKdeTxxLjMDoycD"
+    "S3FmVSrECeUsUIcwe6n4bWq1Wn1Z+FUUEwOjDwNrfnlealEJgxDYI/ogj+hDPVJRUMhQx8AGIpgrKkAUJwCeWkmo"
+)
+# writeLong(7), "a" twice, reset(), "b" twice, and 1,500 zero bytes.
+STREAM_OF_JAVA = unpacked("eJxb85aBtZyDAQLYSxgYEwsZ6hgYKoGsJDCrioGBhWEUjIJRMHIBsBBgvDPQjhgFtAMALnQH/g==")
+# port=1, with the default host=db.
+JAVA_PROPERTIES = unpacked(
+    "eJxb85aBtbiIQSQrsSxRr7QkM0cvoCi/ILWoJDO12FLoQlWBmd0MJgZGHwaOlNS0xNKckuISBjEfkGp9kGp9hGrriiIGYYQxHonF"
+    "GSWJSTmpwrv5VRW9nuxgZmByY+DKyU9McUtMLskv8mTgLMkoSi3OyM9JqSiwd2AAAaZyDiDJDMSMJQwsBflFJSUMjIYVxYUMdQwM"
+    "WNVk5BcD1TClJFUUAABRtToF"
+)
+# An object whose writeObject does not call defaultWriteObject.
+JAVA_SELF_WRITTEN = unpacked(
+    "eJxb85aBtbiIgdVLxb887/pL9siwWU+NmBmYfBhYU3MTM3NKGIR8shLLEvVzEvPS9YNLijLz0q19GFjyEnNTCxnqGBgrCkoYmBMd"
+    "kkBkSmIFACgLGS4="
+)

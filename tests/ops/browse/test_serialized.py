@@ -43,6 +43,51 @@ def test_php_sessions_custom_formats_and_repeats():
     assert twice["formats"] == ["PHP", "PHP"] and twice["tree"] == decode(serialized.PHP, True)["tree"]
 
 
+@pytest.mark.parametrize("data", [serialized.PHP_NESTED, serialized.PHP_NESTED_ENCODED])
+def test_php_references_past_a_serializable_object_are_marked(data):
+    found = members(data)
+    assert found["owner"] == ["symbol", "(an unresolved reference to value 9)"]
+    assert found["early"] == found["first"] and found["same"] == found["token"]
+    for each in (data, b"cart|" + data):
+        assert "cannot be resolved" in decode(each, True)["notes"][0]
+
+
+def test_java_references_lead_to_collections_that_were_still_being_read():
+    mapping, node = decode(serialized.JAVA_CYCLES, True)["tree"][1]
+    up = "(a reference to an enclosing value)"
+    assert inline(mapping) == f"{{list: ({{owner: {up}}}, {up})}}"
+    assert inline(node) == f"{{owner: ({up}, {{list: {up}}})}}"
+    assert dict(mapping[1])["list"][1][1] == ["symbol", up, "2 levels up"]
+
+
+def test_a_java_stream_has_any_number_of_contents():
+    first, *strings, last = decode(serialized.STREAM_OF_JAVA, True)["tree"][1]
+    assert first == ["bytes", "\\x00" * 7 + "\\x07", "primitive data"] and last[1] == "\\x00" * 1500
+    assert strings == [["string", each] for each in "aabb"]
+
+
+def test_java_properties_keep_their_defaults():
+    tree = decode(serialized.JAVA_PROPERTIES, True)["tree"]
+    assert inline(tree) == "{(java.util.Hashtable): {port: 1}, defaults: {host: db}}"
+
+
+def test_java_fields_that_a_class_may_have_written_otherwise_get_a_note():
+    assert "J$Own" in decode(serialized.JAVA_SELF_WRITTEN, True)["notes"][0]
+    assert decode(serialized.JAVA_OBJECTS, True)["notes"] == []
+
+
+def test_protobuf_that_is_also_text_shows_both_readings():
+    text = str(uuid.UUID(int=7))
+    found = members(b'\x08\x01\x12&\n$%b\x1a&"$%b' % (text.encode(), text.encode()))
+    assert found["2"] == ["object", [["1", ["string", text]]], f"or the text '\\n${text}'"]
+    assert found["3"] == ["string", f'"${text}', f"or a message: {{4: {text}}}"]
+    assert decode(b"\n$" + text.encode(), True)["tree"] == found["2"]
+
+
+def test_protobuf_fields_may_be_out_of_order():
+    assert inline(decode(b"\x08\x01\x20\x07\x12\x03ada", True)["tree"]) == "{1: 1, 4: 7, 2: ada}"
+
+
 def test_java_objects_and_collections():
     assert decode(serialized.JAVA_LONG, True)["tree"] == ["number", "1700000000000"]
     found = members(serialized.JAVA_OBJECTS)

@@ -21,6 +21,7 @@ from gossamer.ops.browse.structures import (
     DEPTH_MAX,
     NODES_MAX,
     Annotated,
+    Noted,
     Number,
     Pairs,
     Sequenced,
@@ -119,10 +120,14 @@ def parse(data: bytes, notes: list[str]) -> tuple[str, object] | None:
     for name, signature, read in READERS:
         if signature.match(data):
             try:
-                return name, read(data)
+                value = read(data)
             except ValueError as error:
                 notes.append(f"This looks like {name} data, but cannot be read: {error}.")
                 return None
+            if isinstance(value, Noted):
+                notes += value.notes
+                return name, value.value
+            return name, value
     if (structure := pickle_structure(data.removeprefix(b"!"))) is not None:  # cachelib adds the prefix
         notes.append("The pickle was not loaded: this is what its opcodes describe.")
         return "pickle", structure[0]
@@ -177,21 +182,25 @@ def parse_msgpack(data: bytes, notes: list[str]) -> tuple[str, object] | None:
 class TreeBuilder:
     def __init__(self) -> None:
         self.nodes = self.characters = 0
-        self.open: set[int] = set()  # the containers above the current node, which it may refer to
+        self.open: dict[int, int] = {}  # the depth of each container above the current node, by its id
 
     def node(self, value: object, depth: int) -> Node:
         self.nodes += 1
         if self.nodes > NODES_MAX or self.characters > TREE_MAX_CHARACTERS or depth > DEPTH_MAX:
             raise TooLarge
+        if isinstance(value, Pairs) and value.replacement is not None:
+            value = value.replacement
         if isinstance(value, Annotated):
+            self.characters += len(value.note)
             return [*self.node(value.value, depth), value.note]
         if not isinstance(value, list | Call):
             kind, text = scalar(value)
             self.characters += len(text)
             return [kind, text]
         if id(value) in self.open:
-            return ["symbol", "(a reference to an enclosing value)"]
-        self.open.add(id(value))
+            levels = depth - self.open[id(value)]
+            return ["symbol", "(a reference to an enclosing value)", *[f"{levels} levels up"] * (levels > 1)]
+        self.open[id(value)] = depth
         try:
             if isinstance(value, Call):
                 self.characters += len(value.name)
@@ -203,7 +212,7 @@ class TreeBuilder:
                 return ["object", members, *label]
             return ["array", [self.node(each, depth + 1) for each in value], *label]
         finally:
-            self.open.remove(id(value))
+            del self.open[id(value)]
 
 
 def inline(node: Node) -> str:

@@ -2,7 +2,7 @@
 
 The grammar is in chapter 6 of the Java Object Serialization Specification:
 
-    stream:  ac ed 00 05 | content
+    stream:  ac ed 00 05 | contents: objects, blocks of primitive data, and resets of the numbering
     object:  73 | class | for each class from the topmost: its fields' values, then what its writeObject added
     class:   72 | name | serialVersionUID | flags | fields | annotation | superclass
 
@@ -18,7 +18,9 @@ from typing import Any, Final
 from gossamer.ops.browse.java_classes import ClassData, object_of
 from gossamer.ops.browse.structures import (
     NAME_MAX_CHARACTERS,
+    Annotated,
     Cursor,
+    Noted,
     Pairs,
     Sequenced,
     Symbol,
@@ -28,8 +30,10 @@ from gossamer.ops.browse.structures import (
 JAVA: Final = re.compile(rb"\xac\xed\x00\x05")
 NULL, REFERENCE, CLASS_DESCRIPTION, OBJECT, STRING, ARRAY, CLASS, BLOCK = range(0x70, 0x78)
 END_BLOCK, LONG_BLOCK, LONG_STRING, PROXY_DESCRIPTION, ENUM = b"\x78", 0x7A, 0x7C, 0x7D, 0x7E
+RESET: Final = b"\x79"
 FIRST_HANDLE: Final = 0x7E0000
-HAS_WRITE_METHOD, IS_EXTERNALIZABLE = 0x01, 0x04
+HAS_WRITE_METHOD, IS_EXTERNALIZABLE, HAS_BLOCKS = 0x01, 0x04, 0x08
+CLASSES_NAMED_MAX: Final = 5
 INTEGER_BYTES: Final = {"B": 1, "S": 2, "I": 4, "J": 8}
 TYPE_NAMES: Final = dict(
     zip("BCDFIJSZ", "byte char double float int long short boolean".split(), strict=True)
@@ -54,6 +58,32 @@ class StreamReader(Cursor):
     def __init__(self, data: bytes) -> None:
         super().__init__(data, 4)
         self.handles: list[Any] = []
+        self.self_written: set[str] = set()  # applications' classes with both fields and a writeObject method
+
+    def contents(self) -> object:
+        """The stream's only object, or else all that it holds, in order."""
+        found = Sequenced("stream", [])
+        while not (found and self.is_at_end()):
+            if self.skip(RESET):
+                self.count_values(0)
+                self.handles = []
+            elif (data := self.block(0)) is None:
+                found.append(self.value("L", 0))
+            elif found and isinstance(found[-1], bytearray):  # the writer splits data anywhere
+                found[-1] += data
+            else:
+                found.append(bytearray(data))
+        found[:] = [
+            Annotated(each, "primitive data") if isinstance(each, bytearray) else each for each in found
+        ]
+        return found[0] if len(found) == 1 else found
+
+    def block(self, depth: int) -> bytes | None:
+        """A block of primitive data, if one comes next."""
+        if length_bytes := 1 if self.skip(bytes([BLOCK])) else 4 * self.skip(bytes([LONG_BLOCK])):
+            self.count_values(depth)
+            return self.take(self.unsigned(length_bytes))
+        return None
 
     def text(self, length_bytes: int = 2) -> str:
         """Modified UTF-8: a zero has two bytes, and a supplementary character is two encoded surrogates."""
@@ -129,9 +159,8 @@ class StreamReader(Cursor):
         """What a class wrote by itself: its primitive data, and its objects."""
         data, objects = bytearray(), []
         while not self.skip(END_BLOCK):
-            if length_bytes := 1 if self.skip(bytes([BLOCK])) else 4 * self.skip(bytes([LONG_BLOCK])):
-                self.count_values(depth)
-                data += self.take(self.unsigned(length_bytes))
+            if (block := self.block(depth)) is not None:
+                data += block
             else:
                 objects.append(self.value("L", depth))
         return bytes(data), objects
@@ -139,10 +168,14 @@ class StreamReader(Cursor):
     def new_object(self, description: Description, depth: int) -> object:
         members: Pairs = self.numbered(Pairs(label=description.name))
         if description.flags & IS_EXTERNALIZABLE:
+            if not description.flags & HAS_BLOCKS:
+                raise ValueError(f"only the class {description.name} knows where its data ends")
             return object_of(members, [ClassData(description.name, [], *self.additions(depth))])
         self.count_values(depth, len(description.lineage))
         parts = []
         for each in description.lineage:
+            if each.flags & HAS_WRITE_METHOD and each.fields and not each.name.startswith("java."):
+                self.self_written.add(each.name)
             fields = [(name, self.value(code, depth)) for name, code in each.fields]
             data, objects = self.additions(depth) if each.flags & HAS_WRITE_METHOD else (b"", [])
             parts.append(ClassData(each.name, fields, data, objects))
@@ -165,6 +198,15 @@ class StreamReader(Cursor):
 
 def java_structure(data: bytes) -> object:
     reader = StreamReader(data)
-    value = reader.value("L", 0)
-    reader.check_end()
-    return value
+    value = reader.contents()
+    if not reader.self_written:
+        return value
+    names = sorted(reader.self_written)
+    listed = ", ".join(names[:CLASSES_NAMED_MAX]) + " and others" * (len(names) > CLASSES_NAMED_MAX)
+    return Noted(
+        value,
+        [
+            f"The fields of {listed} are right only if the class's writeObject method "
+            "begins with defaultWriteObject, as is usual."
+        ],
+    )

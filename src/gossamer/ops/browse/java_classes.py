@@ -34,17 +34,24 @@ class ClassData(NamedTuple):
 
 def object_of(members: Pairs, parts: list[ClassData]) -> object:
     """The value of an object whose class is the label of `members`. If it is no plain value, it is `members`."""
-    for part in parts:
+    for index, part in enumerate(parts):
         if (value := plain_value(part, members.label)) is None:
             members += part.fields
             members += [
                 (name, each) for name, each in (("(data)", part.data), ("(objects)", part.objects)) if each
             ]
-        elif members.label.startswith("java.util.") or part is parts[-1]:
+        elif not (members or any(map(has_content, parts[index + 1 :]))) and members.label.startswith("java."):
+            members.replacement = value
             return value
         else:  # a subclass may have fields of its own
             members.append((f"({part.name})", value))
     return members
+
+
+def has_content(part: ClassData) -> bool:
+    """Whether a subclass adds to a value, as the defaults of Properties do. A map's `accessOrder` does not."""
+    fields = [name for name, value in part.fields if value is not None and name != "accessOrder"]
+    return bool(fields or part.data or part.objects)
 
 
 def plain_value(part: ClassData, label: str) -> object:

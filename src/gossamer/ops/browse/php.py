@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from gossamer.ops.browse.structures import NAME_MAX_CHARACTERS, Cursor, Number, Pairs, Symbol, text_of
+from gossamer.ops.browse.structures import NAME_MAX_CHARACTERS, Cursor, Noted, Number, Pairs, Symbol, text_of
 
 VALUE_START: Final = rb'(?:N;|b:[01];|[id]:[-+.\w]{1,400};|a:\d{1,10}:\{|[sOCE]:\d{1,10}:")'
 SERIALIZED: Final = re.compile(VALUE_START)
@@ -33,6 +33,10 @@ class TextReader(Cursor):
     def __init__(self, data: bytes) -> None:
         super().__init__(data)
         self.slots: list[Any] = []  # the values that `r` and `R` count, from 1
+        # PHP also counts what a Serializable object passes to serialize(). Its data does not show that: the result may
+        # be encrypted, or be a string that was serialized earlier. So the slots after such an object are unknown.
+        self.first_custom: tuple[int, str] | None = None  # its slot and its class
+        self.notes: list[str] = []
 
     def token(self, pattern: re.Pattern[bytes]) -> bytes:
         if (found := pattern.match(self.data, self.position)) is None:
@@ -64,10 +68,20 @@ class TextReader(Cursor):
             return Symbol(self.counted(b'"', b'";').replace(":", "::"))
         if kind == b"C:":  # only the class knows the format of its data
             name = self.counted(b'"', b'":')[:NAME_MAX_CHARACTERS]
+            self.first_custom = self.first_custom or (len(self.slots) + 1, name)
             return Pairs([("data", self.counted(b"{", b"}"))], name)
         if kind in (b"r:", b"R:"):
-            return self.referenced(self.slots, int(self.token(REFERENCE)) - 1)
+            return self.reference(int(self.token(REFERENCE)))
         raise self.unexpected()
+
+    def reference(self, slot: int) -> object:
+        if self.first_custom is None or slot <= self.first_custom[0]:
+            return self.referenced(self.slots, slot - 1)
+        self.notes = [
+            f"Some references cannot be resolved: only the class {self.first_custom[1]} "
+            "knows how many values its data holds."
+        ]
+        return Symbol(f"(an unresolved reference to value {slot})")
 
     def value(self, depth: int) -> object:
         self.count_values(depth)
@@ -90,14 +104,14 @@ def php_structure(data: bytes) -> object:
     reader = TextReader(data)
     value = reader.value(0)
     reader.check_end()
-    return value
+    return Noted(value, reader.notes)
 
 
 def session_structure(data: bytes) -> object:
     reader, variables = TextReader(data), Pairs()
     while not reader.is_at_end():
         variables.append((text_of(reader.token(VARIABLE)), reader.value(1)))
-    return variables
+    return Noted(variables, reader.notes)
 
 
 def sized_types(first: int) -> dict[int, int]:

@@ -3,16 +3,28 @@
     field:  varint (number << 3 | wire type) | varint, 8 bytes, varint length and bytes, or 4 bytes
 
 The format has no signature, and many short byte strings are valid messages. So data counts as a message only if it
-is written as encoders write (shortest varints, fields in order), and enough of it is unlikely to be chance.
+is written as encoders write (shortest varints, one wire type per field), and enough of it is unlikely to be chance.
+Fields may come in any order; Go writes those of a `oneof` last.
+
+A message of strings can be valid text too: field 1 begins with a line break. Both readings are then shown.
 """
 
 from __future__ import annotations
 
 import struct
 from contextlib import suppress
+from itertools import pairwise
 from typing import Final
 
-from gossamer.ops.browse.structures import NODES_MAX, Annotated, Cursor, Pairs, TooLarge, single_precision
+from gossamer.ops.browse.structures import (
+    NAME_MAX_CHARACTERS,
+    NODES_MAX,
+    Annotated,
+    Cursor,
+    Pairs,
+    TooLarge,
+    single_precision,
+)
 from gossamer.ops.browse.text import plain_text
 
 VARINT, FIXED64, BYTES, FIXED32 = 0, 1, 2, 5
@@ -62,19 +74,17 @@ class MessageReader:
 
     def message(self, data: bytes, depth: int) -> Pairs:
         cursor, fields = Cursor(data), Pairs()
-        evidence = previous_tag = 0
+        wire_types: dict[int, int] = {}
         while not cursor.is_at_end():
             self.fields += 1
             if self.fields > NODES_MAX:
                 raise TooLarge
             tag = varint(cursor)
-            number, step = tag >> 3, (tag >> 3) - (previous_tag >> 3)
-            if not 0 < number <= FIELD_NUMBER_MAX or (step <= 0 and tag != previous_tag):
+            number, wire_type = tag >> 3, tag & 7
+            if not 0 < number <= FIELD_NUMBER_MAX or wire_types.setdefault(number, wire_type) != wire_type:
                 raise cursor.unexpected()
-            fields.append((number, scalar(cursor, tag & 7)))
-            evidence += 0 < step <= NEAR_NUMBERS
-            previous_tag = tag
-        self.evidence += evidence
+            fields.append((number, scalar(cursor, wire_type)))
+        self.evidence += sum(high - low <= NEAR_NUMBERS for low, high in pairwise([0, *sorted(wire_types)]))
         return Pairs((number, self.content(value, depth)) for number, value in fields)
 
     def content(self, value: object, depth: int) -> object:
@@ -83,17 +93,42 @@ class MessageReader:
             return value
         if (text := text_in(value)) is not None:
             self.evidence += len(text) // 2
-            return text
+            if (fields := self.message_in_text(value, depth + 1)) is None:
+                return text
+            if not value.startswith(b"\n"):
+                return Annotated(text, f"or a message: {brief(outline(fields))}")
+            fields.label = f"or the text {brief(repr(text))}"
+            return fields
         if depth < NESTING_MAX:
             with suppress(ValueError):
                 return self.message(value, depth + 1)
         return value
+
+    def message_in_text(self, data: bytes, depth: int) -> Pairs | None:
+        """The message that a text also is. It must begin with a length, as many words are valid pairs of varints."""
+        if data and data[0] & 7 == BYTES and depth <= NESTING_MAX:
+            with suppress(ValueError):
+                return self.message(data, depth)
+        return None
+
+
+def outline(value: object) -> str:
+    if isinstance(value, Pairs):
+        return "{" + ", ".join(f"{number}: {outline(each)}" for number, each in value) + "}"
+    return str(value.value if isinstance(value, Annotated) else value)
+
+
+def brief(text: str) -> str:
+    return text if len(text) <= NAME_MAX_CHARACTERS else f"{text[:NAME_MAX_CHARACTERS]}…"
 
 
 def protobuf_structure(data: bytes) -> Pairs | None:
     """The fields of a message; None if the data is probably something else."""
     reader = MessageReader()
     with suppress(ValueError, TooLarge):
-        if text_in(data) is None and (fields := reader.message(data, 0)) and reader.evidence >= EVIDENCE_MIN:
-            return fields
+        is_text = text_in(data) is not None
+        if (not is_text or data.startswith(b"\n")) and (fields := reader.message(data, 0)):
+            if is_text:
+                fields.label = f"or the text {brief(repr(data.decode()))}"
+            return fields if reader.evidence >= EVIDENCE_MIN else None
     return None

@@ -33,8 +33,19 @@ class Annotated(NamedTuple):
     note: str
 
 
+class Noted(NamedTuple):
+    """A reader's whole result, with what the user must know about it."""
+
+    value: object
+    notes: list[str]
+
+
 class Pairs(list[tuple[Any, Any]]):
     """A mapping as a list of pairs, which preserves their order and duplicate keys. `label` names its class."""
+
+    replacement: object = (
+        None  # the finished value, for references that were read while this one stood for it
+    )
 
     def __init__(self, pairs: Iterable[tuple[Any, Any]] = (), label: str = "") -> None:
         super().__init__(pairs)
