@@ -6,11 +6,13 @@ import multiprocessing
 import os
 import shutil
 import signal
+import socket
 import stat
 import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pytest
 import redis
@@ -278,3 +280,38 @@ with gossamer.open("data", aclfile="missing.acl" if "refused" in sys.argv else N
         done = subprocess.run([program, word], cwd=tmp_path, capture_output=True, text=True, timeout=120)
         assert expected in done.stdout + done.stderr
     assert (tmp_path / "program.runs").read_text() == "run\n" * 3
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="it has no unix sockets")
+@pytest.mark.parametrize("is_embedded", [True, False])
+def test_a_refusal_by_a_running_server_means_a_full_backlog(tmp_path, monkeypatch, is_embedded):
+    """That is how macOS reports it."""
+    connect, refusals = socket.socket.connect, iter(range(20))
+
+    def busy_connect(sock, address):
+        if next(refusals, None) is not None:
+            raise ConnectionRefusedError
+        connect(sock, address)
+
+    with ExitStack() as stack:
+        if not is_embedded:
+            gossamer.open(tmp_path).close()
+            stack.callback(stack.enter_context(serve(tmp_path)).terminate)
+            wait_until(lambda: is_served(tmp_path), 60, "the server")
+        client = stack.enter_context(gossamer.open(tmp_path))
+        first = server_id(client)
+        client.connection_pool.disconnect()
+        monkeypatch.setattr(socket.socket, "connect", busy_connect)
+        assert is_served(tmp_path) and server_id(client) == first
+        assert next(refusals, None) is None
+
+
+@pytest.mark.parametrize("start", [gossamer.open, lambda path: gossamer.Server(process=True)])
+def test_a_server_does_not_inherit_a_monitoring_agent(tmp_path, monkeypatch, start):
+    agent, mark = tmp_path / "agent", tmp_path / "started"
+    agent.mkdir()
+    (agent / "__init__.py").touch()
+    (agent / "sitecustomize.py").write_text(f"open({str(mark)!r}, 'w').close()")
+    monkeypatch.syspath_prepend(agent)
+    with start(tmp_path / "data"):
+        assert not mark.exists()

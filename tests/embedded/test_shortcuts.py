@@ -357,3 +357,71 @@ def test_the_test_kits_mock_covers_an_open_client(db):
     with gossamer.Server() as server, server.mocked():
         assert [db.get("a"), db.set("a", "mocked"), db.get("a")] == [None, True, b"mocked"]
     assert db.get("a") == b"stored"
+
+
+async def result(value):
+    return await value if inspect.isawaitable(value) else value
+
+
+@pytest.mark.parametrize("options", [{}, {"max_connections": 1 << 20}], ids=str)
+@pytest.mark.parametrize("opens", [gossamer.open, gossamer.open_async])
+def test_an_abandoned_pipeline_leaves_no_reply_to_the_next_call(store, db, opens, options):
+    async def scenario():
+        client = opens(store, **options)
+        client.set_response_callback("STRLEN", Mock(side_effect=ZeroDivisionError))
+        with pytest.raises(ZeroDivisionError):
+            await result(client.pipeline(transaction=False).strlen("a").blpop("never", 2).execute())
+        assert await result(client.echo("mine")) == b"mine"
+        await result(client.close())
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("options", OPTIONS, ids=str)
+@pytest.mark.parametrize("protocol", PROTOCOLS, ids=str)
+@pytest.mark.parametrize("opens", [gossamer.open, gossamer.open_async])
+def test_a_finished_pipeline_keeps_its_connection(store, db, opens, protocol, options):
+    async def scenario():
+        client, ids = opens(store, **protocol, **options), set()
+        await result(client.ping())
+        for transaction in (True, False, True):
+            pipeline = client.pipeline(transaction).client_id().set("a", LARGE).incr("a").get("a")
+            ids.add((await result(pipeline.execute(raise_on_error=False)))[0])
+            with pytest.raises(redis.ResponseError):
+                await result(client.incr("a"))
+        await result(client.close())
+        assert len(ids) == 1
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("moment", ["send_packed_command", "read_response"])
+@pytest.mark.parametrize(
+    ("options", "call"),
+    [
+        ({}, lambda db: db.pipeline(transaction=False).ping().blpop("never", 0.1).execute()),
+        ({}, lambda db: db.pipeline().eval("for i = 1, 1e7 do end", 0).execute()),
+        ({"health_check_interval": 100}, lambda db: db.blpop("never", 0.1)),
+        ({"single_connection_client": True}, lambda db: db.blpop("never", 0.1)),
+    ],
+    ids=["pipeline", "transaction", "declined", "single connection"],
+)
+def test_an_interrupt_in_the_library_misdirects_no_reply_and_no_command(store, options, call, moment):
+    def interrupt(frame, event, argument):
+        if event in ("call", "return") and frame.f_code.co_name == moment and next(places) == stop:
+            raise KeyboardInterrupt
+
+    with gossamer.open(store, db=5, **options) as client:
+        client.set("database", 5)
+        for stop in itertools.count():  # noqa: B007
+            client.connection_pool.disconnect()  # so that the handshake is interrupted too
+            places = itertools.count()
+            try:
+                sys.setprofile(interrupt)
+                call(client)
+                break
+            except KeyboardInterrupt:
+                assert client.get("database") == b"5"
+            finally:
+                sys.setprofile(None)
+    assert stop > 2

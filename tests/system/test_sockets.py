@@ -2,10 +2,12 @@
 
 import os
 import socket
+import sys
 from contextlib import ExitStack, closing
 
 import pytest
 
+from gossamer.server.network.tcp_options import set_keepalive
 from gossamer.system import private_ports, sockets
 from gossamer.system.files import lock_file
 from gossamer.system.private_ports import HOST, SECRET_BYTES, PrivateListener, connect, read_port_file
@@ -91,3 +93,13 @@ def test_another_file_is_neither_connected_to_nor_overwritten(tmp_path, content)
     pytest.raises(ConnectionRefusedError, connect, os.fspath(path), 60)
     pytest.raises(FileExistsError, PrivateListener, os.fspath(path), 16)
     assert path.read_bytes() == content
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it renames Linux's option")
+def test_the_keepalive_interval_is_set_under_its_name_on_macos(monkeypatch):
+    monkeypatch.setattr(socket, "TCP_KEEPALIVE", socket.TCP_KEEPIDLE, raising=False)
+    monkeypatch.delattr(socket, "TCP_KEEPIDLE")
+    with socket.socket() as sock:
+        set_keepalive(sock, 90)
+        options = (socket.TCP_KEEPALIVE, socket.TCP_KEEPINTVL)
+        assert [sock.getsockopt(socket.IPPROTO_TCP, each) for each in options] == [90, 30]

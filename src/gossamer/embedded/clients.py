@@ -14,7 +14,6 @@ import weakref
 from contextlib import suppress
 from typing import Any, Self
 
-import redis.asyncio.connection
 import redis.connection
 from redis.asyncio.client import Redis as AsyncRedis
 from redis.client import Redis
@@ -25,8 +24,8 @@ from gossamer.embedded.arguments import check_options
 from gossamer.embedded.installation import NOT_RUN
 from gossamer.embedded.opener import Opener
 from gossamer.embedded.shortcuts.commands import DECLINED, execute, execute_async
-from gossamer.embedded.shortcuts.connections import QuickConnection, quick_async_parser
-from gossamer.embedded.shortcuts.pools import AsyncQuickBlockingPool, QuickBlockingPool, QuickPool
+from gossamer.embedded.shortcuts.connections import AsyncQuickConnection, QuickConnection, has_replies_due
+from gossamer.embedded.shortcuts.pools import AsyncPool, AsyncQuickBlockingPool, QuickBlockingPool, QuickPool
 from gossamer.server.embedded_directory import ENDS_WITHIN_S, EmbeddedDirectory
 from gossamer.system.resources import open_files_max
 
@@ -92,14 +91,11 @@ class EmbeddedConnection(QuickConnection):
         self.diagnosis.explain(error, bool(self.password or self.credential_provider))
 
 
-class AsyncEmbeddedConnection(redis.asyncio.connection.UnixDomainSocketConnection):
+class AsyncEmbeddedConnection(AsyncQuickConnection):
     def __init__(self, *, path: str, **options: Any) -> None:
         super().__init__(path=str(path), **options)
         self.opener = opener_of(path)
         self.diagnosis = Diagnosis(self.opener)
-
-    def set_parser(self, parser_class: Any) -> None:
-        super().set_parser(quick_async_parser(parser_class))
 
     async def _connect(self) -> None:
         sock = await asyncio.to_thread(self.opener.connect)
@@ -107,12 +103,8 @@ class AsyncEmbeddedConnection(redis.asyncio.connection.UnixDomainSocketConnectio
         open_streams = getattr(asyncio, "open_unix_connection", asyncio.open_connection)
         self._reader, self._writer = await open_streams(sock=sock)
 
-    async def read_response(self, *arguments: Any, **options: Any) -> Any:
-        try:
-            return await super().read_response(*arguments, **options)
-        except RedisConnectionError as error:
-            self.diagnosis.explain(error, bool(self.password or self.credential_provider))
-            raise
+    def explain(self, error: RedisConnectionError) -> None:
+        self.diagnosis.explain(error, bool(self.password or self.credential_provider))
 
 
 class EmbeddedRedis(Redis):
@@ -133,6 +125,9 @@ class EmbeddedRedis(Redis):
         except ResponseError as error:
             if not (needs_new_server(self, error) and self.opener and self.opener.replace_server()):
                 raise
+        except BaseException:
+            discard_due_replies(self)
+            raise
         self.connection_pool.disconnect(inuse_connections=False)
         return super().execute_command(*words, **options)  # type: ignore[no-untyped-call]
 
@@ -194,6 +189,17 @@ class AsyncEmbeddedRedis(AsyncRedis):
             await asyncio.to_thread(self.opener.leave)
 
     close = aclose
+
+
+def discard_due_replies(client: Any) -> None:
+    """Close a single-connection client's connection if a command was abandoned on it; no pool does that."""
+    lock = getattr(client, "single_connection_lock", None) or threading.Lock()  # older versions have none
+    if lock.acquire(blocking=False):  # otherwise another thread waits for its own reply
+        try:
+            if has_replies_due(client.connection):
+                client.connection.disconnect()
+        finally:
+            lock.release()
 
 
 def needs_new_server(client: Redis | AsyncRedis, error: ResponseError) -> bool:
@@ -267,8 +273,7 @@ def quick_pool(pool: Any, limit: int | None, timeout_s: float) -> Any:
     """A pool like this one in which a call waits for a free connection. Before redis-py 8, pools have no limit."""
     is_sync = isinstance(pool, redis.connection.ConnectionPool)
     if max(limit or 0, type(pool)().max_connections) >= UNLIMITED:
-        if is_sync:
-            pool.__class__ = QuickPool
+        pool.__class__ = QuickPool if is_sync else AsyncPool
         return pool
     kind = QuickBlockingPool if is_sync else AsyncQuickBlockingPool
     files_max = open_files_max()

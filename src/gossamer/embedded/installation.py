@@ -10,6 +10,7 @@ from pathlib import Path
 
 import gossamer
 from gossamer.base.errors import CommandError
+from gossamer.system.processes import import_path
 
 REPLACED = "the installation that the embedded server was started from has been removed or replaced"
 NOT_RUN = f"the command did not run: {REPLACED}"
@@ -60,7 +61,7 @@ def module_path() -> str:
         return 1 if entry == own or any(Path(entry).glob("*.dist-info")) else 2
 
     ranks: dict[str, int] = {}
-    for entry in [*sys.path, own]:
+    for entry in [*import_path(), own]:
         with suppress(OSError):  # a working directory that was deleted, or one that cannot be read
             real = os.path.realpath(entry)
             ranks[real] = rank(real)

@@ -179,13 +179,16 @@ class Opener:
         )
 
     def connect(self) -> socket.socket:
-        """join(), then connect; the socket is non-blocking. Waits while the server's backlog is full."""
+        """A non-blocking connection, after join() if necessary. Waits while the server's backlog is full."""
         deadline_s = time.monotonic() + self.timeout_s
+        is_absent = False
         while True:
-            self.join()
+            if is_absent or self.wanted or not self.is_counted():  # its probe takes a place in the backlog
+                self.join()
             try:
                 return self.directory.connect()
-            except BlockingIOError:
+            except (BlockingIOError, FileNotFoundError, ConnectionError) as error:
+                is_absent = not isinstance(error, BlockingIOError)
                 if time.monotonic() > deadline_s:
                     raise self.too_slow() from None
                 time.sleep(POLL_S)

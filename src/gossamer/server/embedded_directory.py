@@ -10,6 +10,7 @@ An "embedded server" is one that `gossamer.open()` started. It ends when its las
         probe.lock            held by a process that tests users.lock
         spawn.lock            held by the client process that starts a server or changes the settings
         start.lock            held by a server from its start until it listens
+        listen.lock           held by any server while it listens; releases up to 0.4.0 do not take it
         server.lock           held by an embedded server until its process has exited; on Windows it has its id
         server.log
         reserve               disk space that is released for deletions when the disk is full
@@ -20,6 +21,7 @@ Invariant: only the AOF lock decides who may write. The locks above merely keep 
 needlessly, and from stopping one that is in use.
 """
 
+import errno
 import os
 import re
 import socket
@@ -57,6 +59,7 @@ class EmbeddedDirectory:
         self.path = path
         self.socket_path = self.path_of("socket")
         self.starting = FileLock(self.path_of("start.lock"))
+        self.listening = FileLock(self.path_of("listen.lock"))
 
     def path_of(self, name: str) -> str:
         """The path of a file in the `gossamer-embedded` subdirectory."""
@@ -126,7 +129,14 @@ class EmbeddedDirectory:
     def connect(self, timeout_s: float = 0) -> socket.socket:
         """A connection, by default non-blocking. Raises OSError: BlockingIOError if the server's backlog is full."""
         with self.short_socket_path() as path:
-            return connect_local(path, timeout_s)
+            try:
+                return connect_local(path, timeout_s)
+            except ConnectionRefusedError:
+                # macOS and Windows report a full backlog as they do a dead server's socket.
+                locks = filter(os.path.exists, map(self.path_of, ("listen.lock", "server.lock")))
+                if all(is_free(lock, shared=True) for lock in locks):
+                    raise
+                raise BlockingIOError(errno.EAGAIN, "The server is too busy to accept a connection") from None
 
     def is_served(self) -> bool:
         try:

@@ -8,7 +8,7 @@ from mypy_extensions import i64
 from gossamer.persistence.aof_rewrite import lock_name
 from gossamer.persistence.persistence import LoadingFailed
 from gossamer.server.config_backend import embedded_directory
-from gossamer.server.embedded_directory import AOF_DIRECTORY, AOF_PREFIX, EmbeddedDirectory
+from gossamer.server.embedded_directory import AOF_DIRECTORY, AOF_PREFIX, ENDS_WITHIN_S, EmbeddedDirectory
 from gossamer.server.network.listener import ListenError, listen_unix
 from gossamer.server.server import Server
 
@@ -54,6 +54,9 @@ def take_over(server: Server) -> None:
             sock = listen_unix(path, 0o666, settings.tcp_backlog)
         except ListenError as refusal:
             raise LoadingFailed(str(refusal)) from None
+        with suppress(OSError):  # a full disk must not keep the server from starting
+            directory.listening.acquire(ENDS_WITHIN_S)
+        server.when_closed.append(directory.listening.release)
         ownership = Ownership(server)
         ownership.on_cron(0)
         server.cron.tasks.append(ownership.on_cron)

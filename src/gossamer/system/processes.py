@@ -59,6 +59,16 @@ def new_session() -> None:
 # -- background processes -----------------------------------------------------------------------------------
 
 
+def import_path() -> list[str]:
+    """`sys.path` for a server that this process starts.
+
+    Launchers such as opentelemetry-instrument add a directory from inside their package, whose `sitecustomize` starts
+    an agent. That is left out: a server has no use for the agent's threads and memory.
+    """
+    marks = ("sitecustomize.py", "__init__.py")
+    return [each for each in sys.path if not all(os.path.isfile(os.path.join(each, name)) for name in marks)]
+
+
 def python_launch(environment: dict[str, str]) -> tuple[str, dict[str, str]]:
     """The program and the environment that start this Python as one process.
 

@@ -12,6 +12,7 @@ from typing import Any
 from redis.asyncio.client import Redis as AsyncRedis
 from redis.asyncio.connection import UnixDomainSocketConnection as AsyncConnection
 from redis.client import CaseInsensitiveDict, Redis
+from redis.connection import UnixDomainSocketConnection
 from redis.exceptions import ConnectionError as RedisConnectionError
 from redis.exceptions import ResponseError
 from redis.exceptions import TimeoutError as RedisTimeoutError
@@ -37,7 +38,7 @@ EXECUTE_ASYNC = unpatched(AsyncRedis.execute_command)
 SEND_ASYNC = unpatched(AsyncConnection.send_command)
 PARSE = unpatched(Redis.parse_response)
 SEND = unpatched(QuickConnection.send_command)
-SEND_PACKED = unpatched(QuickConnection.send_packed_command)
+SEND_PACKED = unpatched(UnixDomainSocketConnection.send_packed_command)
 
 
 def execute(client: Redis, words: tuple[Any, ...], options: dict[str, Any]) -> Any:
@@ -48,7 +49,7 @@ def execute(client: Redis, words: tuple[Any, ...], options: dict[str, Any]) -> A
         or not isinstance(pool, Lender)
         or Redis.execute_command is not EXECUTE
         or QuickConnection.send_command is not SEND
-        or QuickConnection.send_packed_command is not SEND_PACKED
+        or UnixDomainSocketConnection.send_packed_command is not SEND_PACKED
         or (connection := pool.lend()) is None
     ):
         return DECLINED
@@ -80,13 +81,14 @@ def execute(client: Redis, words: tuple[Any, ...], options: dict[str, Any]) -> A
                     f"Error {error.errno} while writing to socket. {error.strerror}."
                 ) from error
             connection.is_drained = True
+            connection.replies_due = 1
             if is_unconverted:
                 return connection.read_response()
             return client.parse_response(connection, words[0], **options)  # type: ignore[no-untyped-call]
         except ResponseError:
             raise
         except BaseException:
-            connection.disconnect()  # type: ignore[no-untyped-call]
+            connection.disconnect()
             raise
     finally:
         if connection._should_reconnect:

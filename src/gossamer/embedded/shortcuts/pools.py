@@ -15,7 +15,7 @@ import redis.asyncio.connection
 import redis.connection
 from redis.exceptions import RedisError
 
-from gossamer.embedded.shortcuts.connections import QuickConnection
+from gossamer.embedded.shortcuts.connections import QuickConnection, has_replies_due
 
 try:
     from redis.observability.recorder import is_enabled as records_metrics
@@ -73,6 +73,8 @@ class Lender(Mixin):  # type: ignore[misc]
         return self.lend() or super().get_connection(*arguments, **options)
 
     def release(self, connection: Any) -> None:
+        if has_replies_due(connection):
+            connection.disconnect()
         is_plain = self.only_lends and connection.pid == self.pid == getpid()
         if is_plain and not (connection._should_reconnect or records_metrics()):
             self.put_idle(connection)
@@ -163,7 +165,14 @@ class QuickBlockingPool(Lender, redis.connection.BlockingConnectionPool):
         try:
             self.pool.put_nowait(connection)
         except Full:  # after reset(): the library drops such a connection too
-            connection.disconnect()  # type: ignore[no-untyped-call]
+            connection.disconnect()
+
+
+class AsyncPool(redis.asyncio.connection.ConnectionPool):
+    async def release(self, connection: Any) -> None:
+        if has_replies_due(connection):
+            await connection.disconnect(nowait=True)
+        await super().release(connection)
 
 
 class AsyncQuickBlockingPool(redis.asyncio.connection.BlockingConnectionPool):
@@ -194,6 +203,8 @@ class AsyncQuickBlockingPool(redis.asyncio.connection.BlockingConnectionPool):
             self.waiting -= 1
 
     async def release(self, connection: Any) -> None:
+        if has_replies_due(connection):
+            await connection.disconnect(nowait=True)
         if self.is_undisturbed() and not connection.should_reconnect():
             self._in_use_connections.remove(connection)
             self._available_connections.append(connection)

@@ -10,7 +10,6 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import threading
 from collections.abc import Iterable
@@ -28,7 +27,7 @@ from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
 from gossamer.system.files import open_file
-from gossamer.system.processes import python_launch
+from gossamer.system.processes import import_path, python_launch
 from gossamer.system.programs import split_command
 from gossamer.system.signals import signals_named
 
@@ -63,7 +62,7 @@ class ScratchServer(ConnectedServer, AbstractContextManager["ScratchServer"]):
             else ["gossamer", "serve"]
         )
         python, environment = python_launch(
-            {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
+            {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, import_path()))}
         )
         own = [python, "-m", *module, "--compat", compat, "--allow-newer-data", "yes"]
         command = split_command(program) or own

@@ -5,14 +5,13 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from gossamer.base.errors import CommandError
 from gossamer.system.kind import HAS_SIGNALS
-from gossamer.system.processes import python_launch, set_suspended
+from gossamer.system.processes import import_path, python_launch, set_suspended
 from gossamer.testing.directives import Options, Value
 from gossamer.testing.runtime.host import Directory
 from gossamer.testing.runtime.runtime import Runtime
@@ -63,7 +62,7 @@ class InChildProcess(Startable):
         words = ["--dir", self.directory, "--include", str(settings), "--logfile", str(self.log_file())]
         words += ["--compat", options.compat.name, "--tls-port" if self.has_only_tls() else "--port"]
         seed = "" if options.seed is None else f"{options.seed} {self.runtime.random.random()}"
-        variables = {"PYTHONPATH": os.pathsep.join(sys.path), SEED_VARIABLE: seed}
+        variables = {"PYTHONPATH": os.pathsep.join(import_path()), SEED_VARIABLE: seed}
         if not HAS_SIGNALS:
             variables[STOP_VARIABLE] = self.scratch.path_of(STOP_REQUEST)
         python, environment = python_launch({**os.environ, **variables})
