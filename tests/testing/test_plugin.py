@@ -331,3 +331,34 @@ def test_a_refused_server_is_refused_for_every_test(project: pytest.Pytester) ->
         decoy.execute("SET", "precious", 1)
         run(project, "--gossamer-url", decoy.url).assert_outcomes(errors=2)
         assert decoy.execute("GET", "precious") == b"1"
+
+
+@pytest.mark.parametrize("is_external", [False, True])
+def test_a_kept_client_cannot_write_into_the_next_test(project: pytest.Pytester, is_external: bool) -> None:
+    project.makepyfile(
+        """
+        import asyncio, pytest, redis
+
+        kept = []
+
+        @pytest.fixture
+        def outer():
+            yield
+            assert kept[0].ping(), "every fixture of its own test can use it"
+
+        def test_first(outer, redis_server, redis_client, async_redis_client):
+            single = redis_server.client(single_connection_client=True, retry=None)
+            kept.extend([redis_client, redis_server.client(), single, async_redis_client])
+
+        def test_second(redis_client):
+            for client in kept[:3]:
+                with pytest.raises(redis.ConnectionError, match="a test that has ended"):
+                    client.set("a", 1)
+                client.close()
+            with pytest.raises(redis.ConnectionError, match="a test that has ended"):
+                asyncio.run(kept[3].set("a", 1))
+            assert redis_client.dbsize() == 0
+        """
+    )
+    with gossamer.Server() as server:
+        run(project, *(["--gossamer-url", server.url] if is_external else [])).assert_outcomes(passed=2)

@@ -74,6 +74,12 @@ class Session:
         """Undo whatever the last test did to the shared server."""
         if self.server is not None and self.is_used:
             self.server.end_mocks()
+            if pools := list(self.server._pools):  # a client that is kept must not write into the next test
+                from gossamer.testing.transport.connections import retire
+
+                self.server._pools.clear()
+                for pool in pools:
+                    retire(pool)
             self.server.become()
             self.is_used = False
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import atexit
 import errno
+import weakref
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -81,6 +82,7 @@ class Server(Startable):
         self.has_ended = False
         self.owner: object = None  # kept alive, because freeing it would stop this server
         self.keeps_connections = False  # idle TCP connections survive reset()
+        self._pools: weakref.WeakSet[Any] = weakref.WeakSet()  # of its clients; the plugin retires them
         self.faults: list[Fault] = []
         self.history: History | None = None
         self.replicas: list[Node] = []
@@ -289,13 +291,17 @@ class Server(Startable):
         """A redis.Redis without a socket; `options` are redis-py's."""
         from gossamer.testing.transport.connections import new_client
 
-        return new_client(self.connect, self.wanted_port or 6379, options)
+        client = new_client(self.connect, self.wanted_port or 6379, options)
+        self._pools.add(client.connection_pool)
+        return client
 
     def async_client(self, **options: Any) -> redis.asyncio.Redis:
         """A redis.asyncio.Redis without a socket."""
         from gossamer.testing.transport.connections import new_async_client
 
-        return new_async_client(self.connect, self.wanted_port or 6379, options)
+        client = new_async_client(self.connect, self.wanted_port or 6379, options)
+        self._pools.add(client.connection_pool)
+        return client
 
     def close_async(self, client: redis.asyncio.Redis) -> None:
         """Close an async client's connections without a running event loop."""

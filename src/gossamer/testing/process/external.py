@@ -6,6 +6,7 @@ if it needs something that an external server cannot do, such as moving its cloc
 
 from __future__ import annotations
 
+import weakref
 from contextlib import AbstractContextManager
 from typing import Any, NoReturn, Self
 
@@ -37,6 +38,7 @@ class ExternalServer:
         self.clock = ExternalClock()
         self.users: set[Any] = set()
         self.settings: dict[Any, Any] = {}
+        self._pools: weakref.WeakSet[Any] = weakref.WeakSet()  # of its clients; the plugin retires them
 
     def start(self) -> Self:
         """Check that the server is empty. Raises UsageError if it holds data."""
@@ -79,10 +81,14 @@ class ExternalServer:
                     pytest.skip(f"the server at --gossamer-url cannot have {name}={value!r}: {refusal}")
 
     def client(self, **options: Any) -> redis.Redis:
-        return redis.Redis.from_url(self.url, **options)
+        client = redis.Redis.from_url(self.url, **options)
+        self._pools.add(client.connection_pool)
+        return client
 
     def async_client(self, **options: Any) -> redis.asyncio.Redis:
-        return redis.asyncio.Redis.from_url(self.url, **options)
+        client = redis.asyncio.Redis.from_url(self.url, **options)
+        self._pools.add(client.connection_pool)
+        return client
 
     def close_async(self, client: redis.asyncio.Redis) -> None:
         close_async(client)

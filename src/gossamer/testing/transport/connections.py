@@ -14,13 +14,14 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import redis.asyncio.connection
 import redis.connection
 from redis.asyncio.client import Redis as AsyncRedis  # not `redis.Redis`, which tests often patch
 from redis.client import Redis
 from redis.connection import ConnectionPool
+from redis.exceptions import ConnectionError as RedisConnectionError
 from redis.retry import Retry
 
 from gossamer.resp.client_values import dialect_of, packed_request
@@ -324,3 +325,17 @@ def close_async(client: AsyncRedis) -> None:
     pool: Any = client.connection_pool
     for connection in [*pool._available_connections, *pool._in_use_connections]:
         close_streams(connection)
+
+
+def refuse_kept_client(*arguments: Any, **options: Any) -> NoReturn:
+    raise RedisConnectionError(
+        "This client belongs to a test that has ended. Use the current test's fixture, "
+        "or gossamer_env for a client that the application keeps."
+    )
+
+
+def retire(pool: Any) -> None:
+    """Keep a pool from connecting again, also through a connection that a subscription or a pipeline holds."""
+    pool.get_connection = refuse_kept_client
+    for connection in [*getattr(pool, "_in_use_connections", ()), *getattr(pool, "_connections", ())]:
+        connection._connect = connection.send_packed_command = refuse_kept_client
