@@ -38,6 +38,8 @@ CLIENT_NO_DATA_ACCESS: Final = (
     1 << 17
 )  # `durability quorum`: the client has not accessed data yet, so its replies need not wait for a commit
 
+SHARD_LINK_BYTES: Final = 1 << 30  # in each direction, instead of the limits of clients
+
 REPLY_ON: Final = 0
 REPLY_OFF: Final = 1
 REPLY_SKIP: Final = 2  # drops the reply of the next command
@@ -79,6 +81,9 @@ class ClientTransport:
     def inline_bytes(self, argv: list[bytes]) -> i64:
         """The length of this request if it was sent as an inline command, else 0."""
         return 0
+
+    def accept_long_arguments(self) -> None:
+        """Stop applying `proto-max-bulk-len` to the requests of this connection."""
 
     def is_encrypted(self) -> bool:
         """Whether the client uses TLS."""
@@ -226,6 +231,7 @@ class Client(Session):
         self.close_after_reply: bool = False
         self.closed: bool = False
         self.no_evict: bool = False
+        self.link_command: Command | None = None  # REPLCONF, once another shard has sent a request with it
         self.accounted_bytes: i64 = 0  # counted against maxmemory-clients; see clients/eviction.py
         self.held_bytes: i64 = 0  # counted in `used_memory`; see clients/eviction.py
         self.is_dropped: bool = False  # exceeded a limit: close without sending buffered output
@@ -330,6 +336,10 @@ class Client(Session):
         if mode != SANITIZE_CLIENTS:
             return mode == SANITIZE_ALWAYS
         return not self.is_replay_source and self.user.sanitize != SKIP_SANITIZE
+
+    def is_shard_link(self) -> bool:
+        """Whether this connection carries another node's queries. Any other command makes it a normal client."""
+        return self.link_command is not None and self.last_command is self.link_command
 
     def longest_string_bytes(self) -> i64:
         limit: i64 = self.limits.proto_max_bulk_len_bytes

@@ -82,8 +82,10 @@ class ClientMemory:
             return
         size: i64 = client_bytes(client)
         # The part of an argument that has not arrived uses no memory yet. A replica's output is not counted,
-        # because evicting keys to make room for it would only add to it.
-        held: i64 = i64(CLIENT_BYTES) if client.is_replica else size - client.transport.announced_bytes()
+        # because evicting keys to make room for it would only add to it. Nor is a shard's part of a query, which
+        # can be far larger than any client's limit.
+        is_internal = client.is_replica or client.is_shard_link()
+        held: i64 = i64(CLIENT_BYTES) if is_internal else size - client.transport.announced_bytes()
         self.held_bytes += held - client.held_bytes
         client.held_bytes = held
         self.account(client, size if self.is_evictable(client) else i64(0))
@@ -94,7 +96,9 @@ class ClientMemory:
             self.update(client)
 
     def is_evictable(self, client: Client) -> bool:
-        return self.limit_bytes > 0 and not (client.no_evict or client.is_replica or client.is_replay_source)
+        return self.limit_bytes > 0 and not (
+            client.no_evict or client.is_replica or client.is_replay_source or client.is_shard_link()
+        )
 
     def account(self, client: Client, size: i64) -> None:
         self.total_bytes += size - client.accounted_bytes

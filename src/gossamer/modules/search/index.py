@@ -37,6 +37,7 @@ class Index:
         ]
         self.failures: Failures = Failures()
         self.revision: i64 = 0  # of the schema; part of the hash by which store() skips unchanged documents
+        self.version: i64 = 0  # changes with every write to a key of the index, even to an unindexed field
         self.building: bool = False
         # What the running scan of the keys has not indexed yet. Only a query that needs some of this waits for it.
         self.lacks_documents: bool = False
@@ -92,6 +93,7 @@ class Index:
 
     def update(self, key: bytes, value: object, deadline: i64) -> None:
         """Index the new value of a key that matches a prefix. `value` is None if the key is gone."""
+        self.version += 1
         self.measured_bytes = -1
         try:
             if is_document(value, self.schema.on_json):

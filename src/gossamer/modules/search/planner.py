@@ -75,9 +75,10 @@ class Planner:
         statistics = self.statistics
         if statistics is not None:
             self.leaves += 1
-            if statistics.is_collecting and self.index.documents.hidden_count:
+            name = b"#%d" % self.leaves
+            if statistics.needs_own_size(name) and self.index.documents.hidden_count:
                 leaf.size -= leaf.count_hidden()
-            leaf.size = statistics.size_of(b"#%d" % self.leaves, leaf.size)
+            leaf.size = statistics.size_of(name, leaf.size)
         return leaf
 
     def name_in(self, inverted: InvertedIndex, kind: bytes, text: bytes) -> bytes:
@@ -181,9 +182,10 @@ class Planner:
         size: i64 = i64(0) if postings is None else postings.live
         statistics = self.statistics
         if statistics is not None:
-            if postings is not None and statistics.is_collecting:
+            name = self.name_in(inverted, b"+" if is_derived else b"", word)
+            if postings is not None and statistics.needs_own_size(name):
                 size = count_visible(postings, self.index.documents)
-            size = statistics.size_of(self.name_in(inverted, b"+" if is_derived else b"", word), size)
+            size = statistics.size_of(name, size)
         return self.term_of_size(inverted, postings, size, scope, weight)
 
     def term_of_size(
@@ -329,6 +331,11 @@ class Planner:
                 word: count_visible(inverted.terms[word], self.index.documents) for word in words
             }
         sizes = statistics.patterns.get(name, {})
+        if statistics.is_outdated:
+            sizes = dict(sizes)
+            for word in self.expanded(node, texts, inverted):
+                if not sizes.get(word):
+                    sizes[word] = count_visible(inverted.terms[word], self.index.documents)
         self.check_expansions(text, len(sizes))
         if statistics.is_collecting:
             return self.nothing()

@@ -20,9 +20,16 @@ class Statistics:
         self.patterns: dict[bytes, dict[bytes, int]] = totals[3]
         self.best: float = totals[4]  # what BM25STD.NORM divides by
         self.is_collecting: bool = is_collecting
+        # This shard was written to after it reported, so it can have terms that the sums lack. Those must still match.
+        self.is_outdated: bool = False
+
+    def needs_own_size(self, name: bytes) -> bool:
+        return self.is_collecting or (self.is_outdated and name not in self.sizes)
 
     def size_of(self, name: bytes, own_size: i64) -> i64:
         if not self.is_collecting:
+            if self.needs_own_size(name):
+                return own_size
             return self.sizes.get(name, 0)
         if own_size:
             self.sizes[name] = own_size

@@ -9,7 +9,7 @@ from typing import Any, Final, final
 from librt.strings import BytesWriter, read_f64_le, read_i32_le, read_i64_le, write_f64_le, write_i64_le
 from mypy_extensions import i64
 
-from gossamer.base.errors import ProtocolError
+from gossamer.base.errors import CommandError, ProtocolError
 from gossamer.base.intrinsics import cut, write_number, write_span
 
 MISSING: Final = object()  # no value, as distinct from None
@@ -23,11 +23,20 @@ _TUPLE: Final = 9
 _DICT: Final = 10
 _DEPTH_MAX: Final = 400
 _MALFORMED: Final = b"a malformed message between shards"
+_NO_LIMIT: Final = i64(0x7FFFFFFFFFFFFFFF)
+TOO_LARGE: Final = b"ERR One shard's part of the result exceeds 256 MiB: narrow the query"
 
 
 def encode(value: object) -> bytes:
+    return encode_within(value, _NO_LIMIT)
+
+
+def encode_within(value: object, limit_bytes: i64) -> bytes:
+    """Raises CommandError as soon as the result is known to exceed the limit."""
     out = BytesWriter()
-    _write(out, value)
+    _write(out, value, limit_bytes)
+    if i64(len(out)) > limit_bytes:
+        raise CommandError(TOO_LARGE)
     return out.getvalue()
 
 
@@ -35,7 +44,9 @@ def _write_head(out: BytesWriter, kind: i64, length: i64) -> None:
     write_number(out, 5, length << 8 | kind)
 
 
-def _write(out: BytesWriter, value: object) -> None:
+def _write(out: BytesWriter, value: object, limit_bytes: i64) -> None:
+    if i64(len(out)) > limit_bytes:
+        raise CommandError(TOO_LARGE)
     if isinstance(value, bytes):
         _write_head(out, _BYTES, len(value))
         write_span(out, value, 0, len(value))
@@ -45,11 +56,11 @@ def _write(out: BytesWriter, value: object) -> None:
     elif isinstance(value, tuple):
         _write_head(out, _TUPLE, len(value))
         for item in value:
-            _write(out, item)
+            _write(out, item, limit_bytes)
     elif isinstance(value, list):
         _write_head(out, _LIST, len(value))
         for item in value:
-            _write(out, item)
+            _write(out, item, limit_bytes)
     elif isinstance(value, bool):
         write_number(out, 1, 2 if value else 1)
     elif isinstance(value, int):
@@ -58,8 +69,8 @@ def _write(out: BytesWriter, value: object) -> None:
     elif isinstance(value, dict):
         _write_head(out, _DICT, len(value))
         for name, item in value.items():
-            _write(out, name)
-            _write(out, item)
+            _write(out, name, limit_bytes)
+            _write(out, item, limit_bytes)
     elif isinstance(value, str):
         text = value.encode()
         _write_head(out, _TEXT, len(text))

@@ -13,18 +13,31 @@ from gossamer.base.errors import CommandError
 
 Request: TypeAlias = tuple[Any, ...]
 Answer: TypeAlias = tuple[int, Any]
+Message: TypeAlias = dict[str, Any]  # named fields; the receiver ignores those that it does not know
+
+MESSAGE_VERSION: Final = 1
+# Release 0.4 answers so too, and coordinators recognize the text.
+OLDER_RELEASE: Final = b"ERR A node does not know this operation: it runs an older release"
+OTHER_NODE: Final = b"ERR This address belongs to another node now"
 
 OK: Final = 0
 FAILED: Final = 1  # the client gets this error
 UNAVAILABLE: Final = 2  # the node is down, or cannot answer for its slots now
 MOVING: Final = 3  # keys are moving one by one
 STALE: Final = 4  # the node has other definitions
-BUILDING: Final = 5  # the node is still indexing
+BUILDING: Final = 5  # the node is still indexing, or still sending earlier answers
 DENIED: Final = 6  # the node refuses this node's login
+# No node sends these two; the connection to it reports them.
+REJECTED: Final = 7  # an error reply that a repeated request would get too
+LOST: Final = 8  # the node has closed the connection with the request unanswered
 
 
 class LoginRefused(CommandError):
     """Another node has answered DENIED."""
+
+
+class OlderRelease(CommandError):
+    """Another node does not know the operation, or this version of its message."""
 
 
 class Retry(Exception):

@@ -23,12 +23,17 @@ from gossamer.modules.shards.interfaces import (
     BUILDING,
     DENIED,
     FAILED,
+    LOST,
+    MESSAGE_VERSION,
     MOVING,
     OK,
+    OLDER_RELEASE,
+    REJECTED,
     STALE,
     UNAVAILABLE,
     Answer,
     LoginRefused,
+    OlderRelease,
     Request,
     Retry,
 )
@@ -37,6 +42,7 @@ from gossamer.modules.shards.tasks import NO_LIMIT, Steps
 
 RETRY_MS: Final = 2000
 ATTEMPTS_MIN: Final = 10  # so that a slow query is retried too
+LOSSES_MAX: Final = 3  # of a connection; then the query itself is the likely cause
 PAUSE_MAX_MS: Final = 100
 
 
@@ -44,7 +50,9 @@ def value_of(answer: Answer) -> Any:
     """Raises CommandError or Retry unless the node has answered."""
     if answer[0] == OK:
         return answer[1]
-    if answer[0] == FAILED:
+    if answer[0] == FAILED and answer[1] == OLDER_RELEASE:
+        raise OlderRelease(answer[1])
+    if answer[0] == FAILED or answer[0] == REJECTED:
         raise CommandError(answer[1])
     if answer[0] == DENIED:
         raise LoginRefused(answer[1])
@@ -55,6 +63,7 @@ def retried(shards: Shards, db_index: int, attempt: Callable[["Query"], Steps[No
     """Run a command's steps until they succeed. They must have no effect that they could not repeat."""
     query = Query(shards, db_index)
     attempts = 0
+    losses = 0
     deadline_ms = 0
     try:
         while True:
@@ -65,13 +74,17 @@ def retried(shards: Shards, db_index: int, attempt: Callable[["Query"], Steps[No
                 status, message = retry.status, retry.message
             query.shares = None
             attempts += 1
+            if status == LOST:
+                losses += 1
+                if losses == LOSSES_MAX:
+                    raise CommandError(message + query.hint)
             if attempts == 1 or status == BUILDING:
                 deadline_ms = shards.now_ms() + RETRY_MS
             elif attempts > ATTEMPTS_MIN and shards.now_ms() >= deadline_ms:
                 raise CommandError(message + query.hint)
             if status == STALE:
                 yield from shards.exchange(shards.network.primaries(), NO_LIMIT)
-            if status == MOVING or status == UNAVAILABLE:
+            if status == MOVING or status == UNAVAILABLE or status == LOST:
                 query.assigns_shares = True
             if status != MOVING and attempts > 2:
                 query.release()
@@ -92,6 +105,7 @@ class Query:
         self.shares: dict[bytes, Request] | None = None
         self.number: int = 0  # names this query's holds (holds.py)
         self.holding: list[bytes] = []
+        self.answered: list[bytes] = []  # the nodes of the last gather(), in the order of its result
 
     def allow_partial(self, is_requested: bool, has_warnings: bool) -> None:
         """Partial results must be marked, so the reply needs a place for warnings."""
@@ -104,19 +118,39 @@ class Query:
             return []
         return [b"Partial results: %d of %d slots could not be searched" % (self.missing_slots, SLOT_COUNT)]
 
-    def ask(self, node: bytes, operation: bytes, arguments: Request) -> Steps[Any]:
+    def request(self, share: Request | None, operation: bytes, arguments: Any) -> Request:
+        """`arguments` are a Message, or a tuple for the operations of release 0.4."""
+        if not isinstance(arguments, dict):
+            return b"read", (self.db_index, share, operation, arguments)
+        call: dict[str, Any] = {
+            "version": MESSAGE_VERSION,
+            "operation": operation,
+            "database": self.db_index,
+            "share": share,
+            "message": arguments,
+        }
+        return b"call", (call,)
+
+    def ask(self, node: bytes, operation: bytes, arguments: Any) -> Steps[Any]:
         """The answer of one node, to an operation that does not depend on slots."""
-        answers = yield {node: (operation, arguments)}
+        request: Request = (operation, arguments)
+        if isinstance(arguments, dict):
+            request = self.request(None, operation, arguments)
+        answers = yield {node: request}
         return value_of(answers[node])
 
-    def gather(self, operation: bytes, arguments: Request) -> Steps[list[Any]]:
+    def values_of(self, answers: dict[bytes, Answer]) -> list[Any]:
+        self.answered = sorted(answers)
+        return [value_of(answers[node]) for node in self.answered]
+
+    def gather(self, operation: bytes, arguments: Any) -> Steps[list[Any]]:
         """The answer of each shard."""
         if self.assigns_shares:
             return (yield from self.gather_shares(operation, arguments))
         shards = self.shards
-        request = (b"read", (self.db_index, None, operation, arguments))
+        request = self.request(None, operation, arguments)
         answers = yield {node: request for node in shards.network.slot_owners()}
-        parts = [value_of(answers[node]) for node in sorted(answers)]
+        parts = self.values_of(answers)
         bitmaps = [part[0] for part in parts]
         if bitmaps != shards.complete_bitmaps:
             if union_of([bits_of(bitmap) for bitmap in bitmaps]) != ALL_SLOTS:
@@ -124,15 +158,13 @@ class Query:
             shards.complete_bitmaps = bitmaps
         return [part[1] for part in parts]
 
-    def gather_shares(self, operation: bytes, arguments: Request) -> Steps[list[Any]]:
+    def gather_shares(self, operation: bytes, arguments: Any) -> Steps[list[Any]]:
         shares = self.shares
         if shares is None:
             shares = yield from self.assign()
             self.shares = shares
-        answers = yield {
-            node: (b"read", (self.db_index, share, operation, arguments)) for node, share in shares.items()
-        }
-        return [value_of(answers[node])[1] for node in sorted(answers)]
+        answers = yield {node: self.request(share, operation, arguments) for node, share in shares.items()}
+        return [part[1] for part in self.values_of(answers)]
 
     def assign(self) -> Steps[dict[bytes, Request]]:
         self.number = self.number or self.shards.new_number()

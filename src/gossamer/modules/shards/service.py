@@ -17,15 +17,21 @@ from gossamer.engine.interfaces import ShardBackend
 from gossamer.engine.server_flags import SERVER_LOADING
 from gossamer.modules.shards.coverage import Layout, Share
 from gossamer.modules.shards.definitions import Definitions, Entries
-from gossamer.modules.shards.encoding import decode, encode
+from gossamer.modules.shards.encoding import TOO_LARGE, decode, encode, encode_within
 from gossamer.modules.shards.holds import MigrationHolds
 from gossamer.modules.shards.interfaces import (
+    BUILDING,
     DENIED,
     FAILED,
+    MESSAGE_VERSION,
     MOVING,
     OK,
+    OLDER_RELEASE,
+    OTHER_NODE,
+    REJECTED,
     UNAVAILABLE,
     Answer,
+    Message,
     Request,
     Retry,
     ShardNetwork,
@@ -33,7 +39,6 @@ from gossamer.modules.shards.interfaces import (
 from gossamer.modules.shards.tasks import NO_LIMIT, Steps, Tasks
 
 ANSWER_MAX_BYTES: Final = 256 << 20
-TOO_LARGE: Final = b"ERR One shard's part of the result exceeds 256 MiB: narrow the query"
 MOVING_KEYS_MAX: Final = 1_000_000
 KEYS_MOVING: Final = b"TRYAGAIN Keys are moving between shards"
 LOCK_LEASE_MS: Final = 30_000
@@ -52,9 +57,13 @@ def _of_search(path: str) -> Lazy:
 # The operations of modules. Those in ON_SHARES take the node, its Share and the request's arguments.
 ON_SHARES: Final = {
     b"hits": _of_search("searching:find_hits"),
-    b"rows": _of_search("aggregating:find_rows"),
-    b"fused": _of_search("aggregating:find_fused_rows"),
-    b"fields": _of_search("cursors:load_rows"),
+    b"search": _of_search("searching:find_candidates"),
+    b"aggregate": _of_search("aggregating:find_rows"),
+    b"hybrid": _of_search("aggregating:find_fused_rows"),
+    b"reload": _of_search("later_pages:reload"),
+    b"rows": _of_search("release_04:find_rows"),
+    b"fused": _of_search("release_04:find_fused_rows"),
+    b"fields": _of_search("later_pages:load_rows"),
     b"profile": _of_search("inspection:count_operators"),
     b"info": _of_search("inspection:describe_index"),
     b"tags": _of_search("inspection:list_tags"),
@@ -65,6 +74,7 @@ ON_SHARES: Final = {
     b"series": Lazy("timeseries.shards:find_series"),
 }
 ON_NODES: Final = {
+    b"cursor": _of_search("cursors:read_rows"),
     b"page": _of_search("cursors:read_page"),
     b"advance": _of_search("cursors:advance"),
 }
@@ -94,9 +104,12 @@ class Shards(ShardBackend):
         self.lock_peer: Client | None = None
         self.lock_until_ms: int = 0
         self.peer: Client | None = None  # whose request is being answered
+        self.answer_max_bytes: int = ANSWER_MAX_BYTES
+        self.part_bytes: int = 0  # what the running operation has built so far
         self.next_exchange_ms: int | None = 0  # None during one
         self.warned_ms: dict[bytes, int] = {}  # when each recent warning was logged
         self.operations: dict[bytes, Callable[..., Any]] = {
+            b"call": self.call,
             b"read": self.read,
             b"hold": self.hold,
             b"release": self.holds.release,
@@ -164,7 +177,7 @@ class Shards(ShardBackend):
 
     def serve(self, client: Client, node: bytes, request: bytes) -> None:
         if node != self.network.own_id():
-            raise CommandError(b"ERR This address belongs to another node now")
+            raise CommandError(OTHER_NODE)
         try:
             decoded = decode(request)
         except ProtocolError:
@@ -174,12 +187,17 @@ class Shards(ShardBackend):
         client.propagate_nothing()
         # With `durability quorum`, the answer waits for a commit.
         client.set_flag(CLIENT_NO_DATA_ACCESS, False)
+        if client.link_command is None:
+            client.link_command = client.last_command
+            client.transport.accept_long_arguments()
         self.peer = client
         try:
-            answer = encode(self.answer(decoded))
+            answer = encode_within(self.answer(decoded), self.answer_max_bytes)
+        except CommandError as error:
+            answer = encode((FAILED, error.message))
         finally:
             self.peer = None
-        client.reply.bulk(answer if len(answer) <= ANSWER_MAX_BYTES else encode((FAILED, TOO_LARGE)))
+        client.reply.bulk(answer)
 
     # -- operations ---------------------------------------------------------------------------------------
 
@@ -190,11 +208,31 @@ class Shards(ShardBackend):
                 return OK, self.operations[name](*arguments)
             if name in ON_NODES:
                 return OK, ON_NODES[name].get()(self, *arguments)
-            return FAILED, b"ERR A node does not know this operation: it runs an older release"
+            return FAILED, OLDER_RELEASE
         except Retry as retry:
             return retry.status, retry.message
         except CommandError as error:
             return FAILED, error.message
+
+    def call(self, call: Message) -> Any:
+        """Run an operation whose message has named fields."""
+        operation: bytes = call["operation"]
+        if call["version"] <= MESSAGE_VERSION:
+            if operation in ON_NODES:
+                return ON_NODES[operation].get()(self, call["message"])
+            if operation in ON_SHARES:
+                return self.read(call["database"], call["share"], operation, (call["message"],))
+        raise CommandError(OLDER_RELEASE)
+
+    def count_bytes(self, size: int) -> None:
+        """Called while a part is built, so that one that cannot be sent stops growing. Raises CommandError."""
+        self.part_bytes += size
+        if self.part_bytes > self.answer_max_bytes:
+            raise CommandError(TOO_LARGE)
+
+    def counted(self, data: bytes) -> bytes:
+        self.count_bytes(len(data))
+        return data
 
     def check_available(self, for_write: bool) -> None:
         refusal = self.network.refusal(for_write)
@@ -204,6 +242,11 @@ class Shards(ShardBackend):
     def read(self, db_index: int, assigned: Request | None, operation: bytes, arguments: Request) -> Request:
         """Run an operation on the assigned share, or else on the served slots. Returns the slots and the result."""
         self.check_available(False)
+        peer = self.peer
+        if peer is not None and int(peer.transport.unsent_bytes()) > self.answer_max_bytes:
+            # This bounds the link's buffer. The coordinator gets the refusal once it has read those answers.
+            raise Retry(BUILDING, b"TRYAGAIN A shard is still sending earlier results")
+        self.part_bytes = 0
         keyspace = self.engine.keyspace
         if assigned is None:
             if self.network.has_open_slots():
@@ -315,7 +358,7 @@ class Shards(ShardBackend):
                 self.network.record_digest(node, value[0])
                 if value[1]:
                     self.store(value[1])
-            elif status == DENIED or status == FAILED:
+            elif status == DENIED or status == FAILED or status == REJECTED:
                 self.warn(value)
         self.apply(False)
         return answers

@@ -9,7 +9,7 @@ from gossamer.modules.api import CommandError
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.interfaces import UNAVAILABLE, Retry
 from gossamer.modules.shards.query import Query, retried
-from gossamer.modules.shards.service import ANSWER_MAX_BYTES, TOO_LARGE, Shards
+from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import Steps
 from gossamer.modules.timeseries.index import readable, select
 from gossamer.modules.timeseries.label_queries import by_own_name, parse
@@ -38,7 +38,6 @@ def find_series(shards: Shards, share: Share, argv: list[bytes]) -> dict[bytes, 
     """The labels and samples of this node's matching series."""
     request = parse(shards.client, argv)
     found: dict[bytes, tuple[bytes, list[bytes]]] = {}
-    size = 0
     for key, labels in select(shards.client, request.filters).items():
         if share.covers(key):
             try:
@@ -48,7 +47,5 @@ def find_series(shards: Shards, share: Share, argv: list[bytes]) -> dict[bytes, 
                     raise Retry(UNAVAILABLE, error.message) from None
                 raise
             found[key] = labels, samples
-            size += sum(map(len, samples))
-            if size > ANSWER_MAX_BYTES:
-                raise CommandError(TOO_LARGE)
+            shards.count_bytes(len(key) + len(labels) + sum(map(len, samples)))
     return found

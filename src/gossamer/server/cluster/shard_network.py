@@ -21,8 +21,16 @@ from gossamer.config.config import Config
 from gossamer.engine.engine import Engine
 from gossamer.engine.server_flags import SERVER_NO_QUORUM, SERVER_TOO_FEW_REPLICAS
 from gossamer.modules.shards.definitions import Entries, read_file
-from gossamer.modules.shards.encoding import decode
-from gossamer.modules.shards.interfaces import DENIED, UNAVAILABLE, Answer, ShardNetwork
+from gossamer.modules.shards.encoding import decode, encode
+from gossamer.modules.shards.interfaces import (
+    DENIED,
+    LOST,
+    OTHER_NODE,
+    REJECTED,
+    UNAVAILABLE,
+    Answer,
+    ShardNetwork,
+)
 from gossamer.modules.shards.service import ANSWER_MAX_BYTES
 from gossamer.resp.errors import without_quoted_arguments
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, ReplyReader
@@ -38,6 +46,8 @@ SILENCE_MAX_MS: Final = (
 )
 READS_MAX: Final = 16
 LOGIN_ERRORS: Final = (b"NOAUTH", b"NOPERM", b"WRONGPASS")
+LASTING_ERRORS: Final = (b"ERR", b"DENIED")
+PASSING_ERRORS: Final = (OTHER_NODE, b"ERR max number of clients")
 
 
 def address_of(node: Node) -> bytes:
@@ -46,7 +56,11 @@ def address_of(node: Node) -> bytes:
 
 @final
 class ShardConnection(OutgoingHandler):
-    """A connection to one node. Its answers come in the order of the requests."""
+    """A connection to one node. Its answers come in the order of the requests.
+
+    The first request is a small one without effect. The others wait for its answer, because only then does the node
+    know that this is no client, and exempt the connection from the clients' limits.
+    """
 
     def __init__(self, loop: Loop, config: Config, node: Node) -> None:
         self.loop: Loop = loop
@@ -54,9 +68,10 @@ class ShardConnection(OutgoingHandler):
         self.address: bytes = address_of(node)
         self.reader: ReplyReader = ReplyReader(ANSWER_MAX_BYTES + 64)
         self.awaited: deque[Callable[[bytes, Answer], None]] = deque()
-        self.unsent: list[bytes] = [request_bytes(each) for each in login_requests(config)]
-        self.is_connected: bool = False
-        self.awaits_login: bool = bool(self.unsent)
+        self.unsent: list[bytes] = []
+        self.login: list[bytes] = [request_bytes(each) for each in login_requests(config)]
+        self.is_accepted: bool = False
+        self.awaits_login: bool = bool(self.login)
         self.login_error: bytes = b""
         self.active_us: int = loop.engine.loop_state.now_us
         self.connection: OutgoingConnection = OutgoingConnection(loop, self)
@@ -65,20 +80,22 @@ class ShardConnection(OutgoingHandler):
     def send(self, request: bytes, on_answer: Callable[[bytes, Answer], None]) -> None:
         """An idle node gets the request at once. For a busy one, requests are collected until flush()."""
         self.awaited.append(on_answer)
-        self.unsent.append(request_bytes([b"REPLCONF", b"SHARD", self.node.node_id, request]))
+        self.unsent.append(self.framed(request))
         if len(self.awaited) == 1:
             self.active_us = self.loop.engine.loop_state.now_us
             self.flush()
 
+    def framed(self, request: bytes) -> bytes:
+        return request_bytes([b"REPLCONF", b"SHARD", self.node.node_id, request])
+
     def flush(self) -> None:
         unsent = self.unsent
-        if unsent and self.is_connected:
+        if unsent and self.is_accepted:
             self.unsent = []
             self.connection.send(b"".join(unsent))
 
     def on_connected(self) -> None:
-        self.is_connected = True
-        self.flush()
+        self.connection.send(b"".join(self.login) + self.framed(encode((b"release", (0,)))))
 
     def on_data(self, data: bytes) -> None:
         self.active_us = self.loop.engine.loop_state.now_us
@@ -98,7 +115,10 @@ class ShardConnection(OutgoingHandler):
                 answer = None
             if not isinstance(answer, tuple) or len(answer) != 2:
                 self.on_lost("its reply is malformed")
-            elif isinstance(reply, bytes):
+            elif isinstance(reply, bytes) and not self.is_accepted:
+                self.is_accepted = True
+                self.flush()
+            elif isinstance(reply, bytes) or (answer[0] == REJECTED and self.is_accepted):
                 self.awaited.popleft()(self.node.node_id, (answer[0], answer[1]))
             else:  # the next connection logs in anew
                 self.fail((answer[0], answer[1]))
@@ -110,10 +130,13 @@ class ShardConnection(OutgoingHandler):
         if reply.code() in LOGIN_ERRORS or b"unauthenticated" in reason:
             text = b"ERR Node %b refuses this node's login; set masterauth (and masteruser) on all nodes: %b"
             return DENIED, text % (self.address, self.login_error or reason)
+        if reply.code() in LASTING_ERRORS and not reply.message.startswith(PASSING_ERRORS):
+            return REJECTED, b"ERR Node %b replied: %b" % (self.address, reason)
         return UNAVAILABLE, b"TRYAGAIN Node %b replied: %b" % (self.address, reason)
 
     def on_lost(self, reason: str) -> None:
-        self.fail(unreachable(self.address, reason))
+        status, message = unreachable(self.address, reason)
+        self.fail((LOST if self.is_accepted else status, message))
 
     def fail(self, answer: Answer) -> None:
         self.connection.close()

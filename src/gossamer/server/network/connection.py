@@ -16,6 +16,7 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import GossamerError, ProtocolError
 from gossamer.base.intrinsics import receive, transmit, transmit_pieces
+from gossamer.base.limits import Limits
 from gossamer.engine.access.enforcing import log_in_by_certificate
 from gossamer.engine.client import (
     CLIENT_LARGE_REQUEST,
@@ -23,6 +24,7 @@ from gossamer.engine.client import (
     CLIENT_NEEDS_AUTH,
     CLIENT_REPLY_SUPPRESSED,
     REPLY_ON,
+    SHARD_LINK_BYTES,
     Client,
     ClientTransport,
     is_blocked,
@@ -151,6 +153,12 @@ class ConnectionTransport(ClientTransport):
     def inline_bytes(self, argv: list[bytes]) -> i64:
         parser = self.connection.parser
         return parser.inline_bytes if parser.inline_words is argv else i64(0)
+
+    def accept_long_arguments(self) -> None:
+        limits = Limits()
+        limits.compat = self.connection.engine.limits.compat
+        limits.proto_max_bulk_len_bytes = SHARD_LINK_BYTES
+        self.connection.parser.limits = limits
 
     def is_encrypted(self) -> bool:
         return self.connection.tls is not None
@@ -359,6 +367,8 @@ class Connection(ClientEndpoint):
         """
         waiting: i64 = max(self.parser.buffered_bytes() - self.parser.argv_bytes, argument_bytes)
         if waiting + self.client.queued_bytes <= self.engine.limits.client_query_buffer_limit_bytes:
+            return False
+        if self.client.is_shard_link() and waiting <= SHARD_LINK_BYTES:
             return False
         self.engine.statistics.query_buffer_limit_disconnections += 1
         self.loop.record_closing(self.client, "Closing client that reached max query buffer length")

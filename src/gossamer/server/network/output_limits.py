@@ -5,7 +5,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.config.config import MOST, NORMAL, PUBSUB, Config
-from gossamer.engine.client import CLIENT_NEEDS_AUTH, CLIENT_PUBSUB, Client, LoopState
+from gossamer.engine.client import CLIENT_NEEDS_AUTH, CLIENT_PUBSUB, SHARD_LINK_BYTES, Client, LoopState
 
 UNAUTHENTICATED_OUTPUT_BYTES: Final = 17 * 1024  # as in Redis and Valkey since 2025
 
@@ -38,6 +38,8 @@ class OutputLimits:
             return False  # replication/replication.py applies the limit of replicas
         if client.flags & CLIENT_NEEDS_AUTH and pending_bytes > UNAUTHENTICATED_OUTPUT_BYTES:
             return True
+        if client.is_shard_link():
+            return pending_bytes > SHARD_LINK_BYTES
         hard, soft, seconds = self.by_class[PUBSUB if client.flags & CLIENT_PUBSUB else NORMAL]
         if hard and pending_bytes >= hard:
             return True

@@ -48,6 +48,7 @@ class Cursor:
         self.expires_ms = 0
         self.size = 0
         self.allows_partial = False
+        self.origin = b""  # in a cluster: the query, for checking documents that have changed since
         self.last_read = 0, 0  # in a cluster: the request that read last, and the position before it
 
     def is_finished(self) -> bool:
@@ -117,7 +118,7 @@ class Cursors(ModuleState):
         number = 0
         while not number or number in self.open:
             number = mark | session.rng.below(2**NUMBER_BITS)
-        cursor.size = cursor.table.memory_bytes()
+        cursor.size = cursor.table.memory_bytes() + len(cursor.origin)
         cursor.expires_ms = session.state.now_ms + cursor.idle_ms
         self.open[number] = cursor
         return number

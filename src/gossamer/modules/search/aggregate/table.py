@@ -5,7 +5,7 @@ A field is read from the keys only when a step or the reply needs it, so LOAD be
 A "property" is a column's name, as in `@name`. An "attribute" is a field of the index's schema.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from gossamer.modules.api import CommandError, Session
 from gossamer.modules.search.aggregate.values import (
@@ -18,7 +18,7 @@ from gossamer.modules.search.aggregate.values import (
 )
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.loading import load_document
-from gossamer.modules.search.schema import NUMERIC
+from gossamer.modules.search.schema import NUMERIC, Field
 from gossamer.modules.search.sources import Source, plain
 
 
@@ -52,6 +52,7 @@ class Table:
         self.docs: list[int] | None = None  # None once rows are groups; valid during one command only
         self.remote_keys: list[bytes] = []  # instead of `docs`, for rows that other shards have sent
         self.loads_all = False
+        self.on_load: Callable[[dict[bytes, Value]], None] | None = None  # may refuse a row's stored values
 
     def keys(self) -> list[bytes]:
         keys = self.index.documents.keys
@@ -86,11 +87,8 @@ class Table:
                 raise CommandError(error % name)
             if field and (field.kind == NUMERIC and not field.noindex or field.sortable and implicit):
                 self.budget.spend(self.count)
-                sort_value = self.index.sort_value
                 self.names[name] = None
-                self.columns[name] = [
-                    MISSING if (value := sort_value(field, doc)) is None else value for doc in self.docs
-                ]
+                self.columns[name] = self.indexed_column(field)
                 continue
             if implicit:
                 self.load(name, name)
@@ -99,9 +97,21 @@ class Table:
         if unread:
             self.budget.spend(self.count * (4 + len(unread)))
             sources = [self.sources[name] for name in unread]
-            rows = [load_values(session, self.index, key, sources) or {} for key in self.keys()]
-            for name, source in zip(unread, sources, strict=True):
-                self.columns[name] = [row.get(source, MISSING) for row in rows]
+            self.columns.update(zip(unread, self.stored_columns(session, sources), strict=True))
+
+    def indexed_column(self, field: Field) -> list[Value]:
+        """The values that the index has for a NUMERIC or SORTABLE field."""
+        sort_value = self.index.sort_value
+        return [MISSING if (value := sort_value(field, doc)) is None else value for doc in self.docs or ()]
+
+    def stored_columns(self, session: Session, sources: list[bytes]) -> list[list[Value]]:
+        """The values that the keys have, for each source."""
+        rows = []
+        for key in self.keys():
+            rows.append(row := load_values(session, self.index, key, sources) or {})
+            if self.on_load is not None:
+                self.on_load(row)
+        return [[row.get(source, MISSING) for row in rows] for source in sources]
 
     def keep(self, rows: Sequence[int]) -> None:
         """Keep these rows, in this order."""

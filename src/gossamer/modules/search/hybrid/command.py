@@ -79,9 +79,14 @@ def ranked(session: Session, index: Index, argv: list[bytes]) -> Ranked:
 
 
 def fused_table(index: Index, request: HybridRequest, fused: Fused) -> Table:
-    """The rows with their scores. Steps can always use `__score`, even if it is not returned."""
     table = Table(index, len(fused.keys), Budget(len(fused.keys)))
     table.docs = [index.documents.ids[key] for key in fused.keys]
+    add_scores(table, request, fused)
+    return table
+
+
+def add_scores(table: Table, request: HybridRequest, fused: Fused) -> None:
+    """Steps can always use `__score`, even if it is not returned."""
     table.columns[b"__score"] = table.columns[b"__combined_score"] = [
         fused.combined[key] for key in fused.keys
     ]
@@ -98,7 +103,6 @@ def fused_table(index: Index, request: HybridRequest, fused: Fused) -> Table:
     ):
         if name is not None:
             table.put(name, [scores.get(key, MISSING) for key in fused.keys])
-    return table
 
 
 def open_cursors(session: Session, text: Cursor, vector: Cursor, mark: int = 0) -> None:

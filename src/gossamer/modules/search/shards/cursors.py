@@ -4,8 +4,10 @@ A cursor stays on the coordinator, and its number begins with that node's ID, so
 fetches the page, loads its fields from the shards, and only then advances the cursor: an error skips no row.
 """
 
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from gossamer.commands.table import Handler
 from gossamer.engine.engine import Caller
@@ -16,16 +18,19 @@ from gossamer.modules.search.aggregate.command import (
     write_page,
     write_result,
 )
-from gossamer.modules.search.aggregate.cursors import NUMBER_BITS, Cursor, Cursors, Fields, Row, load_row
+from gossamer.modules.search.aggregate.cursors import NUMBER_BITS, Cursor, Cursors, Row
 from gossamer.modules.search.aggregate.table import Table
 from gossamer.modules.search.aggregate.values import Budget, Value
 from gossamer.modules.search.index import Index
+from gossamer.modules.search.shards.later_pages import Reload, Reloaded
+from gossamer.modules.search.shards.messages import packed, unpacked
 from gossamer.modules.search.shards.serving import Context, Writer, attempt, index_of, open_for_query
-from gossamer.modules.shards.coverage import Share
-from gossamer.modules.shards.interfaces import MOVING, Retry
+from gossamer.modules.shards.interfaces import MOVING, Message, OlderRelease, Retry
 from gossamer.modules.shards.query import Query, retried
 from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import Steps
+
+REFILL_ROWS_MAX: Final = 256  # read beyond those that a page lacks
 
 
 class Page(NamedTuple):
@@ -43,13 +48,27 @@ class Page(NamedTuple):
     allows_partial: bool
 
 
+@dataclass
+class Read:
+    """The request for rows of a cursor."""
+
+    context: Context
+    number: int
+    request: int  # names the FT.CURSOR command, which may repeat this request
+    page_rows: int  # its COUNT, or 0
+    # To fill a page whose documents are gone: how many rows were read already, and how many more are wanted.
+    skipped: int = 0
+    more_rows: int = 0
+
+
 def owner_mark(node: bytes) -> int:
     """The leading bits of a node's cursor numbers. A number stays below 2^53, so that JavaScript can hold it."""
     return (1 + int.from_bytes(node, "big") % 4_194_301) << NUMBER_BITS
 
 
-def _page_of(cursor: Cursor, page_rows: int) -> Page:
-    table, start = cursor.table, cursor.position
+def page_at(cursor: Cursor, start: int, page_rows: int) -> Page:
+    table = cursor.table
+    start = min(table.count, start)
     end = min(table.count, start + page_rows)
     columns = {name: table.columns[name][start:end] for name in table.names if name in table.columns}
     return Page(
@@ -66,47 +85,40 @@ def _page_of(cursor: Cursor, page_rows: int) -> Page:
     )
 
 
-def _rows_of(query: Query, context: Context, index: Index, page: Page) -> Steps[list[Row]]:
+def rows_of(query: Query, context: Context, index: Index, page: Page, origin: bytes) -> Steps[dict[int, Row]]:
+    """The rows whose documents are still there, by their position in the page."""
     table = Table(index, page.size, Budget(0))
     table.remote_keys, table.columns, table.names = page.keys, page.columns, dict.fromkeys(page.names)
     table.sources, table.loads_all = page.sources, page.loads_all
     cursor = Cursor(table, page.dialect, page.size, 0)
     sources = list(cursor.late_sources().values())
-    loaded: dict[bytes, Fields] = {}
-    if page.size and (sources or page.loads_all):
-        for part in (
-            yield from query.gather(b"fields", (context, page.keys, sources, page.loads_all, page.dialect))
-        ):
-            loaded |= part
-    return cursor.rows(loaded.get)
+    if not (page.size and (sources or page.loads_all)):
+        return dict(enumerate(cursor.rows(lambda key: None)))
+    found = yield from _reloaded(
+        query, Reload(context, origin, page.keys, sources, page.loads_all, page.dialect)
+    )
+    loaded = [key for key in page.keys if key in found.fields]
+    rows = found.rows | dict(zip(loaded, cursor.rows(found.fields.get), strict=True))
+    return {at: rows[key] for at, key in enumerate(page.keys) if key in rows}
 
 
-def load_rows(
-    shards: Shards,
-    share: Share,
-    context: Context,
-    keys: list[bytes],
-    sources: list[bytes],
-    loads_all: bool,
-    dialect: int,
-) -> dict[bytes, Fields]:
-    """Leaves out the keys that this node lacks: in a moving slot, the other node may have them."""
-    index = index_of(shards, context)
-    index.used_ms = shards.client.state.now_ms
-    load = partial(load_row, shards.client, index, sources, loads_all, dialect)
-    return {key: fields for key in keys if share.covers(key) and (fields := load(key)) is not None}
+def _reloaded(query: Query, ask: Reload) -> Steps[Reloaded]:
+    found = Reloaded()
+    if ask.origin:
+        with suppress(OlderRelease):
+            for message in (yield from query.gather(b"reload", packed(ask))):
+                part = unpacked(Reloaded, message)
+                found.fields |= part.fields
+                found.rows |= part.rows
+            return found
+    arguments = (ask.context, ask.keys, ask.sources, ask.loads_all, ask.dialect)
+    for fields in (yield from query.gather(b"fields", arguments)):
+        found.fields |= fields
+    return found
 
 
-def first_rows(query: Query, context: Context, cursor: Cursor) -> Steps[list[Row]]:
-    page = _page_of(cursor, cursor.page_rows)
-    rows = yield from _rows_of(query, context, cursor.table.index, page)
-    cursor.position, cursor.was_short = page.size, page.size < cursor.page_rows
-    return rows
-
-
-def answer(query: Query, client: Caller, context: Context, cursor: Cursor, is_paged: bool) -> Steps[Writer]:
+def answer(query: Query, client: Caller, cursor: Cursor, rows: list[Row], is_paged: bool) -> Writer:
     """All rows, or the first page and the number of a cursor for the rest."""
-    rows = yield from first_rows(query, context, cursor)
     if not is_paged:
         return partial(write_result, client, cursor.table.total, rows, query.warnings())
     cursor.allows_partial = query.allows_partial
@@ -142,20 +154,49 @@ def _continue(request: int, query: Query, client: Caller, argv: list[bytes]) -> 
         if action == b"DEL":
             if (yield from query.ask(node, b"advance", (context, number, request, None))) is not None:
                 return client.reply.ok
-        elif (
-            found := (yield from query.ask(node, b"page", (context, number, request, page_rows)))
-        ) is not None:
-            page = Page(*found)
-            query.allow_partial(page.allows_partial, client.reply.protocol == 3)
-            rows = yield from _rows_of(query, context, index, page)
-            is_open = yield from query.ask(
-                node, b"advance", (context, number, request, (page.position, page.size))
-            )
-            if is_open is not None:
-                return partial(
-                    write_page, client, page.total, rows, query.warnings(), number if is_open else 0
-                )
+        elif write := (
+            yield from _read(query, client, index, node, Read(context, number, request, page_rows))
+        ):
+            return write
     raise unknown_cursor(action, number)
+
+
+def _read(query: Query, client: Caller, index: Index, node: bytes, ask: Read) -> Steps[Writer | None]:
+    """The next page, if this node has the cursor."""
+    page, origin = yield from _fetch(query, node, ask)
+    if page is None:
+        return None
+    query.allow_partial(page.allows_partial, client.reply.protocol == 3)
+    rows = list((yield from rows_of(query, ask.context, index, page, origin)).values())
+    passed, spare = page.size, 0
+    while origin and len(rows) < page.size:
+        lacking = page.size - len(rows)
+        more, _ = yield from _fetch(query, node, replace(ask, skipped=passed, more_rows=lacking + spare))
+        if more is None:
+            return None
+        if not more.size:
+            passed = len(rows)  # a short page closes the cursor
+            break
+        found = yield from rows_of(query, ask.context, index, more, origin)
+        taken = list(found)[:lacking]
+        rows += [found[at] for at in taken]
+        passed += taken[-1] + 1 if len(taken) == lacking else more.size
+        spare = min(2 * spare + 1, max(page.size, REFILL_ROWS_MAX))
+    arguments = (ask.context, ask.number, ask.request, (page.position, passed))
+    is_open = yield from query.ask(node, b"advance", arguments)
+    if is_open is None:
+        return None
+    return partial(write_page, client, page.total, rows, query.warnings(), ask.number if is_open else 0)
+
+
+def _fetch(query: Query, node: bytes, ask: Read) -> Steps[tuple[Page | None, bytes]]:
+    """Rows of a cursor, and its origin. It has none if a node of release 0.4 took part in the query."""
+    try:
+        found = yield from query.ask(node, b"cursor", packed(ask))
+    except OlderRelease:
+        found = yield from query.ask(node, b"page", (ask.context, ask.number, ask.request, ask.page_rows))
+        return None if found is None else Page(*found), b""
+    return (None, b"") if found is None else (unpacked(Page, found["page"]), found["origin"])
 
 
 def _find(shards: Shards, context: Context, number: int) -> Cursor | None:
@@ -174,7 +215,19 @@ def read_page(shards: Shards, context: Context, number: int, request: int, page_
         found.position = found.last_read[1]
     found.page_rows = page_rows or found.page_rows
     found.expires_ms = shards.client.state.now_ms + found.idle_ms
-    return _page_of(found, found.page_rows)
+    return page_at(found, found.position, found.page_rows)
+
+
+def read_rows(shards: Shards, message: Message) -> Message | None:
+    ask = unpacked(Read, message)
+    found = _find(shards, ask.context, ask.number)
+    if found is None:
+        return None
+    if ask.more_rows:
+        page = page_at(found, found.position + ask.skipped, ask.more_rows)
+    else:
+        page = read_page(shards, ask.context, ask.number, ask.request, ask.page_rows)
+    return {"page": page._asdict(), "origin": found.origin}
 
 
 def advance(

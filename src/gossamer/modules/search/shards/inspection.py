@@ -23,6 +23,7 @@ from gossamer.modules.search.shards.serving import (
     on_share,
     open_everywhere,
     open_for_query,
+    shards_of,
 )
 from gossamer.modules.search.valkey_clients import expects_valkey
 from gossamer.modules.search.valkey_queries import translated, with_dialect
@@ -112,7 +113,12 @@ def _documents_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[W
 
 
 def _documents(client: Caller, catalog: Catalog, index: Index, argv: list[bytes], keys: list[bytes]) -> Any:
-    return [inspection.indexed_document(client, index, key) for key in keys]
+    shards = shards_of(client)
+    documents = []
+    for key in keys:
+        documents.append(inspection.indexed_document(client, index, key))
+        shards.count_bytes(sum(map(len, documents[-1] or ())))
+    return documents
 
 
 def _spellcheck_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Writer]:

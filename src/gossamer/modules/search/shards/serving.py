@@ -99,11 +99,25 @@ def _opened(shards: Shards, context: Context) -> Opened:
         if index is None or not is_same:
             raise Retry(STALE, OTHER_DEFINITION)
         opened = Opened(index, settings, scorer, protocol)
+        index.version = shards.new_number()  # unlike that of any other node, or of this one before a restart
         if len(applied.contexts) >= CONTEXTS_MAX:
             applied.contexts = {}
         applied.contexts[context] = opened
     shards.client.reply.protocol = opened.protocol
     return opened
+
+
+def with_settings_of(context: Context, earlier: Context) -> Context:
+    """A context for the present definitions, with the settings under which a query began."""
+    name, names, digest, settings, scorer, protocol = decode(context)
+    settings, scorer = decode(earlier)[3:5]
+    return encode((name, names, digest, settings, scorer, protocol))
+
+
+def shards_of(client: Caller) -> Shards:
+    shards = client.engine.backends.shards
+    assert isinstance(shards, Shards)
+    return shards
 
 
 def index_of(shards: Shards, context: Context) -> Index:
