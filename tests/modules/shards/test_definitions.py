@@ -3,11 +3,13 @@
 import itertools
 import os
 import random
+import sys
 from pathlib import Path
 
 import pytest
 
 from gossamer.base.errors import ProtocolError
+from gossamer.modules.search.definition import create_command
 from gossamer.modules.search.shards.entries import dictionary_and_word, dictionary_prefix, joined
 from gossamer.modules.shards.definitions import DELETIONS_KEPT_MS, Definitions, read_file
 from gossamer.modules.shards.encoding import decode, encode
@@ -362,7 +364,7 @@ def test_changing_a_word_compares_no_other_word():
         call(cluster.nodes[1], "FT.DICTADD words more")
         assert all(len(node.running().server.cluster.shards.unchecked) <= 1 for node in cluster.nodes)
         cluster.clock.shift(1)
-        assert all(node.running().server.cluster.shards.unchecked == set() for node in cluster.nodes)
+        assert all(node.running().server.cluster.shards.unchecked == {} for node in cluster.nodes)
         assert [len(call(node, "FT.DICTDUMP words")) for node in cluster.nodes] == [501] * 6
 
 
@@ -526,3 +528,48 @@ def test_copies_of_an_index_become_equal_in_any_order_of_merging():
 def test_the_name_of_a_words_entry_is_unambiguous(dictionary):
     for word in (b"b", b" b", b"1 a b"):
         assert dictionary_and_word(dictionary_prefix(dictionary) + word) == (dictionary, word)
+
+
+def test_a_change_examines_only_the_index_that_it_names():
+    described = set()
+
+    def note(frame, event, argument):
+        if event == "call" and frame.f_code is create_command.__code__:
+            described.add(frame.f_locals["schema"].name)
+
+    with cluster_of(2, replicas=1) as cluster:
+        for number in range(5):
+            call(cluster.nodes[0], f"FT.CREATE other{number} SCHEMA t TEXT")
+        cluster.clock.shift(1)
+        sys.setprofile(note)
+        try:
+            for line in (CREATE, *CHANGES, "FT.DROPINDEX a"):
+                cluster.nodes[0].execute(*line.split())
+                cluster.clock.shift(0.2)
+        finally:
+            sys.setprofile(None)
+        assert described == {b"i"} and [len(indexes(node)) for node in cluster.nodes] == [5] * 4
+
+
+def test_every_definition_that_a_node_cannot_apply_is_logged_once():
+    with cluster_of(2) as cluster:
+        for name in "ij":
+            call(cluster.nodes[0], f"FT.CREATE {name} SCHEMA t TEXT")
+        node = add_node(cluster, rename_command=("FT.CREATE", "hidden"))
+        cluster.clock.shift(5)
+        lines = [line for line in node.log if "Cannot apply" in line]
+        assert [sum(f"index {name}" in line for line in lines) for name in "ij"] == [1, 1]
+
+
+def test_a_failed_save_is_logged_each_time_and_repeated_until_it_succeeds():
+    with cluster_of(2) as cluster:
+        node = cluster.nodes[0]
+        obstacle = Path(f"{file_of(node)}.tmp-{os.getpid()}")
+        for failures, name in enumerate("ij", 1):
+            obstacle.mkdir()
+            assert "cannot save" in error_of(node, f"FT.CREATE {name} SCHEMA t TEXT")
+            cluster.clock.shift(3)
+            assert sum("cannot save" in line for line in node.log) == failures
+            obstacle.rmdir()
+            cluster.clock.shift(2)
+            assert f"index {name}".encode() in read_file(file_of(node).read_bytes())

@@ -6,6 +6,7 @@ Invariant: no request blocks, so one connection between two nodes carries all th
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final, final
 
 from gossamer.base.crc16 import SLOT_COUNT
@@ -44,6 +45,7 @@ KEYS_MOVING: Final = b"TRYAGAIN Keys are moving between shards"
 LOCK_LEASE_MS: Final = 30_000
 EXCHANGE_PERIOD_MS: Final = 1000
 DENIED_PERIOD_MS: Final = 10_000  # longer, because each refused login counts as an error on the other node
+SAVE_RETRY_MS: Final = 1000
 UNCHECKED_MAX: Final = 100_000
 WARNING_PERIOD_MS: Final = 3_600_000
 
@@ -99,7 +101,7 @@ class Shards(ShardBackend):
         self.complete_bitmaps: list[bytes] | None = None  # the last that were found to cover each slot once
         self.definitions: Definitions = Definitions(entries)
         # The entries that may differ from this node's indexes and dictionaries; None if any may.
-        self.unchecked: set[bytes] | None = None
+        self.unchecked: dict[bytes, None] | None = None
         self.lock_number: int = 0  # of the command that is changing the definitions
         self.lock_peer: Client | None = None
         self.lock_until_ms: int = 0
@@ -107,6 +109,7 @@ class Shards(ShardBackend):
         self.answer_max_bytes: int = ANSWER_MAX_BYTES
         self.part_bytes: int = 0  # what the running operation has built so far
         self.next_exchange_ms: int | None = 0  # None during one
+        self.next_save_ms: int = 0  # 0 unless the last save has failed
         self.warned_ms: dict[bytes, int] = {}  # when each recent warning was logged
         self.operations: dict[bytes, Callable[..., Any]] = {
             b"call": self.call,
@@ -318,18 +321,24 @@ class Shards(ShardBackend):
     def mark_unchecked(self, names: list[bytes]) -> None:
         unchecked = self.unchecked
         if unchecked is not None:
-            unchecked.update(names)
+            unchecked.update(dict.fromkeys(names))
             if len(unchecked) > UNCHECKED_MAX:
                 self.unchecked = None
 
     def save(self) -> None:
+        """Raises CommandError; tick() then tries again."""
         self.network.announce(self.definitions.digest)
         try:
             self.network.store_definitions(self.definitions.file_content())
         except OSError as error:
-            message = f"The cluster's definitions are in use, but a node cannot save them: {error.strerror}"
-            self.engine.backends.log.warning(message)
-            raise CommandError(b"ERR " + message.encode()) from None
+            self.next_save_ms = self.now_ms() + SAVE_RETRY_MS
+            text = f"ERR The cluster's definitions are in use, but a node cannot save them: {error.strerror}"
+            self.warn(text.encode())
+            raise CommandError(text.encode()) from None
+        if self.next_save_ms:
+            self.next_save_ms = 0
+            self.warned_ms = {}  # so that the next failure is logged too
+            self.engine.backends.log.notice("Search definitions: saved again")
 
     def has_search_data(self) -> bool:
         """Checked first, so that a cluster without indexes does not import the search module."""
@@ -365,12 +374,19 @@ class Shards(ShardBackend):
 
     def tick(self) -> None:
         """Ten times a second: follow changes of role and membership, and update nodes that have missed a change."""
-        if not self.has_search_data() or self.engine.loop_state.runs_command():
+        if self.engine.loop_state.runs_command():
+            return
+        has_data = self.has_search_data()
+        must_save = 0 < self.next_save_ms <= self.now_ms()
+        if has_data and self.definitions.entries and len(self.network.primaries()) <= 1:
+            self.definitions, self.unchecked = Definitions({}), None  # replication serves a single shard
+            must_save = True
+        if must_save:
+            with suppress(CommandError):  # which save() has logged
+                self.save()
+        if not has_data:
             return
         try:
-            if self.definitions.entries and len(self.network.primaries()) <= 1:
-                self.definitions, self.unchecked = Definitions({}), None  # replication serves a single shard
-                self.save()
             MAINTAIN.get()(self)
         except CommandError as error:
             self.warn(error.message)

@@ -20,6 +20,8 @@ from gossamer.modules.search.shards.entries import (
     WORD,
     Contents,
     alias_target,
+    aliases_of,
+    all_index_names,
     all_word_names,
     definition_of,
     dictionary_and_word,
@@ -111,18 +113,25 @@ def applied_of(shards: Shards) -> Applied:
     return applied
 
 
-def _differences(shards: Shards) -> tuple[Contents, Contents]:
-    """The contents to adopt, and the entries' contents that differ from the local ones.
-
-    Entries of unknown kinds are ignored, and so are the words that have not changed.
-    """
+def _unchecked_names(shards: Shards) -> list[bytes]:
+    """The entries that may differ from the local state. Dropping or replacing an index also affects its aliases."""
     entries = shards.definitions.entries
     unchecked = shards.unchecked
-    names = {*entries, *all_word_names(shards.client)} if unchecked is None else unchecked
+    if unchecked is None:
+        return [*entries, *all_index_names(shards.client), *all_word_names(shards.client)]
+    return [*unchecked, *aliases_of(entries, unchecked)]
+
+
+def _differences(shards: Shards, names: list[bytes]) -> tuple[Contents, Contents]:
+    """Among these entries: the contents to adopt, and those that differ from the local ones.
+
+    Entries of unknown kinds are ignored.
+    """
+    entries = shards.definitions.entries
     local = word_contents(shards.client, [name for name in names if name.startswith(WORD)])
-    local.update(index_contents(shards.client))
+    local.update(index_contents(shards.client, names))
     shared = {name: entries[name][1] for name in local if name in entries}
-    for name in entries:
+    for name in [name for name in names if name in entries]:
         if name.startswith(INDEX):
             shared[name] = entries[name][1]
         elif name.startswith(ALIAS):
@@ -142,25 +151,35 @@ def apply(shards: Shards, skips_scan: bool) -> dict[bytes, bytes]:
     may_write = shards.is_sharded() and network.may_apply_definitions()
     if applied.compared == shards.definitions.digest and not may_write:
         return applied.problems
-    unknown, wanted = _differences(shards)
+    names = _unchecked_names(shards)
+    unknown, wanted = _differences(shards, names)
     applied.problems = {}
     if unknown and may_write and network.refusal(False) is None:  # not a primary that is about to be demoted
         _adopt(shards, unknown)
-        unknown, wanted = _differences(shards)
+        unknown, wanted = _differences(shards, names)
     if wanted and may_write:
         problems = _change(shards, wanted, skips_scan)
-        wanted = _differences(shards)[1]
+        wanted = _differences(shards, _unchecked_names(shards))[1]
         applied.problems = {
             name: problems.get(name, b"ERR It conflicts with another definition") for name in wanted
         }
-        for problem, name in {problem: name for name, problem in applied.problems.items()}.items():
-            shards.warn(b"Cannot apply the cluster's %r: %b" % (name, problem))
+        _log_problems(shards, applied.problems)
     applied.behind = {*unknown, *wanted}
     applied.compared = shards.definitions.digest
-    shards.unchecked = set(applied.behind)
+    shards.unchecked = dict.fromkeys([*unknown, *wanted])
     applied.digests = {}
     applied.contexts = {}
     return applied.problems
+
+
+def _log_problems(shards: Shards, problems: dict[bytes, bytes]) -> None:
+    """A line for each index, alias and dictionary."""
+    lines: dict[bytes, None] = {}
+    for name, problem in problems.items():
+        subject = b"dictionary " + dictionary_and_word(name)[0] if name.startswith(WORD) else name
+        lines[b"Cannot apply the cluster's %r: %b" % (subject, problem)] = None
+    for line in lines:
+        shards.warn(line)
 
 
 def _adopt(shards: Shards, contents: Contents) -> None:
@@ -182,7 +201,8 @@ def _change(shards: Shards, wanted: Contents, skips_scan: bool) -> dict[bytes, b
     session = shards.client
     entries = shards.definitions.entries
     problems = _change_words(shards, wanted)
-    aliases = [name for name in entries if name.startswith(ALIAS)]  # replacing an index drops its aliases
+    aliases = [name for name in wanted if name.startswith(ALIAS)]
+    aliases += aliases_of(entries, wanted)  # replacing an index drops its aliases
     for name in [name for name in wanted if name.startswith(INDEX)] + aliases:
         own_name = name.partition(b" ")[2]
         if name.startswith(INDEX):

@@ -18,7 +18,14 @@ from gossamer.modules.search import dictionaries, management
 from gossamer.modules.search.catalog import catalog_of, drop_command, find_index
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.shards.applying import applied_of, apply
-from gossamer.modules.search.shards.entries import ALIAS, changes, index_contents, word_contents, word_names
+from gossamer.modules.search.shards.entries import (
+    ALIAS,
+    changes,
+    index_contents,
+    names_for,
+    word_contents,
+    word_names,
+)
 from gossamer.modules.search.shards.serving import Context, index_of, open_everywhere, require_built
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.definitions import Entries
@@ -48,10 +55,14 @@ def define(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) 
         _change(shards, client, argv, handler)
 
 
+def _names_in(client: Caller, argv: list[bytes], handler: Handler) -> list[bytes]:
+    """The entries that a command can change."""
+    return word_names(argv[1], argv[2:]) if handler in ON_WORDS else names_for(client, argv[1])
+
+
 def _run_unrecorded(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) -> None:
     applied_of(shards).forget()
-    if handler in ON_WORDS:
-        shards.mark_unchecked(word_names(argv[1], argv[2:]))
+    shards.mark_unchecked(_names_in(client, argv, handler))
     handler(client, argv)
 
 
@@ -64,15 +75,13 @@ def _change(shards: Shards, client: Caller, argv: list[bytes], handler: Handler)
         _run_unrecorded(shards, client, argv, handler)
         return {}
     apply(shards, False)
-    before = {} if handler in ON_WORDS else index_contents(client)
+    names = _names_in(client, argv, handler)
+    shards.mark_unchecked(names)
+    before = {} if handler in ON_WORDS else index_contents(client, names)
     handler(client, argv)
     if handler is management.alias_update:
         before.pop(ALIAS + argv[1], None)
-    after = (
-        word_contents(client, word_names(argv[1], argv[2:]))
-        if handler in ON_WORDS
-        else index_contents(client)
-    )
+    after = (word_contents if handler in ON_WORDS else index_contents)(client, names)
     entries = changes(shards.definitions, before, after, int(shards.engine.state.now_ms))
     shards.store(entries)
     return entries
@@ -178,6 +187,8 @@ def idle_time(shards: Shards, share: Share, context: Context) -> int:
 def maintain(shards: Shards) -> None:
     """Ten times a second: apply the definitions, and drop the TEMPORARY indexes that are idle on every shard."""
     catalog = catalog_of(shards.client)
+    if shards.is_sharded() and not catalog.is_shared:
+        applied_of(shards).reloaded(0)  # TEMPORARY indexes may have expired without a command
     catalog.is_shared = shards.is_sharded()
     if not catalog.is_shared:
         return

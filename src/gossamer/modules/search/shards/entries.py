@@ -36,10 +36,40 @@ def options_of(start: list[bytes]) -> list[bytes]:
     return [word for word in start if word != b"MAXTEXTFIELDS"]
 
 
-def index_contents(session: Session) -> Contents:
+def names_for(session: Session, name: bytes) -> list[bytes]:
+    """The entries that a command can change, if it names this index or alias."""
+    names = [INDEX + name, ALIAS + name]
+    index = catalog_of(session).find(name)
+    if index is not None:
+        names.append(INDEX + index.schema.name)
+        names += [ALIAS + alias for alias in index.schema.aliases]
+    return names
+
+
+def all_index_names(session: Session) -> list[bytes]:
     catalog = catalog_of(session)
-    contents = {INDEX + name: encode(definition_of(index.schema)) for name, index in catalog.indexes.items()}
-    return contents | {ALIAS + alias: encode(name) for alias, name in catalog.aliases.items()}
+    return [INDEX + name for name in catalog.indexes] + [ALIAS + alias for alias in catalog.aliases]
+
+
+def index_contents(session: Session, names: Iterable[bytes]) -> Contents:
+    """The content of each of these indexes and aliases that this node has."""
+    catalog = catalog_of(session)
+    contents: Contents = {}
+    for name in names:
+        own_name = name.partition(b" ")[2]
+        if name.startswith(INDEX) and own_name in catalog.indexes:
+            contents[name] = encode(definition_of(catalog.indexes[own_name].schema))
+        elif name.startswith(ALIAS) and own_name in catalog.aliases:
+            contents[name] = encode(catalog.aliases[own_name])
+    return contents
+
+
+def aliases_of(entries: Entries, names: Iterable[bytes]) -> list[bytes]:
+    """The entries of the aliases that point to the indexes among these entries."""
+    targets = {encode(name[len(INDEX) :]) for name in names if name.startswith(INDEX)}
+    if not targets:
+        return []
+    return [name for name, entry in entries.items() if entry[1] in targets]
 
 
 def dictionary_prefix(dictionary: bytes) -> bytes:
@@ -91,10 +121,8 @@ def is_same(name: bytes, local: bytes, wanted: bytes) -> bool:
 def changes(definitions: Definitions, before: Contents, after: Contents, now_ms: int) -> Entries:
     """The entries that record a command's effect on this node."""
     changed = {name: after.get(name, b"") for name in before | after if before.get(name) != after.get(name)}
-    for name in [name for name in changed if name.startswith(INDEX) and name not in before]:
-        # Aliases of an earlier index of this name must not return.
-        target = encode(name[len(INDEX) :])
-        changed |= {each: b"" for each, entry in definitions.entries.items() if entry[1] == target}
+    for alias in aliases_of(definitions.entries, [name for name in changed if name not in before]):
+        changed[alias] = b""  # aliases of an earlier index of this name must not return
     entries = definitions.successors(changed, now_ms)
     for name, content in changed.items():
         if name.startswith(INDEX) and content and name in before:
