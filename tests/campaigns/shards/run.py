@@ -7,6 +7,7 @@ from collections import Counter
 
 from campaigns.shards.processes import run_processes
 from campaigns.shards.simulated import run_seed
+from campaigns.shards.writing import run_writes
 
 
 def main():
@@ -25,6 +26,7 @@ def main():
     for seed in range(options.seed, options.seed + options.runs):
         try:
             counts += run_seed(seed, options.rounds)
+            counts += run_writes(seed, 1 + options.rounds // 4)
         except Exception:
             failed.append(seed)
             traceback.print_exc(limit=-2)

@@ -4,8 +4,10 @@ import pytest
 
 from campaigns.shards.comparing import Difference
 from campaigns.shards.simulated import run_seed
+from campaigns.shards.writing import run_writes
 from gossamer.base.build import mode
-from gossamer.modules.search.shards import searching
+from gossamer.modules.search.shards import aggregating, searching
+from gossamer.modules.shards.interfaces import OlderRelease
 from gossamer.modules.shards.query import Query
 
 pytestmark = pytest.mark.slow
@@ -46,3 +48,18 @@ def test_a_wrong_result_is_detected_and_names_its_seed(monkeypatch, mutation):
     with pytest.raises(Difference, match="one server") as caught:
         run_seed(1, ["move_keys"] * 6, DOCUMENTS)
     assert caught.value.__notes__[0].startswith("seed 1,")
+
+
+def test_rows_beside_writes_are_those_of_a_standalone_server():
+    counts = run_writes(0, ["move_keys", "move_atomically"], 240)
+    assert counts["right results beside writes"] == 16
+    assert counts["writes beside queries"] > 100 and counts["searches of graphs"] > 0
+
+
+def test_rows_that_are_read_in_several_rounds_are_detected(monkeypatch):
+    def refused(*arguments):
+        raise OlderRelease(b"")
+
+    monkeypatch.setattr(aggregating, "choose", refused)
+    with pytest.raises(Difference, match=r"one server|short"):
+        run_writes(0, ["finish_moves"] * 5, 240)

@@ -1,0 +1,111 @@
+"""What limits a query across shards, and what must not."""
+
+import tracemalloc
+
+import pytest
+
+from gossamer.modules.shards.encoding import decode, encode
+from support.shard_links import Links
+from support.shards import call, cluster_of, error_of
+from support.wire import encode as request
+from support.wire import take_replies
+
+DOCUMENTS = 120
+SIZE = 100_000
+GROUPED = "FT.AGGREGATE i * LOAD 1 @body GROUPBY 0 REDUCE COUNT_DISTINCT 1 @body AS c"
+
+
+@pytest.fixture
+def links():
+    cluster = cluster_of(2)
+    links = Links(cluster)
+    with cluster:
+        call(cluster.nodes[0], "FT.CREATE i SCHEMA n NUMERIC")
+        for n in range(DOCUMENTS):
+            cluster.get_node_from_key(f"d:{n}").execute("HSET", f"d:{n}", "n", n, "body", str(n).ljust(SIZE))
+        yield links
+
+
+def shards_of(node):
+    return node.running().server.cluster.shards
+
+
+def configure(links, *setting):
+    for node in links.cluster.nodes:
+        node.execute("CONFIG", "SET", *setting)
+        node.execute("CLIENT", "KILL", "TYPE", "normal")
+    return links.cluster.nodes
+
+
+@pytest.mark.parametrize(
+    "setting", [("client-output-buffer-limit", "normal 256kb 0 0"), ("maxmemory-clients", "1mb")]
+)
+def test_output_limits_apply_to_clients_and_not_between_shards(links, setting):
+    first, _ = configure(links, *setting)
+    assert call(first, GROUPED) == [1, [b"c", b"%d" % DOCUMENTS]]
+    with first.connect() as sock:  # one request of a shard does not exempt a client's later commands
+        sock.sendall(request(["REPLCONF", "SHARD", first.node_id, encode((b"release", (0,)))]))
+        sock.sendall(request(["HMGET", first.execute("RANDOMKEY"), *["body"] * 20]))
+        assert sock.ended
+
+
+@pytest.mark.parametrize("name", ["client-query-buffer-limit", "proto-max-bulk-len"])
+def test_input_limits_do_not_apply_between_shards(links, name):
+    first, _ = configure(links, name, "1mb")
+    assert call(first, "FT.MGET i", *["k" * 10_000] * 300) == [None] * 300
+
+
+@pytest.mark.parametrize("line", ["FT.SEARCH i * LIMIT 0 60", "FT.AGGREGATE i * LOAD * LIMIT 0 60"])
+def test_a_large_first_page_fetches_only_its_own_rows(links, line):
+    reply = links.call(links.cluster.nodes[0], line.split())
+    assert [int(row[1]) for row in reply if isinstance(row, list)] == list(range(60))
+    assert sum(len(answer) for _, _, answer in links.rounds()) < 35 * SIZE
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "FT.AGGREGATE i * LOAD *",
+        "FT.AGGREGATE i * LOAD 1 @body APPLY strlen(@body) AS size",
+        GROUPED,
+        "FT.SEARCH i * SCORER BM25STD.NORM LIMIT 0 200",
+        "FT.MGET i " + " ".join(f"d:{n}" for n in range(DOCUMENTS)),
+    ],
+    ids=range(5),
+)
+def test_a_part_stops_growing_at_the_limit_and_is_not_asked_for_again(links, line):
+    nodes = links.cluster.nodes
+    for node in nodes:
+        shards_of(node).answer_max_bytes = 3 * SIZE
+    assert b"exceeds 256 MiB" in links.call(nodes[0], line.split())
+    assert sum(b"exceeds" in answer for _, _, answer in links.rounds()) == 1
+    assert [shards_of(node).part_bytes // SIZE for node in nodes] in ([3, 3], [4, 4])
+    tracemalloc.start()
+    try:
+        error_of(nodes[0], line)
+        assert tracemalloc.get_traced_memory()[1] < 25 * SIZE
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.parametrize(
+    ("reply", "attempts", "message"),
+    [(b"-ERR internal error in 'replconf'\r\n", 1, b"ERR Node"), (b":1\r\n", 3, b"CLUSTERDOWN Node")],
+)
+def test_a_failure_that_the_query_causes_is_not_repeated_for_seconds(links, reply, attempts, message):
+    links.replace = lambda node, data: reply if decode(data)[0] == b"read" else None
+    assert links.call(links.cluster.nodes[0], "FT.SEARCH i * LIMIT 0 0".split()).startswith(message)
+    assert len(links.rounds()) == attempts
+
+
+def test_one_querys_error_does_not_fail_those_behind_it(links):
+    first, second = links.cluster.nodes
+    links.replace = lambda node, data: b"-ERR internal error\r\n" if b"doomed" in data else None
+    second.pause()
+    with first.connect() as doomed, first.connect() as other:
+        doomed.sendall(request("FT.SEARCH i doomed LIMIT 0 0".split()))
+        other.sendall(request("FT.SEARCH i * LIMIT 0 0".split()))
+        second.resume()
+        links.cluster.clock.shift(3)
+        replies = [take_replies(bytearray(sock.recv(1000)))[0] for sock in (doomed, other)]
+    assert replies[0].is_error and replies[1].plain() == [DOCUMENTS] and len(links.rounds()) == 2
