@@ -52,10 +52,17 @@ def share_definitions(inside: Server) -> None:
     """Make a cluster node's search indexes and dictionaries those of its cluster, which would else undo a rollback."""
     shards = inside.cluster.shards if inside.cluster is not None else None
     if shards is not None and shards.definitions.entries:
-        from gossamer.modules.search.shards.entries import all_word_names, index_contents, word_contents
+        from gossamer.modules.search.shards.entries import (
+            all_index_names,
+            all_word_names,
+            index_contents,
+            word_contents,
+        )
 
         client, definitions = shards.client, shards.definitions
-        local = index_contents(client) | word_contents(client, all_word_names(client))
+        local = index_contents(client, all_index_names(client)) | word_contents(
+            client, all_word_names(client)
+        )
         contents = dict.fromkeys(definitions.entries, b"") | local
         shards.store(definitions.successors(contents, int(inside.engine.state.now_ms)))
 
