@@ -1,8 +1,8 @@
 """One seeded run in the test kit: queries beside writers, on HNSW graphs, while slots move and primaries switch.
 
 Each write makes a numbered version of a document. The oracle is a standalone server that holds all recent versions side
-by side, and answers the same query without its limit. A row must equal the oracle's row for a version that existed during
-the query. Pages must be full and in order, and must not skip a document that stayed unchanged.
+by side, and answers the same query without its limit. A row must equal the oracle's row for a version that existed
+during the query. Pages must be full and in order, and must not skip a document that stayed unchanged.
 """
 
 import itertools

@@ -1,10 +1,14 @@
 """What limits a query across shards, and what must not."""
 
+import re
+import socket
 import tracemalloc
 
 import pytest
 
 from gossamer.modules.shards.encoding import decode, encode
+from support.clusters import ClusterOfProcesses
+from support.servers import wait_until
 from support.shard_links import Links
 from support.shards import call, cluster_of, error_of
 from support.wire import encode as request
@@ -109,3 +113,16 @@ def test_one_querys_error_does_not_fail_those_behind_it(links):
         links.cluster.clock.shift(3)
         replies = [take_replies(bytearray(sock.recv(1000)))[0] for sock in (doomed, other)]
     assert replies[0].is_error and replies[1].plain() == [DOCUMENTS] and len(links.rounds()) == 2
+
+
+def test_a_shard_builds_no_more_parts_for_a_coordinator_that_does_not_read():
+    """A real process, because the test kit's sockets never fill."""
+    asked = encode((b"read", (0, None, b"series", ([b"TS.QUERYINDEX", b"a=b"],))))
+    with ClusterOfProcesses(["gossamer"], 1) as cluster:
+        node = cluster.nodes[0]
+        assert not node.call("TS.CREATE", "s", "LABELS", "a", "b", "long", "x" * (4 << 20)).is_error
+        with socket.create_connection(("127.0.0.1", node.port)) as sock:
+            sock.sendall(request(["REPLCONF", "SHARD", cluster.node_id(0), asked]) * 100)
+            wait_until(lambda: b"replconf:calls=100," in node.call("INFO", "commandstats").raw, "the answers")
+            unsent = max(map(int, re.findall(rb"omem=(\d+)", node.call("CLIENT", "LIST").raw)))
+    assert 200 << 20 < unsent < 270 << 20

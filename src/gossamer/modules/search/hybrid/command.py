@@ -90,7 +90,7 @@ def add_scores(table: Table, request: HybridRequest, fused: Fused) -> None:
     table.columns[b"__score"] = table.columns[b"__combined_score"] = [
         fused.combined[key] for key in fused.keys
     ]
-    if request.needs_distances(index.schema):
+    if request.needs_distances(table.index.schema):
         table.columns[VECTOR_DISTANCE] = [fused.distances.get(key, MISSING) for key in fused.keys]
     if not request.plan.loads:
         table.put(b"__key", list(fused.keys))
