@@ -267,8 +267,7 @@ def test_two_services_do_not_share_a_node_port():
 
 
 def test_the_aliases_of_a_subchart_are_separate(tmp_path):
-    rendered = {"templateOnly": True, "auth": {"existingSecret": "mine"}}
-    values = {"cache": rendered | {"networkPolicy": {"enabled": True}}, "job_Queue": rendered}
+    values = {"cache": {"networkPolicy": {"enabled": True}}}
     objects = objects_of(helm(values, chart=parent_chart(tmp_path, "cache", "job_Queue")))
     assert {"StatefulSet/orders-cache", "StatefulSet/orders-job-queue"} <= set(objects)
     (selector,) = objects["NetworkPolicy/orders-cache"]["spec"]["podSelector"]["matchExpressions"]

@@ -12,12 +12,17 @@ absence of a value that chart 0.3.0 did not have.
 {{- if lookup "apps/v1" "StatefulSet" .Release.Namespace "" }}true{{ end -}}
 {{- end -}}
 
+{{/* Whether this is a subchart with values that chart 0.3.0 accepted. It had no templateOnly, nameOverride or groups. */}}
+{{- define "gossamer.hasFirstValues" -}}
+{{- if and (include "gossamer.isSubchart" .) (not (or .Values.templateOnly .Values.nameOverride (eq .Values.topology "group"))) }}true{{ end -}}
+{{- end -}}
+
 {{/*
 Whether this subchart may have been installed by chart 0.3.0, with no cluster to ask. It then keeps that version's names
-and claim templates. 0.3.0 had no templateOnly, nameOverride or groups.
+and claim templates. 0.3.0 could not install two subcharts without fullnameOverride, because their names were the same.
 */}}
 {{- define "gossamer.keepsFirstLayout" -}}
-{{- if and (include "gossamer.isSubchart" .) (not (or .Values.templateOnly .Values.nameOverride (eq .Values.topology "group"))) -}}
+{{- if and (include "gossamer.hasFirstValues" .) (lt (get .Release "gossamer.unnamed" | default 0 | int) 2) -}}
 {{- if not (include "gossamer.seesCluster" .) }}true{{ end -}}
 {{- end -}}
 {{- end -}}
