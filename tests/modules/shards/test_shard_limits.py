@@ -123,6 +123,8 @@ def test_a_shard_builds_no_more_parts_for_a_coordinator_that_does_not_read():
         assert not node.call("TS.CREATE", "s", "LABELS", "a", "b", "long", "x" * (4 << 20)).is_error
         with socket.create_connection(("127.0.0.1", node.port)) as sock:
             sock.sendall(request(["REPLCONF", "SHARD", cluster.node_id(0), asked]) * 100)
-            wait_until(lambda: b"replconf:calls=100," in node.call("INFO", "commandstats").raw, "the answers")
+            wait_until(
+                lambda: b"replconf:calls=100," in node.call("INFO", "commandstats").raw, what="the answers"
+            )
             unsent = max(map(int, re.findall(rb"omem=(\d+)", node.call("CLIENT", "LIST").raw)))
     assert 200 << 20 < unsent < 270 << 20
