@@ -1,16 +1,13 @@
 """The temporary server in which `gossamer browse` holds a file or a backup.
 
-    python -m gossamer.cli.frozen_server PARENT_PID UNIX_MS [--directive value ...]
+    python -m gossamer.cli.frozen_server UNIX_MS [--directive value ...]
 
-Its wall clock is frozen at the time of the snapshot, so no key or field expires and every TTL stays as it was. If its
-parent is killed, it removes its directory, which may hold decrypted data, and exits.
+Its wall clock is frozen at the time of the snapshot, so no key or field expires and every TTL stays as it was.
 """
 
 from __future__ import annotations
 
 import gc
-import os
-import shutil
 import signal
 import sys
 import time
@@ -19,11 +16,7 @@ from gossamer.base.clock import Clock
 from gossamer.base.compat import REDIS_72
 from gossamer.server.log import Log
 from gossamer.server.main import read_configuration, set_up_process
-from gossamer.server.process.process import silence
 from gossamer.server.server import Server
-from gossamer.system.processes import Parent
-
-PARENT_CHECK_MS = 500
 
 
 class FrozenWallClock(Clock):
@@ -39,27 +32,14 @@ class FrozenWallClock(Clock):
         return now_us
 
 
-def exit_without_parent(parent: Parent, server: Server, directory: str) -> int:
-    if not parent.is_alive():
-        # Windows removes a directory only when nothing in it is open.
-        server.listening.close()
-        silence((1, 2))
-        os.chdir(os.path.dirname(directory))
-        shutil.rmtree(directory, ignore_errors=True)
-        os._exit(0)
-    return PARENT_CHECK_MS
-
-
-def main(parent_id: int, unix_ms: int, directives: list[str]) -> int:
+def main(unix_ms: int, directives: list[str]) -> int:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the parent
-    directory = directives[directives.index("--dir") + 1]
-    parent, log = Parent(parent_id), Log()
+    log = Log()
     config = read_configuration(directives, REDIS_72, log)
     if config is None:
         return 1
     set_up_process(config, log)
     server = Server(config, log, FrozenWallClock(unix_ms))
-    server.loop.add_timer(PARENT_CHECK_MS, lambda: exit_without_parent(parent, server, directory))
     server.listen()
     gc.disable()
     try:
@@ -72,4 +52,4 @@ def main(parent_id: int, unix_ms: int, directives: list[str]) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3:]))
+    sys.exit(main(int(sys.argv[1]), sys.argv[2:]))

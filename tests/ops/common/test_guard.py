@@ -61,8 +61,8 @@ CHANGES = re.compile(
     r"|\b(fork|start_connected|link_program|make_private_directory|files\.replace)\("
 )
 EXEMPT = {
-    "cli/frozen_server.py": "a temporary server that removes its own directory",
     "ops/backup/aof_source.py": "a temporary copy",
+    "ops/backup/scratch_watchdog.py": "removes the directory of a temporary server",
     "ops/backup/scratch.py": "a temporary server",
     "ops/common/console.py": "/dev/null",
     "ops/common/targets.py": "the password command",

@@ -1,7 +1,8 @@
 """A temporary server, to replay a stream of writes or to verify a backup.
 
-Owns the server's process and directory, and removes both. The server listens only on a unix socket. It is
-Gossamer unless the user names another program. Must not know what is compared or restored.
+Owns the server's process and directory, and removes both; if this process is killed, scratch_watchdog.py does. The
+server listens only on a unix socket. It is Gossamer unless the user names another program.
+Must not know what is compared or restored.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from gossamer.base.compat import compat_for
+from gossamer.ops.backup import scratch_watchdog
 from gossamer.ops.common.client import Connection, Unreachable
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.system_nodes import ConnectedServer
@@ -56,11 +58,7 @@ class ScratchServer(ConnectedServer, AbstractContextManager["ScratchServer"]):
         self.remove_files = partial(shutil.rmtree, self.folder, ignore_errors=True)
         product, _, version = server.partition(" ")
         compat = compat_for(product, version if version[:1].isdigit() else "7.2").name
-        module = (
-            ["gossamer.cli.frozen_server", str(os.getpid()), str(frozen_ms)]
-            if frozen_ms
-            else ["gossamer", "serve"]
-        )
+        module = ["gossamer.cli.frozen_server", str(frozen_ms)] if frozen_ms else ["gossamer", "serve"]
         python, environment = python_launch(
             {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, import_path()))}
         )
@@ -70,7 +68,20 @@ class ScratchServer(ConnectedServer, AbstractContextManager["ScratchServer"]):
         command += ["--databases", str(DATABASES), "--loglevel", "warning", "--rdbcompression", "no"]
         command += ["--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0"]
         command += ["--proto-max-bulk-len", "64gb", "--client-query-buffer-limit", "64gb"]
-        with cleanup_on_error(self.remove_files), open(self.log, "wb", opener=open_file) as log:
+        with cleanup_on_error(self.remove_files):
+            self.watchdog = subprocess.Popen(
+                [python, "-I", "-S", scratch_watchdog.__file__, str(self.folder)],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+                bufsize=0,
+                env=environment,
+                start_new_session=True,  # it must survive a signal to the whole process group
+            )
+        with (
+            cleanup_on_error(self.remove_files),
+            cleanup_on_error(self.stop_watchdog),
+            open(self.log, "wb", opener=open_file) as log,
+        ):
             self.process = subprocess.Popen(
                 [*command, *arguments], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment
             )
@@ -81,7 +92,13 @@ class ScratchServer(ConnectedServer, AbstractContextManager["ScratchServer"]):
         for number in self.signals:
             signal.signal(number, self.end_by_signal)
         with cleanup_on_error(self.close):
+            assert self.watchdog.stdin is not None
+            self.watchdog.stdin.write(b"%d" % self.process.pid)
             self.connection = self.first_connection()
+
+    def stop_watchdog(self) -> None:
+        with self.watchdog:
+            self.watchdog.kill()
 
     def first_connection(self) -> Connection:
         for _ in attempts(START_S, POLL_S):
@@ -114,6 +131,7 @@ class ScratchServer(ConnectedServer, AbstractContextManager["ScratchServer"]):
         self.process.kill()
         self.process.wait()
         self.remove_files()
+        self.stop_watchdog()
         while self.signals:
             signal.signal(self.signals.pop(), signal.SIG_DFL)
 
