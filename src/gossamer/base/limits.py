@@ -9,6 +9,8 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import REDIS_72, Compat
 
+RETAINED_MAX_BYTES: Final = 64 << 20  # of the replication stream, which a group keeps for an absent member
+
 # maxmemory-policy bits: which keys are eligible, and how they are chosen.
 POLICY_VOLATILE: Final = 1 << 0  # only keys with an expire time
 POLICY_LRU: Final = 1 << 1

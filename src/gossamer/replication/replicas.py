@@ -15,6 +15,7 @@ from typing import Final, final
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.event_log import EventLog
+from gossamer.base.limits import RETAINED_MAX_BYTES
 from gossamer.commands.table import Command
 from gossamer.config.config import bounded
 from gossamer.engine.client import CLIENT_REPLY_SUPPRESSED, Client
@@ -42,7 +43,6 @@ from gossamer.replication.stream import ReplicationStream
 
 WITHHELD_MAX_S: Final = 2
 NOT_RETAINED: Final = i64(0x7FFFFFFFFFFFFFFF)
-RETAINED_MAX_BYTES: Final = 64 << 20
 RECONNECT_US: Final = 10_000_000  # how long a disconnected replica is expected to return
 
 

@@ -68,6 +68,20 @@ def test_a_backlog_is_measured_in_seconds() -> None:
     assert found.text == "The backlog lasts 8 s" and "repl-backlog-size 2400mb" in found.remedy
 
 
+def test_a_group_keeps_more_than_its_backlog_but_only_for_members() -> None:
+    primary = node("a:1", PRIMARY, repl_backlog_size=MB, group_state="leading")
+    member = node("b:1", REPLICA, group_state="following")
+    assert "short-backlog" not in findings(primary, member, written_bytes=MB)
+    assert findings(primary, member, written_bytes=8 * MB)["short-backlog"].text == "The backlog lasts 8 s"
+    assert "short-backlog" in findings(primary, member, node("c:1", REPLICA), written_bytes=MB)
+
+
+@pytest.mark.parametrize(("sent_mb", "is_short"), [(1, False), (9000, True)])
+def test_an_offset_from_before_a_restart_is_no_rate_of_writes(sent_mb: int, is_short: bool) -> None:
+    primary = node("a:1", PRIMARY, master_repl_offset=9000 * MB, total_net_repl_output_bytes=sent_mb * MB)
+    assert ("short-backlog" in findings(primary, node("b:1", REPLICA))) == is_short
+
+
 def test_copies_on_one_host_give_no_redundancy() -> None:
     assert "same-host" in findings(node("a:1", PRIMARY), node("a:2", REPLICA))
     assert "same-host" not in findings(node("a:1", PRIMARY), node("a:2", REPLICA), node("b:1", REPLICA))

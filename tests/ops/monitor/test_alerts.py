@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import pytest
+
 from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, WARNING, Alert
 from gossamer.ops.monitor.readings import Readings
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample, SystemSample
@@ -106,6 +108,15 @@ def test_an_outage_that_the_backlog_does_not_cover_is_reported_with_the_needed_s
         "backlog"
     ]
     assert "5.0 MB" in alert.why and "1.0 MB" in alert.why
+
+
+@pytest.mark.parametrize(("missed_mb", "is_reported"), [(20, False), (70, True)])
+def test_a_member_of_a_group_may_miss_more_than_the_backlog(missed_mb: int, is_reported: bool) -> None:
+    scenario = Scenario()
+    scenario.add_sample(primary(master_repl_offset=100), replica(slave_repl_offset=100))
+    later = primary(master_repl_offset=missed_mb * MB, group_state="leading")
+    scenario.add_sample(later, down(replica()))
+    assert ("backlog" in scenario.add_sample(later, replica(group_state="following"))) == is_reported
 
 
 def test_a_short_outage_is_forgotten() -> None:

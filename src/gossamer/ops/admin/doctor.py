@@ -323,9 +323,12 @@ def exposure(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
 def backlog(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
     """Check how long a replica may be absent before it needs a full synchronisation."""
     uptime_s = max(1.0, node.number("uptime_in_seconds"))
-    average = node.status.offset / uptime_s
+    # The offset outlives restarts and failovers, so it can be far more than this process has seen.
+    seen = node.number("total_net_repl_input_bytes") + node.number("total_net_repl_output_bytes")
+    average = min(node.status.offset, seen or node.status.offset) / uptime_s
     rate = max(average, evidence.written_bytes.get(node.address, 0.0))
-    kept = node.status.backlog_bytes
+    shard = [n for n in evidence.reading.sample.nodes if (n.system, n.shard) == (node.system, node.shard)]
+    kept = node.status.kept_bytes_for(*(each.status for each in shard if each.role == REPLICA))
     if not node.status.connected_replicas or not kept or rate * BACKLOG_MIN_S <= kept:
         return
     yield Finding(

@@ -7,6 +7,7 @@ from typing import Final, Protocol, TypeVar
 
 from gossamer.base.copies import Copy, has_collapsed, objection
 from gossamer.base.info import copy_in, info_fields, is_numbered, number_in, subfields
+from gossamer.base.limits import RETAINED_MAX_BYTES
 from gossamer.ops.common.client import Refused, Reply, Word, address_in, text_of
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.targets import Address
@@ -87,6 +88,11 @@ class ReplicationStatus:
         # The writes that Redis or Valkey went on without; a full sync does not reset the count.
         is_gossamer = "gossamer_version" in fields
         self.rejected_writes = 0 if is_gossamer else number_in(fields, "unexpected_error_replies")
+
+    def kept_bytes_for(self, *replicas: ReplicationStatus) -> int:
+        """How much of this server's stream each of the replicas may miss without needing a full sync."""
+        are_members = all(each.quorum.is_self_electing for each in (self, *replicas) if each.has_answered)
+        return max(self.backlog_bytes, RETAINED_MAX_BYTES if are_members else 0)
 
 
 def stream_status(fields: dict[str, str], address: Address) -> ReplicationStatus:

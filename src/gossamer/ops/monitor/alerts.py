@@ -152,7 +152,7 @@ class AlertEvaluator:
             return
         unlinked_s = sample.at - self.unlinked_since[node.address]
         missed = primary.status.offset - self.offsets[node.address]
-        kept = primary.number("repl_backlog_size")
+        kept = primary.status.kept_bytes_for(node.status)
         if is_linked:
             del self.unlinked_since[node.address]
         if missed <= kept:
