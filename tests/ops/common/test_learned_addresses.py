@@ -11,6 +11,7 @@ import pytest
 
 from gossamer.ops.data.dataset import Scope
 from gossamer.replication.forwarding import Forwarder
+from support.clusters import ClusterOfProcesses
 from support.manager import run_tool
 from support.password_trap import (
     APPLICATION,
@@ -160,3 +161,25 @@ def test_a_live_copy_does_not_forward_hello_messages():
     assert not forwarder.pop_batches()
     forwarder.add_message([b"PUBLISH", b"news", b"text"])
     assert forwarder.pop_batches()
+
+
+def test_migrate_carries_no_password_to_an_address_outside_allowed_peers():
+    """The target is named as localhost, but the source knows it by the address from the cluster bus."""
+    with ClusterOfProcesses(["gossamer"], 2, 0, OPTIONS) as cluster:
+        source, target = cluster.nodes
+        source.call("SET", "", "in slot 0")
+        words = [
+            "cluster",
+            "reshard",
+            f"redis://admin:secret@localhost:{target.port}",
+            "--yes",
+            "--slots",
+            "1",
+        ]
+        words += ["--from", cluster.node_id(0), "--to", cluster.node_id(1), "--no-atomic", "--allowed-peers"]
+        status, output, errors = run_tool([*words, f"127.0.0.1:{source.port}"])
+        assert status and "not in allowed-peers" in output + errors
+        assert (
+            "cmdstat_migrate" not in source.info("commandstats") and source.value("GET", "") == b"in slot 0"
+        )
+        assert run_tool([*words, "127.0.0.1"])[0] == 0 and target.value("GET", "") == b"in slot 0"

@@ -13,10 +13,11 @@ from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import Final
 
+from gossamer.base.peers import NOT_ALLOWED
 from gossamer.datatypes.back_lengths import UNKNOWN, form_of_server
 from gossamer.ops.cluster.plan import MigrationOptions, journal_directory, slot_groups
 from gossamer.ops.cluster.view import Member
-from gossamer.ops.common.client import Connection, Refused, Word, text_of
+from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, text_of
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.passwords import current, renewed
 from gossamer.ops.common.refusals import is_login_error
@@ -118,6 +119,8 @@ class KeyMover:
         source.connection.set_timeout(self.timeout_ms / 1000 * 2 + 5)
         # The source may know the target by another address than we do.
         address = next((n.address for n in source.known if n.node_id == target.node_id), target.address)
+        if access.password and address != target.address and not access.allows(address):
+            raise Unreachable(address, NOT_ALLOWED)  # the source would send our password there
         words: list[Word] = ["MIGRATE", address.host, address.port, "", source.database, self.timeout_ms]
         if replaces:
             words.append("REPLACE")
