@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass, field, fields, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
-from gossamer.ops.common.discovery import SLOTS, covered_slots
+from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.targets import shown_name
 from gossamer.ops.stores.encryption import SealedReader, mac_of
 from gossamer.ops.stores.stores import Absent, Store, StoreError, open_location
@@ -84,7 +84,7 @@ class Manifest:
         return sum(shard.stored_bytes for shard in self.shards)
 
     def slot_count(self) -> int:
-        return len(covered_slots(each for shard in self.shards for each in shard.slots))
+        return slot_mask(each for shard in self.shards for each in shard.slots).bit_count()
 
     def needs_replay(self) -> bool:
         """Whether slots moved between the snapshots, so that only the archived stream has those slots' keys."""
@@ -104,6 +104,16 @@ class Manifest:
         if key is not None:
             body["mac"] = mac_of(key, canonical(body))
         return json.dumps(body, indent=1).encode() + b"\n"
+
+
+def slot_mask(ranges: Iterable[Sequence[int]]) -> int:
+    """A number with a bit for each slot of the ranges. Raises ValueError."""
+    mask = 0
+    for first, last in ranges:
+        if not 0 <= first <= last < SLOTS:
+            raise ValueError(f"invalid slot range {first}-{last}")
+        mask |= (2 << last) - (1 << first)
+    return mask
 
 
 def canonical(body: dict[str, Any]) -> bytes:
@@ -177,6 +187,7 @@ class Catalog:
 
 def read_catalog(store: Store) -> Catalog:
     catalog = Catalog()
+    newest: dict[str, Manifest] = {}  # by system
     for name in filter(is_name, store.folders()):
         try:
             manifest = read_manifest(store, name)
@@ -188,7 +199,8 @@ def read_catalog(store: Store) -> Catalog:
             catalog.unreadable[name] = error
         else:
             if not manifest.system:
-                derive_system(manifest, catalog.backups)
+                derive_system(manifest, list(newest.values()))
+            newest[manifest.system] = manifest
             catalog.backups.append(manifest)
     catalog.backups.sort(key=Manifest.position_ms)
     return catalog

@@ -7,6 +7,7 @@ Redis before 7.0 replicates relative TTLs; they are counted from the arrival of 
 
 from __future__ import annotations
 
+import itertools
 import socket
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing, suppress
@@ -19,6 +20,7 @@ from gossamer.ops.backup.migration_events import MigrationEvent, migration_event
 from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.scratch import ANSWER_S, POLL_S, START_S, ScratchServer
 from gossamer.ops.backup.unknown_commands import remedy_for, unknown_among
+from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.data.dataset import TIME_MAX_MS, Part
@@ -32,6 +34,7 @@ from gossamer.resp.write_stream import StreamEncoder, relative_ttl_index
 
 READ_BYTES: Final = 1 << 18
 FOREVER_S: Final = 1_000_000
+PROMPT_CHECKS: Final = 8
 HISTORY: Final = b"b" * 40
 INTERPRETED: Final = frozenset(  # see `apply_write`
     b"TRIMSLOTS SFLUSH CLUSTER RESTORE RESTORE-ASKING EXPIRE PEXPIRE SETEX PSETEX".split()
@@ -75,9 +78,10 @@ class ReplayedSnapshot:
                 listener.settimeout(START_S)
                 try:
                     self.peer = resources.enter_context(listener.accept()[0])
+                    self.peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                     self.send_snapshot(snapshot)
                     self.send_stream(stream)
-                except (ConnectionError, TimeoutError):
+                except (ConnectionError, TimeoutError, Unreachable):
                     raise self.server.failure(f"cannot replay {snapshot.name} ({self.advice()})") from None
             part.key_estimate = key_count(self.server.info("keyspace"))
             part.importing = self.importing()
@@ -216,11 +220,14 @@ class ReplayedSnapshot:
         self.offset += len(data)
 
     def wait(self) -> None:
-        """Wait until the server has applied everything. It closes the connection if it cannot."""
+        """Wait until the server has applied everything. It closes the connection if it cannot.
+
+        The server reads more of the stream whenever it answers, so the first checks need no pause.
+        """
         self.flush()
-        self.peer.settimeout(POLL_S)
-        while True:
-            with suppress(TimeoutError):
+        for checks in itertools.count():
+            self.peer.settimeout(0 if checks < PROMPT_CHECKS else POLL_S)
+            with suppress(TimeoutError, BlockingIOError):
                 self.receive()
             status = ReplicationStatus(self.server.info("replication"))
             if status.is_linked and status.offset == self.offset:

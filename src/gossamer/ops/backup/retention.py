@@ -132,7 +132,8 @@ def reasons_to_keep(
     backups = [state.backup for state in states if state.window is None]
     earlier = [each for each in backups[: backups.index(newest)] if each.begun_ms < newest.begun_ms]
     intact = [each for each in earlier if not backup_damage(store, each)]
-    reasons = {b.name: [] if b is newest or b in earlier else ["dated after the newest"] for b in backups}
+    reasons = {each.name: ["dated after the newest"] for each in backups}
+    reasons.update({each.name: [] for each in (*earlier, newest)})
     for name, reason in (
         *kept_by_rules([*earlier, newest], rules),
         *kept_by_rules([*intact, newest], rules),  # a damaged backup never replaces an intact one

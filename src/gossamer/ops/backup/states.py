@@ -8,6 +8,7 @@ corrected by `Manifest.order_ms`.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
@@ -80,9 +81,22 @@ def archive_state(store: Store, backup: Manifest) -> State | None:
 
 
 def in_order(states: Sequence[State]) -> list[State]:
+    """Order by time, but put each state before those that it is behind. Only higher offsets are compared with it."""
     ordered: list[State] = []
+    histories: dict[str, list[tuple[int, State]]] = {}  # by replication ID, sorted by offset
     for state in sorted(states, key=State.order_ms):
-        ordered.insert(next((i for i, s in enumerate(ordered) if state.is_behind(s)), len(ordered)), state)
+        ahead: set[State] = set()
+        for shard in state.shards:
+            if shard.replication_id:
+                history = histories.setdefault(shard.replication_id, [])
+                at = bisect_right(history, shard.offset, key=lambda each: each[0])
+                ahead.update(other for _, other in history[at:] if state.is_behind(other))
+                history.insert(at, (shard.offset, state))
+        position = len(ordered)
+        while ahead:
+            position -= 1
+            ahead.discard(ordered[position])
+        ordered.insert(position, state)
     return ordered
 
 

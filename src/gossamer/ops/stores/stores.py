@@ -250,8 +250,10 @@ class Folder:
             path = self.root / name
             path.unlink(missing_ok=True)
             for parent in path.parents:
+                if parent == self.root:
+                    break
                 left = list(parent.iterdir()) if parent.exists() else []
-                if parent == self.root or not all(entry.name.endswith(INCOMPLETE) for entry in left):
+                if not all(entry.name.endswith(INCOMPLETE) for entry in left):
                     break
                 for entry in left:
                     entry.unlink(missing_ok=True)
