@@ -98,6 +98,15 @@ def split_by_slots(entries: list[Entry], marks: bytes) -> tuple[list[Entry], lis
     return unmarked, marked
 
 
+def count_by_slot(entries: list[Entry], keys: list[int], persistent: list[int]) -> None:
+    """Add each entry to its slot's count in `keys`, and in `persistent` too if it has no TTL."""
+    for entry in entries:
+        slot: i64 = key_slot(entry.key)
+        keys[slot] = keys[slot] + 1
+        if entry.expire_at_ms < 0:
+            persistent[slot] = persistent[slot] + 1
+
+
 def entries_by_node(entries: list[Entry], nodes: list[int], count: i64) -> list[list[Entry]]:
     """The entries of each of `count` nodes. `nodes` maps each slot to the index of its node."""
     groups: list[list[Entry]] = [[] for _ in range(count)]

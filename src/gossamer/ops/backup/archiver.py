@@ -92,8 +92,11 @@ class Receiver:
         snapshot = feed.begin()
         assert feed.node is not None
         self.record = backup.record_of(self.index, feed.node, snapshot, self.archive.timeline.now_ms())
-        store_snapshot(snapshot, store, backup.manifest.name, backup.options.key, self.record, stop=stop)
-        backup.check_record(self.record, feed.node, feed.info)
+        slots = backup.new_slot_counts()
+        store_snapshot(
+            snapshot, store, backup.manifest.name, backup.options.key, self.record, stop=stop, slots=slots
+        )
+        backup.check_record(self.record, feed.node, feed.info, slots)
 
     def checkpoint(self, at_ms: int) -> None:
         if covered := [count for count in self.counts if count.offset <= self.confirmed_offset]:
@@ -249,7 +252,7 @@ class Archiver:
         has_all_writes = previous is not None and end.at_ms >= previous.timeline.write_ms
         offsets = {s.replication_id: at.offset for s, at in zip(end.backup.shards, end.shards, strict=True)}
         offsets |= {r.feed.replication_id: r.confirmed_offset for r in previous.receivers} if previous else {}
-        for index, info in enumerate(backup.infos):
+        for index, info in enumerate(report.primary for report in backup.reports):
             history = copy_in(info)
             is_same = (
                 f"process {info.get('run_id')}" in end.backup.identifiers or history.replication_id in offsets

@@ -22,6 +22,7 @@ from typing import Final
 from gossamer.base.errors import CorruptError, NewerVersionError
 from gossamer.base.info import key_count, number_in
 from gossamer.ops.backup.drops import take_census, write_census
+from gossamer.ops.backup.evidence import read_reports
 from gossamer.ops.backup.records import (
     Manifest,
     ShardRecord,
@@ -31,6 +32,7 @@ from gossamer.ops.backup.records import (
     write_manifest,
 )
 from gossamer.ops.backup.retention import apply_retention, remove_backup
+from gossamer.ops.backup.slot_counts import SlotCounts
 from gossamer.ops.backup.states import State, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
 from gossamer.ops.common.client import Connection, Refused, Unreachable
@@ -45,7 +47,7 @@ from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
 from gossamer.ops.data.server_clock import ServerClock, read_clock
 from gossamer.ops.data.server_info import check_count, counts_by_database, info_of, shares_definitions
-from gossamer.ops.data.shards import SlotsMoved, check_coverage, data_shards, info_if_reachable
+from gossamer.ops.data.shards import SlotsMoved, check_coverage, data_shards
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter
 from gossamer.ops.stores.stores import Store, StoreError
 from gossamer.rdb.crc64 import crc64
@@ -110,8 +112,12 @@ def store_snapshot(
     shard: ShardRecord,
     progress: Progress | None = None,
     stop: threading.Event | None = None,
+    slots: SlotCounts | None = None,
 ) -> None:
-    """Store a snapshot, and record what it holds. Raises CorruptError or DataError if it is damaged."""
+    """Store a snapshot, and record what it holds in `shard` and `slots`.
+
+    Raises CorruptError or DataError if it is damaged.
+    """
     path = f"{name}/{shard.file}"
     with store.begin(path) as upload:
         writer = SealedWriter(upload, path, key)
@@ -124,6 +130,8 @@ def store_snapshot(
             while batch := reader.batch(BATCH_BYTES):
                 for entries in batches_of(batch, len(batch), UNLIMITED):
                     keys[entries[0].db_index] += len(entries)
+                if slots is not None:
+                    slots.add_entries(batch)
                 if progress is not None:
                     progress.advance(len(batch))
         except NewerVersionError:
@@ -164,11 +172,6 @@ def shards_to_save(system: System) -> list[Shard]:
     return data_shards(system)
 
 
-def full_infos(shards: list[Shard], target: Target) -> list[dict[str, str]]:
-    """Each primary's INFO with command statistics; empty if it is down, and the backup comes from a replica."""
-    return [info_if_reachable(shard.primary, target.access, "all") for shard in shards]
-
-
 def server_name(fields: dict[str, str]) -> str:
     """The server's own name and version, from its INFO."""
     if "valkey_version" in fields:
@@ -192,6 +195,7 @@ class Backup:
         except DataError as error:
             raise BackupError(f"no backup: {error}") from None
         self.system, self.shards = self.source.layout.system, self.source.layout.shards
+        self.slots = SlotCounts()
         self.predecessors = set(store.folders())
         self.started_s = time.monotonic()
         now = datetime.now(UTC)
@@ -245,14 +249,29 @@ class Backup:
 
     def save(self, index: int, node: DiscoveredNode, snapshot: Readable) -> ShardRecord:
         record = self.record_of(index, node, snapshot, now_ms())
+        slots = self.new_slot_counts()
         progress = Progress(sys.stderr, self.options.shows_progress)
         with progress.showing(record.node, key_count(self.source.info), "keys"), closing(snapshot):
-            store_snapshot(snapshot, self.store, self.manifest.name, self.options.key, record, progress)
+            store_snapshot(
+                snapshot, self.store, self.manifest.name, self.options.key, record, progress, slots=slots
+            )
         check_omitted(snapshot, self.options, self.print_line)
-        self.check_record(record, node, self.source.info)
+        self.check_record(record, node, self.source.info, slots)
         return record
 
-    def check_record(self, record: ShardRecord, node: DiscoveredNode, before: dict[str, str]) -> None:
+    def new_slot_counts(self) -> SlotCounts | None:
+        """For one attempt at a snapshot. `check_record` adds the counts to the backup's if it succeeds."""
+        return SlotCounts() if self.system.kind == "cluster" else None
+
+    def complete_slot_counts(self) -> SlotCounts | None:
+        is_complete = not self.manifest.needs_replay() and all(
+            each.is_parsed for each in self.manifest.shards
+        )
+        return self.slots if self.system.kind == "cluster" and is_complete else None
+
+    def check_record(
+        self, record: ShardRecord, node: DiscoveredNode, before: dict[str, str], slots: SlotCounts | None
+    ) -> None:
         """Compare the number of stored keys with the node's INFO from before the snapshot and from now."""
         with Connection(node.address, self.target.access) as connection:
             after = info_of(connection)
@@ -266,6 +285,8 @@ class Backup:
             check_count(record.node, record.key_count(), before, after)
         else:
             record.keys = {str(db_index): count for db_index, count in counts_by_database(after).items()}
+        if slots is not None:
+            self.slots.add(slots)
 
     def finish(self, prepare: Callable[[list[State]], None] | None = None) -> Manifest:
         """Write the manifest, which marks the backup as complete.
@@ -279,12 +300,14 @@ class Backup:
         catalog = read_catalog(self.store)
         for error in catalog.unreadable.values():
             self.print_line(f"warning: {error}")
-        identify(manifest, catalog.backups, self.target, self.system)
+        self.reports = read_reports(self.shards, self.target.access)
+        identify(manifest, catalog.backups, self.target, self.system, self.reports)
         states = states_of(self.store, catalog.of_system(manifest.system))
         self.order_after(states)
-        self.infos = full_infos(self.shards, self.target)
         earlier = [] if self.options.allows_shrink else states
-        self.census = take_census(self.store, earlier, snapshot_state(manifest), self.infos)
+        self.census = take_census(
+            self.store, earlier, snapshot_state(manifest), self.reports, self.complete_slot_counts()
+        )
         manifest.is_baseline = not self.census.drops and not catalog.unreadable
         for line in self.census.messages(self.store, manifest.begun_ms):
             self.print_line(f"{line}, which is pinned")

@@ -3,7 +3,8 @@
 Each backup stores a `Census`: its key counts, and the drops that still pin an earlier backup. The next backup starts
 from it, so retention can remove the backups in between without hiding a drop or inventing one.
 
-Invariant: key counts alone only pin and warn. To block, a drop also needs a flush or a restart.
+Invariants: the backups' contents suffice for a pin. To block, a drop also needs a flush or a restart (evidence.py).
+A range of slots is compared with the same slots in the other backup, whichever shards held them.
 """
 
 from __future__ import annotations
@@ -15,9 +16,19 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import Final
 from zlib import crc32
 
-from gossamer.base.copies import CONTINUES, has_collapsed, relation
-from gossamer.base.info import copy_in, number_in, subfields
-from gossamer.ops.backup.records import Manifest, canonical
+from gossamer.base.copies import has_collapsed
+from gossamer.base.info import copy_in
+from gossamer.ops.backup.evidence import (
+    ALL_SLOTS,
+    FLUSH,
+    UNKNOWN,
+    Causes,
+    ShardReport,
+    cause_in,
+    causes_since,
+)
+from gossamer.ops.backup.records import Manifest, canonical, slot_mask
+from gossamer.ops.backup.slot_counts import Ranges, SlotCounts, lost_range, sum_in
 from gossamer.ops.backup.states import State
 from gossamer.ops.common.console import print_error
 from gossamer.ops.data.server_info import counts_by_database
@@ -28,13 +39,20 @@ DAY_MS: Final = 86_400_000
 PIN_MS: Final = 7 * DAY_MS
 FEW_KEYS: Final = 10
 TOTAL: Final = "the source"
-FLUSH: Final = "a flush"
-RESTART: Final = "a restart"
-UNKNOWN: Final = "what may have been a flush"  # no command statistics, or a backup without a census
 
 
 def is_almost_empty(before: int, after: int) -> bool:
     return before >= FEW_KEYS and after * 10 < before
+
+
+def slots_part(ranges: Ranges) -> str:
+    return "slots " + ",".join(f"{first}-{last}" for first, last in ranges)
+
+
+def ranges_in(part: str) -> list[list[int]]:
+    """The reverse of `slots_part`; empty for other parts."""
+    kind, _, ranges = part.partition(" ")
+    return [list(map(int, each.split("-"))) for each in ranges.split(",")] if kind == "slots" else []
 
 
 @dataclass
@@ -42,7 +60,7 @@ class Drop:
     backup: str  # the pinned one
     to_latest: bool  # the keys are at the end of its archive
     part: str  # TOTAL, "slots 0-99" or "database 3"
-    before: int
+    before: int  # the key count, while under a tenth of it is left; then 0
     at_ms: int  # when it was noticed
     text: str
     is_routine: bool  # expiry explains it, or it is tiny
@@ -59,37 +77,74 @@ class Census:
     at_ms: int
     keys: dict[str, int]  # by part
     persistent: dict[str, int] = field(default_factory=dict)  # keys without a TTL, where known
-    flushes: dict[str, int] = field(default_factory=dict)  # by the run ID of a primary
+    flushes: dict[str, int] = field(default_factory=dict)  # by the run ID of a primary or replica
     drops: list[Drop] = field(default_factory=list)
     accepted_ms: int = 0  # --allow-shrink has accepted the restarts up to this time
     clock_lead_ms: int = 0  # how far the server's clock was ahead of `at_ms`
+    slots: SlotCounts | None = (
+        None  # of a cluster's snapshots, unless they lack keys or are from 0.4.0 or earlier
+    )
 
     def age_ms(self, earlier: Census) -> int:
         """The time since `earlier`, by the host's or the server's clock, whichever moved less: either may be wrong."""
         by_host = self.at_ms - earlier.at_ms
         return min(by_host, by_host + self.clock_lead_ms - earlier.clock_lead_ms, key=abs)
 
+    def is_of_snapshot(self) -> bool:
+        """The end of an archive has no counts by database, and its shards may no longer have the listed slots."""
+        return "database 0" in self.keys
+
     def count(self, part: str) -> int | None:
-        """None for a shard whose slots have changed, and for a database at the end of an archive."""
-        return self.keys.get(part, 0 if part.startswith("database") and "database 0" in self.keys else None)
+        """None if it is unknown, as for a database at the end of an archive."""
+        if part in self.keys:
+            return self.keys[part]
+        if ranges := ranges_in(part):
+            return sum_in(self.slots.keys, ranges) if self.slots else self.estimate(slot_mask(ranges))
+        return 0 if self.is_of_snapshot() else None
+
+    def estimate(self, slots: int) -> int:
+        """The keys in these slots, if each shard's keys are spread evenly."""
+        shards = {
+            slot_mask(ranges): count for part, count in self.keys.items() if (ranges := ranges_in(part))
+        }
+        shards = shards or {ALL_SLOTS: self.keys[TOTAL]}
+        return sum(count * (own & slots).bit_count() // own.bit_count() for own, count in shards.items())
+
+    def persistent_count(self, part: str, default: int) -> int:
+        if self.slots and (ranges := ranges_in(part)):
+            return sum_in(self.slots.persistent, ranges)
+        return self.persistent.get(part, default)
+
+    def lacks_keys(self, drop: Drop) -> bool:
+        left = self.count(drop.part)
+        return left is None or is_almost_empty(drop.before, left)
+
+    def is_current(self, drop: Drop) -> bool:
+        return abs(self.at_ms - drop.at_ms) < PIN_MS or not self.count(drop.part)
 
     def awaits_keys(self, drop: Drop) -> bool:
-        """Whether the pin outlasts PIN_MS: empty backups never replace the last one with data."""
-        return drop.is_emptied or (drop.part == TOTAL and not drop.is_routine and not self.keys[TOTAL])
+        """Whether the pin outlasts PIN_MS: almost empty backups never replace the last full one, whatever the cause."""
+        if drop.is_routine or drop.part.startswith("database"):
+            return drop.is_emptied
+        return self.lacks_keys(drop) or (drop.part == TOTAL and not self.keys[TOTAL])
 
     def emptied(self, db_index: int = -1) -> Drop | None:
         """The drop that blocks a restore of everything, or of one database."""
         selected = f"database {db_index}"
         selected = TOTAL if db_index < 0 or self.count(selected) is None else selected
         for drop in self.drops:
-            is_current = abs(self.at_ms - drop.at_ms) < PIN_MS or not self.count(drop.part)
-            if drop.is_emptied and is_current and (drop.part == selected or drop.part.startswith("slots")):
+            is_selected = drop.part == selected or drop.part.startswith("slots")
+            if drop.is_emptied and is_selected and self.is_current(drop) and self.lacks_keys(drop):
                 return drop
         return None
 
+    def warned_drops(self) -> list[Drop]:
+        """Without a flush or a restart, a source that stays small is reported for PIN_MS only."""
+        return [d for d in self.drops if not d.is_routine and (d.is_emptied or self.is_current(d))]
+
     def messages(self, store: Store, since_ms: int | None = None) -> list[str]:
-        """A line for each pinned backup: for the drops at `since_ms`, or else for all that are not routine."""
-        drops = [d for d in self.drops if (not d.is_routine if since_ms is None else d.at_ms == since_ms)]
+        """A line for each pinned backup: for the drops at `since_ms`, or else for `warned_drops`."""
+        drops = self.warned_drops() if since_ms is None else [d for d in self.drops if d.at_ms == since_ms]
         worst = {d.backup: d for d in sorted(drops[::-1], key=lambda d: (d.is_emptied, not d.is_routine))}
         return [f"{'note' if d.is_routine else 'warning'}: {d.describe(store)}" for d in worst.values()]
 
@@ -108,7 +163,7 @@ def by_part(backup: Manifest, shards: Sequence[dict[str, int]]) -> dict[str, int
     for record, databases in zip(backup.shards, shards, strict=True):
         counts[TOTAL] += sum(databases.values())
         if record.slots:
-            counts["slots " + ",".join(f"{a}-{b}" for a, b in record.slots)] = sum(databases.values())
+            counts[slots_part(record.slots)] = sum(databases.values())
         if "" not in databases:
             counts.update({f"database {index}": count for index, count in {"0": 0, **databases}.items()})
     return dict(counts)
@@ -120,14 +175,29 @@ def counted(state: State) -> Census:
     return Census(state.at_ms, by_part(state.backup, shards), clock_lead_ms=lead_ms)
 
 
-def drops_between(state: State, before: Census, after: Census, cause: str) -> Iterator[Drop]:
+def compared_parts(before: Census, after: Census) -> list[str]:
+    """The source, its databases, the slots of each shard then and now, and any other range that was lost."""
+    parts = [*before.keys, *filter(ranges_in, after.keys)]
+    if before.slots and after.slots and (lost := lost_range(before.slots, after.slots)):
+        parts.append(slots_part([lost]))
+    return list(dict.fromkeys(parts))
+
+
+def drops_between(state: State, before: Census, after: Census, causes: Causes) -> Iterator[Drop]:
     """The drops since `state`, whose census is `before`."""
-    for part, count in before.keys.items():
-        left = after.count(part)
-        if left is None:
+    for part in compared_parts(before, after):
+        count, left, slots = before.count(part), after.count(part), slot_mask(ranges_in(part))
+        if count is None or left is None:
             continue
-        persistent = before.persistent.get(part, count)
-        persistent_left = after.persistent.get(part, left)
+        is_exact = all(
+            each.slots or (part in each.keys and each.is_of_snapshot()) for each in (before, after)
+        )
+        if slots and not is_exact and 2 * (before.keys[TOTAL] - after.keys[TOTAL]) < count - left:
+            continue  # other shards have gained most of these keys, so slots may have moved
+        # The range from `lost_range` was chosen for being empty, so it may not block.
+        cause = cause_in(causes, slots or ALL_SLOTS) if part in before.keys or part in after.keys else ""
+        persistent = before.persistent_count(part, count)
+        persistent_left = after.persistent_count(part, left)
         lost_persistent = persistent >= FEW_KEYS and has_collapsed(persistent, persistent_left)
         if has_collapsed(count, left) and (cause or count >= FEW_KEYS or part == TOTAL):
             text = f"the key count of {part} fell from {count:,} to {left:,}"
@@ -149,23 +219,28 @@ def drops_between(state: State, before: Census, after: Census, cause: str) -> It
         )
 
 
-def advance(state: State, before: Census, after: Census, cause: str) -> Census:
+def advance(state: State, before: Census, after: Census, causes: Causes) -> Census:
     """`after`, with the drops since `state` and the earlier ones that still pin a backup."""
     days: dict[tuple[object, ...], list[Drop]] = {}
     step_ms = after.at_ms - before.at_ms - after.age_ms(before)  # by which the host's clock was changed
     earlier = [replace(drop, at_ms=drop.at_ms + step_ms) for drop in before.drops]
-    for drop in [*earlier, *after.drops, *drops_between(state, before, after, cause)]:
-        if (left := after.count(drop.part)) is not None and not is_almost_empty(drop.before, left):
-            drop = replace(drop, is_emptied=False)
-        if abs(after.at_ms - drop.at_ms) < PIN_MS or (after.awaits_keys(drop) and left is not None):
+    for drop in [*earlier, *after.drops, *drops_between(state, before, after, causes)]:
+        if not after.lacks_keys(drop):
+            drop = replace(drop, before=0, is_emptied=False)
+        is_awaited = after.awaits_keys(drop) and after.count(drop.part) is not None
+        if abs(after.at_ms - drop.at_ms) < PIN_MS or is_awaited:
             kind = drop.part, drop.to_latest, drop.is_routine, drop.is_emptied
             same = days.setdefault((drop.at_ms // DAY_MS, kind), [])
-            same[1:] = [drop]  # a day's first and last, or a busy queue would pin every other backup
+            # A day's first and last, or a busy queue would pin every other backup.
+            same[1:] = [*filter(after.lacks_keys, same[1:]), drop]
     return replace(after, drops=sum(days.values(), []), accepted_ms=before.accepted_ms)
 
 
 def write_census(store: Store, backup: Manifest, census: Census) -> None:
-    body = asdict(census)
+    body = asdict(replace(census, slots=None))
+    del body["slots"]
+    if census.slots:
+        body["slots"] = census.slots.encode()
     store.put(
         f"{backup.name}/{CENSUS}", json.dumps(body | {"crc32": crc32(canonical(body))}, indent=1).encode()
     )
@@ -177,7 +252,8 @@ def read_census(store: Store, backup: Manifest) -> Census | None:
         body = json.loads(store.get(name))
         if body.pop("crc32") != crc32(canonical(body)):
             raise ValueError("wrong checksum")
-        return Census(**body | {"drops": [Drop(**drop) for drop in body["drops"]]})
+        slots = SlotCounts.decode(body["slots"]) if "slots" in body else None
+        return Census(**body | {"slots": slots, "drops": [Drop(**drop) for drop in body["drops"]]})
     except Absent:
         return None
     except (ValueError, TypeError, KeyError, AttributeError) as error:
@@ -192,15 +268,15 @@ def census_at(store: Store, states: Sequence[State], state: State) -> Census:
     for base in states[states.index(state) :: -1]:
         if not base.window and ((stored := read_census(store, base.backup)) or base.backup.is_baseline):
             break
-        later.insert(0, base)
+        later.append(base)
     census = stored or counted(base)
-    for each in later:
-        cause = UNKNOWN
+    for each in reversed(later):
+        causes = {UNKNOWN: ALL_SLOTS}
         if stored and each.window:
             if each is not state:
                 continue
-            cause = FLUSH if each.window.has_flush else ""
-        base, census = each, advance(base, census, counted(each), cause)
+            causes = {FLUSH: ALL_SLOTS} if each.window.has_flush else {}
+        base, census = each, advance(base, census, counted(each), causes)
     return census
 
 
@@ -208,17 +284,6 @@ def restorable_census(store: Store, states: Sequence[State], state: State) -> Ce
     """Like `census_at`, without the drops whose backup is deleted or, after STORE/NAME, not among `states`."""
     census, names = census_at(store, states, state), {each.backup.name for each in states}
     return replace(census, drops=[drop for drop in census.drops if drop.backup in names])
-
-
-def has_kept_keys(info: dict[str, str], state: State) -> bool:
-    """Whether a new primary began with the keys of `state`, so that its start explains no drop."""
-    if any(relation(copy_in(info), old) == CONTINUES for old in state.shards):
-        return True
-    # The count of loaded keys says nothing about one of several databases, or about a flush later in an AOF.
-    if info.get("aof_enabled") != "0" or any(len(shard.keys) > 1 for shard in state.backup.shards):
-        return False
-    loaded = number_in(info, "rdb_last_load_keys_loaded")
-    return loaded > 0 and not has_collapsed(max(old.keys for old in state.shards), loaded)
 
 
 def drops_inside(end: State, after: Census) -> Iterator[Drop]:
@@ -232,39 +297,33 @@ def drops_inside(end: State, after: Census) -> Iterator[Drop]:
 
 
 def take_census(
-    store: Store, earlier: Sequence[State], own: State, infos: Sequence[dict[str, str]]
+    store: Store,
+    earlier: Sequence[State],
+    own: State,
+    reports: Sequence[ShardReport],
+    slots: SlotCounts | None,
 ) -> Census:
-    """The census of a new backup, given the states before it and `INFO ALL` of each shard's primary.
+    """The census of a new backup, given the states before it and what its servers report.
 
     Passing no states accepts all that has happened before.
     """
-    census = counted(own)
+    census, infos = replace(counted(own), slots=slots), [report.foremost() for report in reports]
     if all(infos):
         counts = [(counts_by_database(info), counts_by_database(info, "expires")) for info in infos]
         census.persistent = by_part(own.backup, [{str(i): a[i] - b[i] for i in a} for a, b in counts])
-    if all("run_id" in info and "cmdstat_info" in info for info in infos):
-        for info in infos:
-            stats = (subfields(info.get(f"cmdstat_{name}", "")) for name in ("flushall", "flushdb", "sflush"))
-            census.flushes[info["run_id"]] = sum(number_in(each, "calls") for each in stats)
+    for report in reports:
+        census.flushes |= report.flushes()
     snapshot = next((state for state in reversed(earlier) if not state.window), None)
     if snapshot is None:
         return replace(census, accepted_ms=own.at_ms)
-    before, cause = census_at(store, earlier, snapshot), ""
-    started = [info for info in infos if info.get("run_id") not in before.flushes]
-    if not census.flushes or not before.flushes:
-        cause = UNKNOWN
-    elif any(count > before.flushes.get(process, 0) for process, count in census.flushes.items()):
-        cause = FLUSH
-    elif not all(has_kept_keys(new, earlier[-1]) for new in started):
-        cause = RESTART
+    before = census_at(store, earlier, snapshot)
+    causes = causes_since(earlier[-1], before.flushes, census.age_ms(before), reports)
     if any(
-        0 <= copy_in(new).end_in(old.replication_id) < old.offset
-        for new in started
-        for old in snapshot.shards
+        0 <= copy_in(new).end_in(old.replication_id) < old.offset for new in infos for old in snapshot.shards
     ):
         text = "the source has resumed its replication history at an earlier offset"
         census.drops.append(Drop(snapshot.backup.name, False, TOTAL, 0, own.at_ms, text, False, False))
     if earlier[-1].window:  # it may have keys that no snapshot has
-        census = advance(earlier[-1], counted(earlier[-1]), census, cause)
-    census = advance(snapshot, before, census, cause)
+        census = advance(earlier[-1], counted(earlier[-1]), census, causes)
+    census = advance(snapshot, before, census, causes)
     return replace(census, drops=[*census.drops, *drops_inside(earlier[-1], census)])

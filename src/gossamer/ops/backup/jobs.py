@@ -18,10 +18,10 @@ from gossamer.ops.backup.create import (
     BackupOptions,
     check_path,
     create_backup,
-    full_infos,
     shards_to_save,
 )
 from gossamer.ops.backup.drops import census_at, counted, read_census, take_census, write_census
+from gossamer.ops.backup.evidence import read_reports
 from gossamer.ops.backup.follow import follow
 from gossamer.ops.backup.listing import list_backups
 from gossamer.ops.backup.records import Manifest, ShardRecord, backups_in, read_catalog
@@ -73,12 +73,12 @@ def show_plan(source: Target, store: Store, options: BackupOptions, follows: boo
         manifest.shards.append(ShardRecord("", str(node.address), node.role, slots, 0, keys))
     manifest.system = options.system
     catalog = read_catalog(store)
-    identify(manifest, catalog.backups, source, system)
+    reports = read_reports(shards_to_save(system), source.access)
+    identify(manifest, catalog.backups, source, system, reports)
     manifest.order_ms = max((backup.position_ms() + 1 for backup in catalog.backups), default=0)
     print_line(f"Dry run: would back up {manifest.key_count():,} keys of {manifest.system}")
     earlier = [] if options.allows_shrink else states_of(store, catalog.of_system(manifest.system))
-    infos = full_infos(shards_to_save(system), source)
-    census = take_census(store, earlier, snapshot_state(manifest), infos)
+    census = take_census(store, earlier, snapshot_state(manifest), reports, None)
     apply_retention(store, manifest, census, options.keep, options.key, print_line)
     return 0
 

@@ -146,7 +146,7 @@ def print_metrics(
             size_bytes,
             len(entries) - len(intact) + unreadable,
             census.emptied() is not None,
-            len({drop.backup for drop in census.drops if not drop.is_routine}),
+            len({drop.backup for drop in census.warned_drops()}),
         )
     for index, (name, text) in enumerate(metrics.items()):
         print_line(f"# HELP gossamer_backup_{name} {text}")

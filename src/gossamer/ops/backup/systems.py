@@ -14,39 +14,56 @@ from collections.abc import Sequence
 from typing import Final
 
 from gossamer.base.info import copy_in
+from gossamer.ops.backup.evidence import ShardReport
 from gossamer.ops.backup.records import Manifest, matching_backup, unused_name
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import System
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.targets import Address, Target, TargetError, parse_target
 from gossamer.ops.data.live_source import identifiers_in
-from gossamer.ops.data.shards import info_if_reachable
 
 LOCAL_HOSTS: Final = ("localhost", "::1", "")
 
 
-def identify(manifest: Manifest, earlier: Sequence[Manifest], target: Target, system: System) -> None:
+def identify(
+    manifest: Manifest,
+    earlier: Sequence[Manifest],
+    target: Target,
+    system: System,
+    reports: Sequence[ShardReport],
+) -> None:
     """Record the identifiers of a new backup and, unless it has one, the name of its system."""
     own = [f"replication {shard.replication_id}" for shard in manifest.shards if shard.replication_id]
     own += [f"node {node.node_id}" for node in system.nodes() if node.node_id]
+    # A clone may have these too. `recorded` is for the next backup to find; `inherited` is looked for now.
+    recorded = [name for report in reports if (name := report.quorum_identifier())]
     inherited = []
     if system.kind != "cluster":
-        primary = system.shards[0].primary
-        manifest.primary = str(primary.address)
+        manifest.primary = str(system.shards[0].primary.address)
         # If it is down, the snapshot came from a replica, and its replication ID is enough.
-        fields = info_if_reachable(primary, target.access)
+        fields = reports[0].primary
         own += identifiers_in(fields)
-        inherited.append(f"replication {copy_in(fields).previous_id}")
+        members = sorted(qualified(node.address) for node in system.nodes())
+        if len(members) > 1:
+            recorded.append(f"members {', '.join(members)}")
+        inherited = [
+            *recorded,
+            f"replication {copy_in(fields).previous_id}",
+            f"replica {fields.get('run_id')}",
+        ]
+        if system.is_self_electing:
+            inherited += [f"address {member}" for member in members]
+        recorded += [f"replica {info['run_id']}" for info in reports[0].replicas if "run_id" in info]
     suffix = f"/{system.sentinel_name}" if system.sentinel_name else ""
     address = f"address {target if target.name else qualified(target.seeds[0])}{suffix}"
-    manifest.identifiers = sorted({*own, address})
+    manifest.identifiers = sorted({*own, *recorded, address})
     if manifest.system or target.name:
         manifest.system, manifest.is_named = manifest.system or str(target), True
         return
     found = matching_backup(earlier, own) or matching_backup(earlier, [address, f"address {target}{suffix}"])
     if found is None:
         found = matching_backup(earlier, inherited)
-        if found is not None and is_still_primary(found, target, system):
+        if found is not None and runs_elsewhere(found, target, reports[0]):
             found = None
     manifest.system = found.system if found else unused_name(f"{target}{suffix}", earlier)
 
@@ -57,17 +74,21 @@ def qualified(address: Address) -> str:
     return f"{address} on {socket.gethostname()}" if is_local else str(address)
 
 
-def is_still_primary(backup: Manifest, target: Target, system: System) -> bool:
-    """Distinguish a clone from a failover: both inherit a replication ID, but a clone's origin is still a primary.
+def runs_elsewhere(backup: Manifest, target: Target, report: ShardReport) -> bool:
+    """Distinguish a clone from a failover: after cloning, the backup's primary still serves, apart from these servers.
 
     The address comes from the store, so it is never sent a password.
     """
+    if any(f"process {info.get('run_id')}" in backup.identifiers for info in report.replicas):
+        return False
     try:
         address = parse_target((backup.primary or backup.shards[0].node).lstrip("@")).seeds[0]
-        if address in [node.address for node in system.nodes()]:
+        if address in [node.address for node in report.shard.nodes()]:
             return False
         with Connection(address, target.access.without_login()) as connection:
-            return status_of(connection).is_primary
+            status = status_of(connection)
+        is_apart = status.copy.replication_id != copy_in(report.foremost()).replication_id
+        return is_apart and (status.is_primary or status.is_linked)
     except Unreachable:
         return False
     except (Refused, TargetError):

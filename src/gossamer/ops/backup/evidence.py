@@ -1,0 +1,147 @@
+"""What the servers' INFO shows about flushes and restarts since the last backup, for drops.py.
+
+Invariant: a failover, a new node or a moved slot is never evidence. A flush counter is compared only with that of the
+same process, so every replica's is recorded too. A replication ID is forgotten after two failovers, but the offset
+goes on, and so does the ID of a quorum group.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from gossamer.base.copies import CONTINUES, has_collapsed, relation
+from gossamer.base.info import copy_in, number_in, subfields
+from gossamer.ops.backup.records import slot_mask
+from gossamer.ops.backup.states import State
+from gossamer.ops.common.discovery import SLOTS, Shard
+from gossamer.ops.common.targets import Access
+from gossamer.ops.data.shards import candidates, info_if_reachable
+
+FLUSH: Final = "a flush"
+RESTART: Final = "a restart"
+UNKNOWN: Final = "what may have been a flush"  # no command statistics, or a backup without a census
+ALL_SLOTS: Final = (1 << SLOTS) - 1
+
+Info = dict[str, str]
+Causes = dict[str, int]  # FLUSH, RESTART or UNKNOWN -> the `slot_mask` of the slots that it can have emptied
+
+
+@dataclass
+class ShardReport:
+    """`INFO ALL` of a shard's servers."""
+
+    shard: Shard
+    primary: Info  # empty if it is down, and the backup comes from a replica
+    replicas: list[Info]  # those that answer, and have the primary's history
+
+    def infos(self) -> list[Info]:
+        return [info for info in (self.primary, *self.replicas) if info]
+
+    def foremost(self) -> Info:
+        return next(iter(self.infos()), {})
+
+    def quorum_identifier(self) -> str:
+        group = self.foremost().get("quorum_group")
+        return f"quorum {group}" if group else ""
+
+    def flushes(self) -> dict[str, int]:
+        """By run ID, for the servers that have command statistics."""
+        return {
+            info["run_id"]: flush_count(info)
+            for info in self.infos()
+            if "run_id" in info and any(name.startswith("cmdstat_") for name in info)
+        }
+
+
+def read_reports(shards: Sequence[Shard], access: Access) -> list[ShardReport]:
+    reports = []
+    for shard in shards:
+        *replicas, primary = (info_if_reachable(node, access, "all") for node in candidates(shard))
+        history = primary.get("master_replid")
+        attached = [info for info in replicas if info and history in (None, info.get("master_replid"))]
+        reports.append(ShardReport(shard, primary, attached))
+    return reports
+
+
+def flush_count(info: Info) -> int:
+    stats = (subfields(info.get(f"cmdstat_{name}", "")) for name in ("flushall", "flushdb", "sflush"))
+    return sum(number_in(each, "calls") for each in stats)
+
+
+def was_replica(info: Info) -> bool:
+    """Before Redis 7.0, which added that counter, only a promotion leaves a previous replication ID."""
+    return number_in(info, "total_net_repl_input_bytes", len(copy_in(info).previous_id)) > 0
+
+
+def was_flushed(report: ShardReport, known: dict[str, int], elapsed_ms: int) -> bool:
+    if witnesses := {process: count for process, count in report.flushes().items() if process in known}:
+        # A lower count has begun again after CONFIG RESETSTAT.
+        return any(count not in (0, known[process]) for process, count in witnesses.items())
+    info = report.foremost()
+    may_be_older = was_replica(info) and (number_in(info, "uptime_in_seconds") + 1) * 1000 > elapsed_ms
+    return flush_count(info) > 0 and not may_be_older
+
+
+def has_kept_keys(info: Info, state: State) -> bool:
+    """Whether a server began with the keys of `state`, so that its start explains no drop."""
+    if any(relation(copy_in(info), old) == CONTINUES for old in state.shards):
+        return True
+    # The count of loaded keys says nothing about one of several databases, or about a flush later in an AOF.
+    if info.get("aof_enabled") != "0" or any(len(shard.keys) > 1 for shard in state.backup.shards):
+        return False
+    loaded = number_in(info, "rdb_last_load_keys_loaded")
+    return loaded > 0 and not has_collapsed(max(old.keys for old in state.shards), loaded)
+
+
+def has_started_over(report: ShardReport, known: dict[str, int], state: State) -> bool:
+    """Whether a shard's data goes back to a server's start since `state`, rather than to `state` itself."""
+    info, identifiers = report.foremost(), state.backup.identifiers
+    if report.quorum_identifier() in identifiers or has_kept_keys(info, state):
+        return False
+    is_added = all(f"node {node.node_id}" not in identifiers for node in report.shard.nodes())
+    if is_added and "cmdstat_restore-asking" in info:
+        return False  # it got its keys by resharding
+    history = copy_in(info)
+    if not was_replica(info) and not report.quorum_identifier():
+        return info["run_id"] not in known
+    if any(history.end_in(old.replication_id) >= 0 for old in state.backup.shards):
+        return False  # a failover that lost the last writes
+    began_at = history.previous_offset if history.previous_id else history.offset
+    return began_at < min(old.offset for old in state.shards)
+
+
+def slots_held(shard: Shard, state: State) -> int:
+    """The slots that a shard has now, or had in `state`."""
+    if not shard.primary.node_id:
+        return ALL_SLOTS
+    addresses = {str(node.address) for node in shard.nodes()}
+    earlier = [each for old in state.backup.shards if old.node in addresses for each in old.slots]
+    return slot_mask([*shard.primary.slots, *earlier])
+
+
+def causes_since(
+    state: State, known: dict[str, int], elapsed_ms: int, reports: Sequence[ShardReport]
+) -> Causes:
+    """What has happened since `state`. `known` has the flush counts of `elapsed_ms` ago, by run ID."""
+    ended = known.keys() - {info.get("run_id") for report in reports for info in report.infos()}
+    causes: Causes = {}
+    for report in reports:
+        if not known or report.foremost().get("run_id") not in report.flushes():
+            cause = UNKNOWN
+        elif was_flushed(report, known, elapsed_ms):
+            cause = FLUSH
+        elif ended and has_started_over(report, known, state):
+            cause = RESTART
+        else:
+            continue
+        causes[cause] = causes.get(cause, 0) | slots_held(report.shard, state)
+    return causes
+
+
+def cause_in(causes: Causes, slots: int) -> str:
+    """The cause that applies to most of these slots; empty if there is none."""
+    return next(
+        (cause for cause, mask in causes.items() if 2 * (mask & slots).bit_count() > slots.bit_count()), ""
+    )
