@@ -32,7 +32,7 @@ KINDS: Final = {
     "bulk": (PYTHON, 1),
 }
 DATABASE: Final = 1  # the loaded data is in 0
-INTERVAL_S: Final = 0.2
+SMALL_WRITES_PER_MB: Final = 2.5  # of each other writer, for a megabyte of bulk writes
 BROKEN_AFTER_S: Final = 30.0
 
 
@@ -75,7 +75,8 @@ class Clients:
         environment = {"PATH": os.environ["PATH"], "NODE_PATH": str(INSTALLED / "node_modules")}
         for kind, (program, _) in KINDS.items():
             plan = {"kind": kind, "names": writers_of(kind), "port": port, "members": members, "db": DATABASE}
-            plan["interval_s"] = 1 / (megabytes_per_s * BATCHES_PER_MB) if kind == "bulk" else INTERVAL_S
+            writes_per_s = megabytes_per_s * (BATCHES_PER_MB if kind == "bulk" else SMALL_WRITES_PER_MB)
+            plan["interval_s"] = 1 / writes_per_s
             with (self.directory / f"{kind}.log").open("wb") as log:
                 self.processes[kind] = subprocess.Popen(
                     [*program, json.dumps(plan)], cwd=self.directory, env=environment, stdout=log, stderr=log

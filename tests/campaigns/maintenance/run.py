@@ -89,13 +89,13 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--job", choices=[*JOBS], action="append", help="only these")
     parser.add_argument("--megabytes", type=int, default=1000, help="of data, in values of 1,000 bytes")
-    parser.add_argument("--rate", type=float, default=2.0, help="of the bulk writes, in MB/s")
+    parser.add_argument("--rate", type=float, default=2.0, help="MB/s of bulk writes; scales the others too")
     parser.add_argument(
         "--previous", type=Path, help="the program to upgrade from; by default 0.4.0 is built"
     )
     wanted = parser.parse_args()
-    if wanted.megabytes <= 0 or wanted.rate <= 0:
-        parser.error("--megabytes and --rate must be positive")
+    if wanted.megabytes <= 0 or wanted.rate < 0.05:
+        parser.error("--megabytes must be at least 1, and --rate at least 0.05")
     if wanted.previous is not None and shutil.which(wanted.previous.absolute()) is None:
         parser.error(f"--previous: {wanted.previous} is not a program")
     if HAPROXY is None:
