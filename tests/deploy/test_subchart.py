@@ -91,7 +91,10 @@ def test_a_new_release_gets_its_class_and_keeps_it(tmp_path, values, wanted):
 
 def test_two_subcharts_cannot_have_one_name(tmp_path):
     chart = parent_chart(tmp_path, "cache", "queue")
-    assert_refused(helm({"queue": {"fullnameOverride": "orders"}}, chart=chart), "would both be named orders: set nameOverride")
+    assert_refused(
+        helm({"queue": {"fullnameOverride": "orders"}}, chart=chart),
+        "would both be named orders: set nameOverride",
+    )
     objects = objects_of(helm({"queue": {"nameOverride": "queue"}}, chart=chart))
     assert {"StatefulSet/orders", "StatefulSet/orders-queue"} <= set(objects)
 

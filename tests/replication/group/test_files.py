@@ -146,12 +146,13 @@ def test_the_replication_stream_has_no_credentials():
 def test_a_crash_may_cut_the_last_record_but_no_change_of_a_byte_goes_unnoticed():
     first, last = record({b"a": b"1"}), record({b"b": b"2"})
     for size in range(len(last)):
-        assert read_records(first + last[:size]) == read_records(first + bytes(size)) == [{b"a": b"1"}]
+        for tail in (last[:size], bytes(size)):
+            assert list(read_records(first + tail)) == [{b"a": b"1"}]
     for position in range(len(first + last)):
         content = bytearray(first + last)
         content[position] ^= 0x40
         with pytest.raises(MalformedMessage):
-            read_records(bytes(content))
+            list(read_records(bytes(content)))
 
 
 def test_the_manual_lists_the_shared_directives_and_any_client_can_set_them():

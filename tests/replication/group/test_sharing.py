@@ -170,6 +170,24 @@ def test_a_member_with_a_damaged_file_does_not_help_to_forget_a_change(group):
     assert [setting(node, "timeout") for node in group.nodes] == [b"999"] * 3
 
 
+def test_a_torn_last_write_on_every_member_loses_no_earlier_change(group):
+    assert session(group.primary)("CONFIG", "SET", "timeout", 999) == b"OK"
+    for node in group.nodes:
+        node.kill()
+        with next(Path(node.directory).glob("*.quorum-shared")).open("ab") as file:
+            file.write(bytes(512) + b"the second block")
+    for node in group.nodes:
+        node.restart()
+    group.wait_until_ok()
+    assert [setting(node, "timeout") for node in group.nodes] == [b"999"] * 3
+
+
+def test_connections_to_a_new_group_outlast_its_first_password(group):
+    calls = [session(node) for node in group.nodes]
+    assert session(group.primary)("CONFIG", "SET", "requirepass", "secret") == b"OK"
+    assert [call("INCR", "n") for call in calls] == [1, 2, 3]
+
+
 @pytest.mark.parametrize("seed", range(int(os.environ.get("GOSSAMER_EXAMPLES", 3))))
 def test_no_acknowledged_change_is_lost_under_random_faults(seed):
     choice = random.Random(seed).choice

@@ -9,6 +9,7 @@ file is replaced when the later ones outgrow it, and after a start or a failed w
 """
 
 import struct
+from collections.abc import Iterator
 from typing import Final
 
 from gossamer.base.disk import Disk
@@ -31,9 +32,8 @@ def record(fields: Entries) -> bytes:
     return header(len(data), crc64(data, 0)) + data
 
 
-def read_records(content: bytes) -> list[Entries]:
+def read_records(content: bytes) -> Iterator[Entries]:
     """The records, without a last one that a crash has left incomplete. Raises MalformedMessage."""
-    records = []
     position = 0
     while position + HEADER.size <= len(content):
         size, _, checksum = HEADER.unpack_from(content, position)
@@ -44,11 +44,10 @@ def read_records(content: bytes) -> list[Entries]:
             if (is_header_intact and len(data) < size) or not content[position:].strip(b"\0"):
                 break
             raise MalformedMessage(f"wrong checksum at offset {position}")
-        records.append(unpack(data))
+        yield unpack(data)
         position = start + size
-    if not records:
+    if position == 0:
         raise MalformedMessage("it is cut short")
-    return records
 
 
 class SharedFile:
@@ -63,7 +62,7 @@ class SharedFile:
         self.error = ""
 
     def load(self) -> None:
-        """Raises OSError and MalformedMessage, and has then changed nothing."""
+        """Raises OSError and MalformedMessage, but keeps what precedes the damage."""
         file = self.disk.open(self.name)
         if file is None:
             return
@@ -71,11 +70,11 @@ class SharedFile:
             content = b"".join(iter(lambda: file.read(1 << 20), b""))
         finally:
             file.close()
-        records = read_records(content)
-        changes = [decode_change(each[b"change"]) for each in records if b"change" in each]
-        self.own = unpack(next((each[b"own"] for each in reversed(records) if b"own" in each), b""))
-        for change in changes:
-            self.state.apply(change)
+        for fields in read_records(content):
+            if b"change" in fields:
+                self.state.apply(decode_change(fields[b"change"]))
+            if b"own" in fields:
+                self.own = unpack(fields[b"own"])
 
     def add_change(self, change: Change) -> None:
         self.unsaved.append(record({b"change": change.encode()}))

@@ -74,6 +74,8 @@ class Sharing(ChangeListener):
         self.copy.file.save()
         if leader is not None:
             leader.commit()
+            for subscriber in self.subscribers:  # those that reported before the term's first commit
+                self.send_lease(subscriber)
             if leader.committed is not None:
                 self.copy.use(self.copy.proposals.settle(leader.committed.number))
 
@@ -137,12 +139,17 @@ class Sharing(ChangeListener):
             subscriber.read_offer(fields)
         elif kind == REPORT:
             subscriber.read_report(fields)
-            committed = 0 if self.leader is None else self.leader.grant_lease(subscriber)
-            subscriber.send(
-                ANSWER, pack({b"committed": b"%d" % committed, b"time": fields.get(b"time", b"0")})
-            )
+            if not self.send_lease(subscriber):
+                subscriber.send(ANSWER, b"")
         if fields.get(b"keepalive") != b"1":
             self.is_due = True
+
+    def send_lease(self, subscriber: Subscriber) -> bool:
+        committed = self.leader.grant_lease(subscriber) if self.leader and subscriber.asked_at else 0
+        if committed:
+            subscriber.send(ANSWER, pack({b"committed": b"%d" % committed, b"time": subscriber.asked_at}))
+            subscriber.asked_at = b""
+        return committed > 0
 
     def publish(self) -> None:
         version = self.state.version

@@ -31,6 +31,7 @@ class Subscriber:
         self.is_saved = False
         self.is_damaged = False
         self.key_hash = b""
+        self.asked_at = b""  # the time of its last report, on its own clock, until that has got a lease
         self.sent: Version | None = None  # a version that is on its way
         self.proposals: dict[bytes, Proposal] = {}
         self.credentials: Entries = {}
@@ -47,6 +48,7 @@ class Subscriber:
         self.group = fields.get(b"group", b"")
         self.is_saved = fields.get(b"saved") == b"1"
         self.is_damaged = fields.get(b"damaged") == b"1"
+        self.asked_at = fields.get(b"time", b"")
         self.key_hash = fields.get(b"key", b"")
 
     def read_offer(self, fields: Entries) -> None:
