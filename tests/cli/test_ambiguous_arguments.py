@@ -74,11 +74,18 @@ def test_cluster_options_that_contradict_each_other_are_refused(line):
         cluster_syntax.parse(cluster.SUBCOMMANDS, line.split())
 
 
-def test_a_second_keep_adds_to_the_first(tmp_path):
+def test_a_later_option_overrides_the_form_of_a_report():
+    line = "a.rdb -c json -c memory --escape raw --escape utf8 --largest 9 --largest 3"
+    arguments = SUBCOMMANDS["rdb"].parse(line.split())
+    assert (arguments.command, arguments.escape, arguments.largest) == ("memory", "utf8", 3)
+
+
+@pytest.mark.parametrize("rules", [("last=10", "weekly=4"), ("last=10", "last=1"), ("last=1", "last=10")])
+def test_a_second_keep_adds_to_the_first(tmp_path, rules):
     pytest.importorskip("zstandard", reason="zstandard is not installed")
     with gossamer.Server(repl_diskless_sync_delay=0) as server:
         for _ in range(3):
-            succeeds("backup", server, tmp_path, "--keep", "last=10", "--keep", "weekly=4")
+            succeeds("backup", server, tmp_path, "--keep", rules[0], "--keep", rules[1])
     assert len(list(tmp_path.glob("2*"))) == 3
 
 
@@ -91,7 +98,6 @@ def test_a_second_keep_adds_to_the_first(tmp_path):
         ),
         ("backup", 2, "required"),
         ("rdb", 2, "required"),
-        ("backup SERVER store --keep last=9 --keep last=1", 2, "both"),
         ("restore SERVER a.rdb --db 0 --db 1", 2, "different values"),
         ("backup SERVER SERVER", 2, "not a store"),
         ("backup SERVER @other", 2, "not a store"),

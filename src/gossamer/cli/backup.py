@@ -30,10 +30,8 @@ def keep_rules(text: str) -> dict[str, int]:
 
 
 def combined_rules(first: dict[str, int], second: dict[str, int]) -> dict[str, int]:
-    for period, count in second.items():
-        if first.get(period, count) != count:
-            raise UsageError(f"--keep has both {period}={first[period]} and {period}={count}; choose one")
-    return first | second
+    """The rules that keep every backup that either keeps."""
+    return {period: max(first.get(period, 0), second.get(period, 0)) for period in first | second}
 
 
 def interval_s(text: str) -> float:
@@ -238,7 +236,11 @@ SUBCOMMANDS: Final = (
         [
             STORE,
             Option(
-                "--max-age", type=duration_s, metavar="DURATION", help="exit with 3 if the newest is older"
+                "--max-age",
+                type=duration_s,
+                metavar="DURATION",
+                help="exit with 3 if the newest is older",
+                overridable=True,
             ),
             flag("--json", help="print JSON"),
             flag("--metrics", help="print Prometheus metrics", not_with="--json"),

@@ -220,9 +220,20 @@ SELECTION: Final = (
     Option("-t", "--type", choices=TYPES, action="append", help="only this type; repeatable"),
 )
 GROUPING: Final = (
-    report_option("--top", type=number, default=20, metavar="N", help="rows in each list (default: 20)"),
     report_option(
-        "--separators", default=":", metavar="CHARACTERS", help="what ends a key prefix (default: a colon)"
+        "--top",
+        type=number,
+        default=20,
+        metavar="N",
+        help="rows in each list (default: 20)",
+        overridable=True,
+    ),
+    report_option(
+        "--separators",
+        default=":",
+        metavar="CHARACTERS",
+        help="what ends a key prefix (default: a colon)",
+        overridable=True,
     ),
 )
 REPORT_OPTIONS: Final = (
@@ -237,7 +248,14 @@ REPORT_OPTIONS: Final = (
     ),
     report_option("--json", action="store_true", help="print the report as JSON"),
     report_option("--html", default="", metavar="FILE", help="write the report as one HTML file"),
-    report_option("--jobs", type=number, default=0, metavar="N", help="CPU cores to use (default: all)"),
+    report_option(
+        "--jobs",
+        type=number,
+        default=0,
+        metavar="N",
+        help="CPU cores to use (default: all)",
+        overridable=True,
+    ),
     Option(
         "--sizes-of",
         choices=("auto", "redis", "valkey"),
@@ -250,6 +268,7 @@ REPORT_OPTIONS: Final = (
         "--command",
         choices=("json", "diff", "justkeys", "justkeyvals", "memory", "protocol"),
         help="export all keys in a format of rdbtools; memory is CSV with the size of each",
+        overridable=True,
     ),
     export_option("-f", "--file", default="", help="with -c: write to this file"),
     export_option(
@@ -258,10 +277,19 @@ REPORT_OPTIONS: Final = (
         choices=("raw", "print", "utf8", "base64"),
         default="",
         help="with -c: how to encode bytes",
+        overridable=True,
     ),
-    export_option("-b", "--bytes", type=number, default=0, help="with -c memory: minimum key size"),
     export_option(
-        "-l", "--largest", type=number, default=0, metavar="N", help="with -c memory: the N largest keys"
+        "-b", "--bytes", type=number, default=0, help="with -c memory: minimum key size", overridable=True
+    ),
+    export_option(
+        "-l",
+        "--largest",
+        type=number,
+        default=0,
+        metavar="N",
+        help="with -c memory: the N largest keys",
+        overridable=True,
     ),
     export_option("--allow-loss", action="store_true", help="with -c protocol: leave out search indexes"),
     export_option("-x", "--no-expire", action="store_true", help="with -c protocol: drop expiry times"),
