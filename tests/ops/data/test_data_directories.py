@@ -54,6 +54,15 @@ def test_a_servers_directory_is_refused_only_if_its_snapshot_and_aof_differ(redi
         assert data(target) == data(source) and do(target, "FCALL lib 0") == 1
 
 
+@pytest.mark.parametrize("kind", ["redis-server-8.8", "valkey-server-9"])
+def test_a_stale_aof_does_not_hide_a_snapshot_with_an_unusual_name(redis_pair, kind):
+    with ServerProcess(kind, [*AOF, "--dbfilename", "redis.db"]) as source:
+        do(source, "SET old 1", "CONFIG SET appendonly no", "SET new 1", "SAVE")
+        succeeds("restore", source.directory / "redis.db", redis_pair[1])
+        assert "redis.db" in fails("restore", source.directory, redis_pair[1], "--exact")
+        assert data(redis_pair[1]) == data(source)
+
+
 def test_a_single_file_aof_is_read_without_its_torn_end(redis_pair, tmp_path):
     (tmp_path / "appendonly.aof").write_bytes(SET + SET[:9])
     assert "incomplete write" in succeeds("restore", tmp_path, redis_pair[1])

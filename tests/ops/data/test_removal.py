@@ -1,5 +1,7 @@
 """--exact removes only what its source covers, and saves the keys before it removes most of a database or shard."""
 
+import shutil
+
 import pytest
 
 from support.clusters import ClusterOfProcesses
@@ -105,6 +107,19 @@ def test_one_shards_file_removes_keys_only_in_its_slots(nodes, tmp_path, origin)
         path.unlink()
         assert "lacks the snapshot" in fails("restore", tmp_path, nodes[0], "--exact")
         assert data(*nodes) == before
+
+
+@pytest.mark.parametrize("suffixes", [[("", "-6379")], [("-6379", "")], [("-1", "-1"), ("-2", "-2")]])
+def test_a_shard_is_recognized_if_its_files_are_named_after_the_port(nodes, tmp_path, suffixes):
+    for node, (snapshot, config) in zip(nodes, suffixes, strict=False):
+        wait_until(lambda node=node: node.info("persistence")["rdb_bgsave_in_progress"] == "0", 60)
+        do(node, "SAVE")
+        shutil.copy(f"{node.directory}/dump.rdb", tmp_path / f"dump{snapshot}.rdb")
+        shutil.copy(f"{node.directory}/nodes.conf", tmp_path / f"nodes{config}.conf")
+    before = data(*nodes)
+    do(nodes[0], "SET {b}later 1")
+    succeeds("restore", tmp_path / f"dump{suffixes[0][0]}.rdb", nodes[0], "--exact")
+    assert data(*nodes) == before
 
 
 def test_a_cluster_does_not_cover_the_other_databases_of_a_server(redis_pair, nodes):

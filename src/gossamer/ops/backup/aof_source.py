@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 import os
+import re
 import shutil
 import weakref
 from collections.abc import Callable, Iterator
@@ -20,7 +21,7 @@ from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.waiting import attempts
-from gossamer.ops.data.aof_files import AOF_DIRECTORY, MANIFEST_SUFFIX, files_of, only_aof_at
+from gossamer.ops.data.aof_files import AOF_DIRECTORY, MANIFEST_SUFFIX, files_of, finished_files, only_aof_at
 from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import DataError, Scope, now_ms
 from gossamer.ops.data.locations import is_embedded
@@ -31,6 +32,7 @@ from gossamer.ops.data.sides import Side
 from gossamer.ops.data.sources import CHUNK_BYTES, Source, file_source, snapshots_in
 from gossamer.rdb.entries import EntryReader
 
+SNAPSHOT_HEADER: Final = re.compile(rb"REDIS\d{4}|VALKEY\d{3}")
 COPY_ATTEMPTS: Final = 5
 NEWEST_SERVER: Final = "redis 8.8"
 
@@ -137,6 +139,18 @@ def have_same_data(source: Source, snapshots: list[str]) -> bool:
         return not comparison.differences().counts
 
 
+def snapshots_beside_aof(directory: str) -> list[str]:
+    """`dbfilename` may have any value, so without the usual suffix a snapshot is recognized by its header."""
+    if found := snapshots_in(directory):
+        return found
+    for path in finished_files(directory, "*"):
+        if not re.search(r"\.(aof|rdb)", os.path.basename(path)):  # an AOF, or a copy such as dump.rdb.bak
+            with suppress(FileNotFoundError, PermissionError), open(path, "rb") as file:
+                if SNAPSHOT_HEADER.match(file.read(16)):
+                    found.append(path)
+    return found
+
+
 def aof_source(path: str) -> Source:
     """The data of a location of the kind AOF. Raises DataError and LocationError.
 
@@ -151,7 +165,7 @@ def aof_source(path: str) -> Source:
         source = file_source(base)
     else:
         source = replayed(directory if is_data_directory else folder, aof)
-    if is_data_directory and not is_embedded(path) and (snapshots := snapshots_in(path)):
+    if is_data_directory and not is_embedded(path) and (snapshots := snapshots_beside_aof(path)):
         if not have_same_data(source, snapshots):
             choice = f"a directory with only {os.path.basename(aof)}" if base == aof else os.path.dirname(aof)
             raise DataError(

@@ -6,6 +6,7 @@ A backup of `gossamer backup` is a folder with one snapshot for each shard, and 
 
 from __future__ import annotations
 
+import fnmatch
 import os
 import re
 from collections.abc import Iterable
@@ -14,7 +15,7 @@ from typing import Final, NamedTuple
 from gossamer.ops.backup.records import MANIFEST, is_name, read_manifest
 from gossamer.ops.data.dataset import Slots
 from gossamer.ops.data.extras import UNREAD_ARCHIVE
-from gossamer.ops.data.node_files import saved_nodes, slots_of_node
+from gossamer.ops.data.node_files import SNAPSHOTS, saved_nodes, slots_of_node
 from gossamer.ops.stores.object_store import is_object_url
 from gossamer.ops.stores.stores import Absent, StoreError, open_location
 
@@ -42,8 +43,9 @@ def shard_files(names: Iterable[str], is_whole_folder: bool) -> dict[str, ShardF
             known |= by_manifest(folder, shards, is_whole_folder)
         if node_ids := {each[0]: each[1] for each in map(NODE_FILE.fullmatch, files.values()) if each}:
             known |= by_node_list(folder, node_ids, is_whole_folder)
-        if "dump.rdb" in files.values() and not is_object_url(folder):
-            known["dump.rdb"] = ShardFile(slots_of_node(folder))
+        if not is_object_url(folder):
+            for file in fnmatch.filter(files.values(), SNAPSHOTS):
+                known.setdefault(file, ShardFile(slots_of_node(folder, file)))
         found |= {name: known[file] for name, file in files.items() if file in known}
     return found
 

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import glob
 import json
 import os
 import re
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.ops.data.dataset import Slots
+
+SNAPSHOT: Final = "dump.rdb"
+SNAPSHOTS: Final = "dump*.rdb"
 
 
 class SavedNode(NamedTuple):
@@ -33,12 +37,21 @@ def saved_nodes(document: bytes) -> dict[str, SavedNode]:
     return nodes
 
 
-def slots_of_node(directory: str) -> Slots | None:
+def node_file(directory: str, snapshot: str) -> str:
+    """The node's `cluster-config-file`. Nodes that share a directory differ by a suffix, such as the port."""
+    found = glob.glob("nodes*.conf", root_dir=directory)
+    if len(found) == 1 and (snapshot == SNAPSHOT or len(glob.glob(SNAPSHOTS, root_dir=directory)) == 1):
+        return found[0]
+    return f"nodes{snapshot.removeprefix('dump').removesuffix('.rdb')}.conf"
+
+
+def slots_of_node(directory: str, snapshot: str = SNAPSHOT) -> Slots | None:
     """The slots of the shard that a data directory belongs to: none if they are unreadable, None without nodes.conf."""
+    path = Path(directory, node_file(directory, snapshot))
     try:
-        text = Path(directory, "nodes.conf").read_text("utf-8", "replace")
+        text = path.read_text("utf-8", "replace")
     except OSError:
-        return [] if os.path.lexists(os.path.join(directory, "nodes.conf")) else None
+        return [] if os.path.lexists(path) else None
     nodes = {words[0]: words for words in map(str.split, text.splitlines()) if len(words) >= 8}
     for words in nodes.values():
         if "myself" in words[2].split(","):
