@@ -110,6 +110,7 @@ COLD_MODULES: Final = (
     "gossamer.replication.group.shared_values",
     "gossamer.replication.group.sharing",
     "gossamer.replication.group.subscribers",
+    "gossamer.replication.group.user_edits",
     "gossamer.server.embedded_directory",
     "gossamer.server.group.reports",
     "gossamer.server.group.sentinel_queries",

@@ -111,6 +111,63 @@ def test_a_rewritten_file_is_no_edit_but_an_edit_of_it_is(group):
     )
 
 
+@pytest.mark.parametrize(
+    "edit", ["put back", "acl-pubsub-default allchannels", "-flushall", "aclfile users.acl"]
+)
+def test_no_file_brings_back_what_a_command_has_revoked(group, edit):
+    original = "requirepass one\nuser app on >a1 ~* +@all\nuser gone on >g1 ~* +@all"
+    configure(group.members, original)
+    group.password = "one"
+    group.start()
+    member = group.followers()[0]
+    for line in (
+        "ACL DELUSER gone",
+        "ACL SETUSER app resetpass >a2",
+        "ACL SETUSER new on >n1",
+        "CONFIG SET requirepass two",
+    ):
+        assert group.value(member, *line.split()) in (1, b"OK")
+    group.password = "two"
+    if edit == "put back":
+        assert group.value(member, "CONFIG", "REWRITE") == b"OK"
+    restart(group, member)
+    (member.directory / "users.acl").write_text(original.partition("\n")[2])
+    edited = {
+        "put back": original,
+        "-flushall": original.replace("+@all", "+@all -flushall"),
+        "aclfile users.acl": f"requirepass one\n{edit}",
+    }
+    configure([member], edited.get(edit, f"{original}\n{edit}"))
+    restart(group, member)
+    logins = ["default one", "default two", "app a1", "app a2", "gone g1", "new n1"]
+    for each in group.members:
+        assert [login for login in logins if each.value("AUTH", *login.split()) == b"OK"] == logins[1::2]
+        assert (group.value(each, "ACL", "DRYRUN", "app", "FLUSHALL") == b"OK") == (edit != "-flushall")
+
+
+def test_a_new_password_in_one_file_ends_a_lockout_and_a_rollout_can_be_rolled_back(group):
+    member = group.members[0]
+    configure(group.members, "")
+    group.start()
+    assert member.value("ACL", "SETUSER", "default", "reset") == b"OK"
+    for count, password in enumerate(("one", "two", "one"), 1):
+        group.password = password
+        configure([member], f"requirepass {group.password}")
+        restart(group, member)
+        assert group.value(group.members[1], "INCR", "n") == count
+
+
+def test_a_setting_that_differs_at_the_founding_is_reported_and_kept(group):
+    first, second, _ = group.members
+    configure(group.members, "")
+    configure([first], "maxmemory 1gb")
+    group.start()
+    second.wait_for_info(group_shared_differing="maxmemory")
+    assert [each.info()["maxmemory"] for each in group.members] == [str(1 << 30), "0", "0"]
+    assert second.value("CONFIG", "SET", "maxmemory", 0) == b"OK"
+    assert_everywhere(group, [b"maxmemory", b"0"], "CONFIG", "GET", "maxmemory")
+
+
 def test_acl_load_reads_the_file_of_the_member_that_gets_it(group):
     configure(group.members, "aclfile users.acl")
     for member in group.members:

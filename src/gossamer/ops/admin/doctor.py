@@ -469,7 +469,9 @@ def differing_users(members: Sequence[NodeSample], evidence: Evidence) -> Iterat
     differing = [
         (name, node) for (name, _), nodes in holders.items() if len(nodes) < len(members) for node in nodes
     ]
-    if not differing:
+    if not differing or all(
+        node.status.quorum.differing for node in members
+    ):  # `group-differs` has the remedy
         return
     names = ", ".join(sorted({name for name, _ in differing}))
     severity = WARNING if any(node.role == PRIMARY for _, node in differing) else NOTICE

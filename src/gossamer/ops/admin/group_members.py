@@ -145,6 +145,11 @@ class GroupSwitch:
         primary = leader() or self.primary
         wait_until_online(self.session, primary, self.listed)
         self.session.print_line(f">>> {primary}: {describe_quorum(primary)}")
+        if differing := quorum_of(primary).differing:
+            self.session.print_line(
+                f"[WARNING] The members differ in {differing}, and each keeps its own. "
+                "Choose for the group with ACL SETUSER, ACL DELUSER or CONFIG SET on any member."
+            )
         if self.system.sentinels:
             self.session.print_line(
                 "*** Give Sentinel clients the members' addresses, then stop the Sentinels. "

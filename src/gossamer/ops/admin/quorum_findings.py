@@ -63,8 +63,8 @@ def self_electing(shard: Sequence[NodeSample]) -> Iterator[Finding]:
         if differing:
             yield Finding(
                 WARNING, "group-differs", address, f"The members differ in {differing}",
-                "They differed when they began to share their users, so each has kept its own.",
-                "Choose for the group: send ACL SETUSER, ACL DELUSER or CONFIG SET requirepass to any member.",
+                "They differed when they began to share users and settings, so each has kept its own.",
+                "Choose for the group: send ACL SETUSER, ACL DELUSER or CONFIG SET to any member.",
             )  # fmt: skip
     answering = {node.address for node in shard}
     for address, status in members.items():

@@ -95,7 +95,7 @@ class QuorumStatus:
         self.group_name = fields.get("group_name", "")
         # If so, it needs no password to log in to the other members.
         self.has_member_key = number(fields.get("group_shared_version", "")) > 0
-        self.differing = fields.get("group_shared_differing", "")  # users that are still each member's own
+        self.differing = fields.get("group_shared_differing", "")  # these are still each member's own
         self.own_address = reported_address(fields.get("group_address", ""))
         self.nodes = tuple(
             GroupNode(address, each.get("state", ""), each.get("listed") == "1")

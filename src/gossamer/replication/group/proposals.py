@@ -1,26 +1,41 @@
 """The edits to a member's own files and command line, which it proposes to its group.
 
-A member remembers digests of the users and shared settings with which it started, and at its next start proposes those
-that differ. It uses a proposed value at once, so that an edited password works on it even without a majority.
+A member remembers the users and shared settings with which it started, and at its next start proposes those that
+differ. It uses a proposed value at once, so that an edited password works on it even without a majority.
 
 The shared state records the version at which each recent value was set. A proposal is settled once its value has been
-set after a version that the proposal names. So it takes effect at most once. For a password or a user, that version is
-the one of the member's previous start, so a file that catches up late revives nothing that was revoked meanwhile.
+set after a version that the proposal names, so it takes effect at most once. For a password or a user, that version is
+the one of the member's previous start: an edit that reaches it late undoes no later change.
 """
 
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from gossamer.engine.access.users import DEFAULT_USER, hashed
 from gossamer.engine.dispatch.shared_changes import USER
 from gossamer.replication.group.shared_file import SharedFile
 from gossamer.replication.group.shared_state import Entries, number_in, pack, unpack, with_prefix
-from gossamer.replication.group.shared_values import SharedValues, describe, digest_of, is_credential
+from gossamer.replication.group.shared_values import (
+    REQUIREPASS,
+    SharedValues,
+    describe,
+    digest_of,
+    is_credential,
+)
+from gossamer.replication.group.user_edits import NO_PASSWORD, merge_user, parts_of, revoked_key
 
 HISTORY: Final = b"history:"  # and the digest of an entry: the number of the version that last set it
+DEFAULT_KEY: Final = USER + DEFAULT_USER
 
 
 class Proposal(NamedTuple):
     value: bytes
     since: int
+    before: bytes | None  # the value that was edited; None for the change of a command
+
+    def encode(self) -> bytes:
+        fields = {b"value": self.value, b"since": b"%d" % self.since}
+        return pack(fields if self.before is None else fields | {b"before": self.before})
 
 
 def history_key(key: bytes, value: bytes) -> bytes:
@@ -32,15 +47,31 @@ def set_at(entries: Entries, key: bytes, value: bytes) -> int:
 
 
 def encode_proposals(proposals: dict[bytes, Proposal]) -> bytes:
-    return pack(
-        {key: pack({b"value": each.value, b"since": b"%d" % each.since}) for key, each in proposals.items()}
-    )
+    return pack({key: each.encode() for key, each in proposals.items()})
 
 
 def decode_proposals(data: bytes) -> dict[bytes, Proposal]:
     """Raises MalformedMessage."""
     fields = {key: unpack(each) for key, each in unpack(data).items()}
-    return {key: Proposal(each.get(b"value", b""), number_in(each, b"since")) for key, each in fields.items()}
+    return {
+        key: Proposal(each.get(b"value", b""), number_in(each, b"since"), each.get(b"before"))
+        for key, each in fields.items()
+    }
+
+
+def outcome(entries: Mapping[bytes, bytes], proposals: dict[bytes, Proposal]) -> Entries:
+    """The values to which one member's proposals lead. A file with a line that is out of date removes no user."""
+    values: Entries = {}
+    for key, (value, _, before) in proposals.items():
+        merged: bytes | None = value
+        if before is not None and key.startswith(USER):
+            merged = merge_user(entries, key, before, value)
+        elif before is not None and key == REQUIREPASS:
+            password = b"#" + hashed(value[1:]) if value[1:] else NO_PASSWORD
+            merged = None if entries.get(revoked_key(DEFAULT_KEY, password)) else value
+        if merged is not None:
+            values[key] = merged
+    return values if len(values) == len(proposals) else {key: value for key, value in values.items() if value}
 
 
 class Proposals:
@@ -48,20 +79,26 @@ class Proposals:
         self.file = file
         self.state = file.state
         self.values = values
-        self.configured = unpack(file.own.get(b"configured", b""))  # digests, by key
+        self.configured = unpack(file.own.get(b"configured", b""))
         self.open = decode_proposals(file.own.get(b"proposals", b""))
 
     def find_edits(self) -> None:
         """At the start, while the server still has the values of its own configuration."""
         before = self.configured
-        self.configured = self.values.digests(self.values.configured_keys())
+        self.configured = now = self.values.read_all(self.values.configured_keys())
         started_at = number_in(self.file.own, b"started-at")
-        for key in before | self.configured if self.state.version.group else ():
+        for key in before | now if self.state.version.group else ():
+            old, new = before.get(key, b""), now.get(key, b"")
             # A setting that only one of the two has came or went with a release.
-            is_comparable = key.startswith(USER) or (key in before and key in self.configured)
-            if is_comparable and before.get(key) != self.configured.get(key):
-                grants_access = is_credential(key) and key in self.configured
-                self.add(key, started_at if grants_access else self.state.version.number)
+            if (key.startswith(USER) or (old and new)) and digest_of(key, old) != digest_of(key, new):
+                since = started_at if is_credential(key) else self.state.version.number
+                self.open[key] = Proposal(new, since, self.open[key].before if key in self.open else old)
+        if DEFAULT_KEY in self.open and NO_PASSWORD in parts_of(now[DEFAULT_KEY]) and now[REQUIREPASS][1:]:
+            self.file.log.warning(
+                "This member has requirepass, but its ACL file or a user line leaves the default user without a "
+                "password. The group keeps its default user"
+            )
+            del self.open[DEFAULT_KEY]
         self.settle(self.state.version.number)
         if self.open:
             self.file.log.notice(
@@ -73,16 +110,17 @@ class Proposals:
         self.file.set_own({b"started-at": b"%d" % self.state.version.number})
         self.store()
 
-    def record_files(self, digests: Entries, has_all_users: bool) -> None:
+    def record_files(self, values: Entries, has_all_users: bool) -> None:
         """The files have these values now, by a command and not by an edit."""
         if has_all_users:
             for key in with_prefix(self.configured, USER):
                 del self.configured[key]
-        self.configured |= digests
+        self.configured |= values
         self.store()
 
-    def add(self, key: bytes, since: int) -> None:
-        self.open[key] = Proposal(self.values.read(key), since)
+    def add_change(self, key: bytes) -> None:
+        """Propose what a command has changed on this member."""
+        self.open[key] = Proposal(self.values.read(key), self.state.version.number, None)
 
     def settle(self, committed: int) -> list[bytes]:
         """Drop the proposals that versions up to this one have settled, and return their keys."""
@@ -100,7 +138,7 @@ class Proposals:
         if outdated:
             self.file.log.warning(
                 f"This member's configuration has values that the group has had and replaced: {describe(outdated)}. "
-                "They are not used. To have them again, use ACL SETUSER or CONFIG SET"
+                "They are not used, or only in part. To have them again, use ACL SETUSER or CONFIG SET"
             )
         for key in settled:
             del self.open[key]

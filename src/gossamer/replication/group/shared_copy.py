@@ -1,10 +1,13 @@
 """One member's copy of the shared state: in its file, and in effect on its server, beneath its own proposals."""
 
+from collections import ChainMap
+from collections.abc import Mapping
+
 from gossamer.config.shared import is_shared
 from gossamer.engine.access.confirming import end_revoked_logins
 from gossamer.engine.dispatch.shared_changes import SCRIPT, SCRIPT_FLUSH, SETTING, USER
 from gossamer.replication.group.member_keys import MEMBER_KEY, MemberKeys
-from gossamer.replication.group.proposals import Proposals
+from gossamer.replication.group.proposals import Proposals, outcome
 from gossamer.replication.group.shared_file import SharedFile
 from gossamer.replication.group.shared_state import Change, SharedState, with_prefix
 from gossamer.replication.group.shared_values import (
@@ -51,17 +54,17 @@ class SharedCopy:
         if self.is_damaged():
             self.file.set_own({b"damaged": b"0"})
 
-    def value_of(self, key: bytes) -> bytes:
-        proposal = self.proposals.open.get(key)
-        return self.state.entries.get(key, b"") if proposal is None else proposal.value
+    def in_effect(self) -> Mapping[bytes, bytes]:
+        return ChainMap(outcome(self.state.entries, self.proposals.open), self.state.entries)
 
     def adopt(self) -> None:
         """Replace this server's own users and settings by the group's, and log where they differ."""
         keys = list(dict.fromkeys([*self.values.configured_keys(), *with_prefix(self.state.entries, USER)]))
+        entries = self.in_effect()
         differing = [
             key
             for key, digest in self.values.digests(keys).items()
-            if (value := self.value_of(key)) != UNDECIDED
+            if (value := entries.get(key, b"")) != UNDECIDED
             and (value or key.startswith(USER))
             and digest != digest_of(key, value)
         ]
@@ -75,7 +78,7 @@ class SharedCopy:
         """Put the values of these keys into effect."""
         if SCRIPT_FLUSH in keys:
             keys = [*keys, *with_prefix(self.state.entries, SCRIPT)]
-        self.values.write(keys, self.value_of)
+        self.values.write(keys, self.in_effect())
         self.find_undecided(keys)
         if any(map(is_credential, keys)):
             end_revoked_logins(self.engine)
@@ -105,7 +108,7 @@ class SharedCopy:
         elif is_first:
             self.adopt()
         else:
-            self.use(changed)
+            self.use([*changed, *self.proposals.open])
 
     def record_rewrite(self) -> None:
         """After CONFIG REWRITE. What the command line overrides will be the same at the next start."""
@@ -115,16 +118,15 @@ class SharedCopy:
             for each in config.directives
             if is_shared(each.name) and each.name not in config.command_line_directives
         ]
-        self.proposals.record_files(self.values.digests(keys), False)
+        self.proposals.record_files(self.values.read_all(keys), False)
         if not config.settings.aclfile:
             self.record_users({USER + name: self.values.read(USER + name) for name in self.engine.acl.users})
         self.file.save()
 
     def record_users(self, users: dict[bytes, bytes]) -> None:
         """This member's files have exactly these users, which a command has written or read."""
-        digests = {key: digest_of(key, value) for key, value in users.items()}
         for key in [USER + name for name in self.engine.config.command_line_users]:
             if key in self.proposals.configured:
-                digests[key] = self.proposals.configured[key]
-        self.proposals.record_files(digests, True)
+                users[key] = self.proposals.configured[key]
+        self.proposals.record_files(users, True)
         self.file.save()

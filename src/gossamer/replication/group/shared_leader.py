@@ -5,14 +5,14 @@ Instead `Quorum.commit_limit` keeps the log from committing beyond a change unti
 handovers and changes of members wait for it as they do for a write.
 """
 
-from collections import deque
+from collections import ChainMap, deque
 from typing import Final, NamedTuple
 
 from gossamer.engine.access.confirming import confirm_logins
 from gossamer.engine.dispatch.shared_changes import SCRIPT, SCRIPT_FLUSH, SETTING, USER
 from gossamer.replication.group.elector import Elector
 from gossamer.replication.group.member_keys import MEMBER_KEY
-from gossamer.replication.group.proposals import HISTORY, Proposal, history_key, set_at
+from gossamer.replication.group.proposals import HISTORY, Proposal, history_key, outcome, set_at
 from gossamer.replication.group.shared_copy import SharedCopy
 from gossamer.replication.group.shared_state import Change, Entries, Version, with_prefix
 from gossamer.replication.group.shared_values import (
@@ -20,9 +20,9 @@ from gossamer.replication.group.shared_values import (
     UNDECIDED,
     describe,
     generation_of,
-    is_credential,
 )
 from gossamer.replication.group.subscribers import Subscriber
+from gossamer.replication.group.user_edits import REVOKED, parts_of, revoked_key
 from gossamer.replication.quorum.hooks import EVERYTHING
 from gossamer.replication.quorum.messages import Membership
 from gossamer.replication.quorum.service import QuorumService
@@ -71,10 +71,7 @@ class SharedLeader:
         self.committed: Version | None = None
         self.leases: dict[bytes, int] = {}  # their ends, by process
         self.history_added = HISTORY_MAX  # since it was last trimmed
-        self.shared_cache = (
-            0,
-            0,
-        )  # the number and the size of the cached scripts at the last `share_script_cache`
+        self.shared_cache: list[int] = []  # the script cache's counters when it was last shared
         self.machine.commit_limit = 0
 
     def advance(self) -> None:
@@ -143,14 +140,17 @@ class SharedLeader:
             self.set_commit_limit(EVERYTHING)
 
     def draft_first_version(self, members: list[Subscriber]) -> None:
-        """S5: where the members' credentials differ, choosing one member's would grant or revoke access by chance."""
+        """S5: where the members differ, choosing one would grant access or drop a limit by chance."""
         values = self.copy.values
         keys = values.configured_keys()
         self.open_draft(self.machine.committed)
         self.draft = dict.fromkeys(self.state.entries, b"")  # those of an earlier group in this directory
-        mine = values.digests(filter(is_credential, keys))
+        mine = values.digests(keys)
         differing = {
-            key for each in members for key, _ in each.credentials.items() ^ mine.items() if not self.has_data
+            key
+            for each in ([] if self.has_data else members)
+            for key, _ in each.configuration.items() ^ mine.items()
+            if key.startswith(USER) or (key in mine and key in each.configuration)
         }
         self.capture([key for key in keys if key not in differing] + values.script_keys(False))
         self.draft |= dict.fromkeys(differing, UNDECIDED)
@@ -166,18 +166,16 @@ class SharedLeader:
     def value_of(self, key: bytes) -> bytes:
         return self.draft[key] if key in self.draft else self.state.entries.get(key, b"")
 
-    def put(self, key: bytes, value: bytes) -> bool:
-        """Returns whether that is a change."""
+    def put(self, key: bytes, value: bytes) -> None:
         if value == self.value_of(key):
-            return False
+            return
         if self.draft_offset < 0:
             stream = self.quorum.replicas.stream
             self.open_draft(stream.offset())
             stream.feed_ping()  # so that every later reply depends on an offset beyond the limit
         self.draft[key] = value
-        return True
 
-    def capture(self, keys: list[bytes]) -> None:
+    def capture(self, keys: list[bytes], is_by_command: bool = True) -> None:
         """Draft this server's present values of these keys."""
         for key in keys:
             if key == SCRIPT_FLUSH:
@@ -190,35 +188,51 @@ class SharedLeader:
                 self.engine.acl.users[key.removeprefix(USER)].generation = generation
                 self.engine.acl.has_unconfirmed = True
                 value = generation + value
-            if self.put(key, value) and not key.startswith(SCRIPT):
+            if key.startswith(USER):
+                self.record_revocations(key, value, is_by_command)
+            self.put(key, value)
+            if not key.startswith(SCRIPT):
                 self.record_history(key, value)
 
     def record_history(self, key: bytes, value: bytes) -> None:
         self.put(history_key(key, value), b"%d" % (self.state.version.number + 1))
         self.history_added += 1
 
+    def record_revocations(self, key: bytes, value: bytes, is_by_command: bool) -> None:
+        """What an edited file has removed, a rollback of that file may bring back."""
+        for part in sorted(parts_of(self.value_of(key)) - parts_of(value)) if is_by_command else ():
+            self.put(revoked_key(key, part), b"%d" % (self.state.version.number + 1))
+        for part in parts_of(value):
+            self.put(revoked_key(key, part), b"")
+
     def trim_history(self) -> None:
         self.history_added = 0
         entries = self.state.entries
-        for key in sorted(with_prefix(entries, HISTORY), key=lambda each: int(entries[each]))[:-HISTORY_MAX]:
-            self.draft.setdefault(key, b"")
+        for prefix in (HISTORY, REVOKED):
+            for key in sorted(with_prefix(entries, prefix), key=lambda each: int(entries[each]))[
+                :-HISTORY_MAX
+            ]:
+                self.draft.setdefault(key, b"")
 
     def accept(self, proposals: dict[bytes, Proposal]) -> None:
-        new = {
-            key: each.value
+        unsettled = {
+            key: each
             for key, each in proposals.items()
             if set_at(self.state.entries, key, each.value) <= each.since
             and history_key(key, each.value) not in self.draft
         }
-        if not new:
+        if not unsettled:
             return
-        self.quorum.events.notice(
-            f"A member's configuration has changed, and so does the group's: {describe(new)}"
-        )
-        self.copy.values.write(list(new), lambda key: new[key] if key in new else self.value_of(key))
-        self.capture(list(new))
-        for key, value in new.items():
-            self.record_history(key, value)
+        entries = ChainMap(self.draft, self.state.entries)
+        values = outcome(entries, unsettled)
+        if values:
+            self.quorum.events.notice(
+                f"Taking these from a member's edited configuration: {describe(values)}"
+            )
+        self.copy.values.write(list(values), entries.new_child(values))
+        self.capture(list(values), is_by_command=False)
+        for key, each in unsettled.items():
+            self.record_history(key, each.value)
 
     def register_keys(self, membership: Membership) -> None:
         """Register the keys of the servers at the group's addresses, and revoke those of other addresses."""
@@ -237,9 +251,10 @@ class SharedLeader:
     def share_script_cache(self) -> None:
         """Before a handover: add the scripts that EVAL has cached, the oldest first, up to a limit."""
         scripts = self.engine.scripts
-        if self.shared_cache == (len(scripts.known), scripts.cached_bytes):
+        cache = [len(scripts.known), int(scripts.cached_bytes), int(scripts.evicted)]
+        if self.shared_cache == cache:
             return
-        self.shared_cache = (len(scripts.known), scripts.cached_bytes)
+        self.shared_cache = cache
         entries = self.state.entries
         self.capture([key for key in with_prefix(entries, SCRIPT) if entries[key].startswith(EVALUATED)])
         size = 0

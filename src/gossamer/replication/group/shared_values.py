@@ -8,7 +8,7 @@
 The value UNDECIDED means that the members differed when they began to share, and that each keeps its own.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from gossamer.base.digests import sha256
@@ -73,6 +73,9 @@ class SharedValues:
     def digests(self, keys: Iterable[bytes]) -> Entries:
         return {key: digest_of(key, self.read(key)) for key in keys}
 
+    def read_all(self, keys: Iterable[bytes]) -> Entries:
+        return {key: self.read(key) for key in keys}
+
     def read(self, key: bytes) -> bytes:
         """This server's value, without a generation; empty if it has none."""
         engine = self.engine
@@ -88,17 +91,19 @@ class SharedValues:
         directive = engine.config.find(name)
         return b"" if directive is None else b"=" + directive.spell(engine.config.values[directive.name])
 
-    def write(self, keys: list[bytes], value_of: Callable[[bytes], bytes]) -> None:
+    def write(self, keys: list[bytes], entries: Mapping[bytes, bytes]) -> None:
         """Give this server the values of these keys. The settings come first, because `requirepass` changes a user."""
         if SCRIPT_FLUSH in keys:
             self.engine.scripts.flush()
         if REQUIREPASS in keys:
             keys = [*keys, USER + DEFAULT_USER]
-        self.write_settings({key.removeprefix(SETTING): value_of(key) for key in with_prefix(keys, SETTING)})
+        self.write_settings(
+            {key.removeprefix(SETTING): entries.get(key, b"") for key in with_prefix(keys, SETTING)}
+        )
         for key in with_prefix(keys, USER):
-            self.write_user(key.removeprefix(USER), value_of(key))
+            self.write_user(key.removeprefix(USER), entries.get(key, b""))
         for key in with_prefix(keys, SCRIPT):
-            self.write_script(key.removeprefix(SCRIPT), value_of(key))
+            self.write_script(key.removeprefix(SCRIPT), entries.get(key, b""))
 
     def write_settings(self, values: Entries) -> None:
         config = self.engine.config

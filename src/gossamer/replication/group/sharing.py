@@ -14,7 +14,7 @@ from gossamer.replication.group.proposals import encode_proposals
 from gossamer.replication.group.shared_copy import SharedCopy
 from gossamer.replication.group.shared_leader import LEASE_US, SharedLeader
 from gossamer.replication.group.shared_state import Change, Entries, decode_change, number_in, pack, unpack
-from gossamer.replication.group.shared_values import describe, is_credential
+from gossamer.replication.group.shared_values import describe
 from gossamer.replication.group.subscribers import ANSWER, CHANGE, OFFER, REPORT, Subscriber
 from gossamer.replication.quorum.hooks import EVERYTHING
 from gossamer.replication.quorum.messages import LEADER
@@ -33,7 +33,7 @@ class Sharing(ChangeListener):
         self.leader: SharedLeader | None = None  # while this member leads
         self.founds_with_data = False
         self.abandoned: list[bytes] = []  # keys that it changed as a leader, and that are in no version
-        self.credentials: bytes | None = None  # for `offer`; None if they must be computed again
+        self.configuration: bytes | None = None  # for `offer`; None if they must be computed again
         self.is_due = True  # `advance` has work
         self.engine.shared_changes.listener = self
 
@@ -90,7 +90,7 @@ class Sharing(ChangeListener):
 
     def on_changed(self, client: Client, keys: list[bytes]) -> None:
         self.is_due = True
-        self.credentials = None
+        self.configuration = None
         leader = self.leader
         if leader is not None and leader.is_sharing:
             client.set_flag(CLIENT_NO_DATA_ACCESS, False)  # its reply waits for the commit
@@ -98,7 +98,7 @@ class Sharing(ChangeListener):
         elif self.has_state():  # the primary cannot share, or the client has no connection to forward
             for key in keys:
                 if key.startswith((USER, SETTING)):
-                    self.copy.proposals.add(key, self.state.version.number)
+                    self.copy.proposals.add_change(key)
             self.copy.proposals.store()
 
     def on_config_rewritten(self) -> None:
@@ -177,10 +177,10 @@ class Sharing(ChangeListener):
     def offer(self) -> bytes:
         fields = {b"proposals": encode_proposals(self.copy.proposals.open)}
         if not self.has_state() or self.state.version.group != self.quorum.group_id():
-            if self.credentials is None:
+            if self.configuration is None:
                 values = self.copy.values
-                self.credentials = pack(values.digests(filter(is_credential, values.configured_keys())))
-            fields[b"credentials"] = self.credentials
+                self.configuration = pack(values.digests(values.configured_keys()))
+            fields[b"configuration"] = self.configuration
         return pack(fields)
 
     def on_message(self, kind: int, payload: bytes) -> bool:
@@ -201,7 +201,7 @@ class Sharing(ChangeListener):
         if not change.version.supersedes(mine, self.quorum.group_id() or change.version.group):
             return False
         self.copy.apply(change, False)
-        self.credentials = None
+        self.configuration = None
         self.is_due = True
         return True
 

@@ -3,7 +3,7 @@
 Every member subscribes to every other. Messages are named fields (shared_state.py).
 
     to the publisher     REPORT   the subscriber's version and term; when they change, and as a keepalive
-                         OFFER    its proposals; while it has no state, also the digests of its credentials
+                         OFFER    its proposals; while it has no state, also the digests of its configuration
     to the subscriber    CHANGE   a later version than it has reported
                          ANSWER   to each REPORT. The leader's grants a lease, if the version is current.
 """
@@ -34,7 +34,7 @@ class Subscriber:
         self.asked_at = b""  # the time of its last report, on its own clock, until that has got a lease
         self.sent: Version | None = None  # a version that is on its way
         self.proposals: dict[bytes, Proposal] = {}
-        self.credentials: Entries = {}
+        self.configuration: Entries = {}
 
     def read_report(self, fields: Entries) -> None:
         """Raises MalformedMessage."""
@@ -54,7 +54,7 @@ class Subscriber:
     def read_offer(self, fields: Entries) -> None:
         """Raises MalformedMessage."""
         self.proposals = decode_proposals(fields.get(b"proposals", b""))
-        self.credentials = unpack(fields.get(b"credentials", b""))
+        self.configuration = unpack(fields.get(b"configuration", b""))
 
     def has(self, version: Version) -> bool:
         """Whether it has this version, or a later one from the same leader."""

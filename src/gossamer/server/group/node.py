@@ -215,7 +215,7 @@ class GroupNode(GroupHooks):
         self.announce_address()
         self.route_changes()
         if not self.quorum.has_group():
-            self.sharing.founds_with_data = self.machine.state == PENDING or elector.data() == OWN_DATA
+            self.sharing.founds_with_data = elector.data() == OWN_DATA
         self.config.is_role_elected = self.quorum.has_group()
         if elector.state != self.announced_state:
             self.announced_state = elector.state
