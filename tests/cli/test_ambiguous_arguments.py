@@ -74,6 +74,15 @@ def test_cluster_options_that_contradict_each_other_are_refused(line):
         cluster_syntax.parse(cluster.SUBCOMMANDS, line.split())
 
 
+def test_repeated_key_patterns_add_up(tmp_path):
+    with gossamer.Server(repl_diskless_sync_delay=0) as server:
+        server.execute("MSET", "aa", 1, "ab", 1, "BB", 1, "c", 1)
+        succeeds("restore", server, path := tmp_path / "a.rdb")
+    for option, keys in (("--key", ["BB", "aa"]), ("--not-key", ["ab", "c"])):
+        output = succeeds("rdb", path, "-c", "justkeys", option, r"(a)\1", option, r"(?i)(b)\1")
+        assert sorted(output.split()) == keys
+
+
 def test_a_later_option_overrides_the_form_of_a_report():
     line = "a.rdb -c json -c memory --escape raw --escape utf8 --largest 9 --largest 3"
     arguments = SUBCOMMANDS["rdb"].parse(line.split())

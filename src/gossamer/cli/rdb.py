@@ -78,7 +78,8 @@ def selection_of(arguments: Arguments) -> Selection:
     from gossamer.ops.files.rdb_reading import Selection
 
     kinds = tuple(TYPES.index(name) for name in arguments.type)
-    return Selection(tuple(arguments.db), kinds, arguments.key, arguments.not_key)
+    patterns = tuple(arguments.key) if all(arguments.key) else ()  # an empty pattern is no filter
+    return Selection(tuple(arguments.db), kinds, patterns, tuple(filter(None, arguments.not_key)))
 
 
 def find(arguments: Arguments, locations: list[str]) -> list[Source]:
@@ -215,8 +216,17 @@ def report_option(*flags: str, help: str, **settings: Any) -> Option:
 SOURCES: Final = Option("sources", nargs="+", metavar="SOURCE", help=SOURCE_HELP)
 SELECTION: Final = (
     Option("-n", "--db", type=number, action="append", help="only this database; repeatable"),
-    Option("-k", "--key", type=pattern, default=b"", metavar="REGEX", help="only keys that match"),
-    Option("-o", "--not-key", type=pattern, default=b"", metavar="REGEX", help="skip keys that match"),
+    Option(
+        "-k", "--key", type=pattern, action="append", metavar="REGEX", help="only keys that match; repeatable"
+    ),
+    Option(
+        "-o",
+        "--not-key",
+        type=pattern,
+        action="append",
+        metavar="REGEX",
+        help="skip keys that match; repeatable",
+    ),
     Option("-t", "--type", choices=TYPES, action="append", help="only this type; repeatable"),
 )
 GROUPING: Final = (
@@ -300,6 +310,7 @@ REPORT_OPTIONS: Final = (
         default=0,
         metavar="N",
         help="with -c protocol: expire N seconds later",
+        overridable=True,
     ),
     PROGRESS,
 )

@@ -153,6 +153,50 @@ def test_an_accident_is_reported_and_stays_recoverable_while_retention_goes_on(s
     assert site.night(keep) == 0 and site.is_healthy() and len(names(site.store)) == 1
 
 
+@pytest.mark.parametrize(("name", "count"), [("flush", 400), ("flush", 900), ("empty restart", 503)])
+def test_new_keys_do_not_hide_an_accident(site, capfd, name, count):
+    keep = ["--keep", "last=1"]
+    site.hold("user", 503)
+    site.night(keep)
+    wanted = content(site.server)
+    ACCIDENTS[name][0](site)
+    site.hold("other", count)
+    assert site.night(keep) == 0 and site.is_healthy()
+    pinned = re.search(r"warning: keys may be missing .* last full one is (\S+),", capfd.readouterr().out)[1]
+    site.day += 5
+    assert site.night(keep) == 0 and site.restored(pinned) == wanted
+    assert site.night(keep) == 0 and len(names(site.store)) == 1
+
+
+def test_a_clean_restart_with_several_databases_pins_nothing(site):
+    site.hold("user", 50)
+    site.hold("order", 50, db=1)
+    site.night()
+    site.restart()
+    assert site.night(["--keep", "last=1"]) == 0 and len(names(site.store)) == 1
+
+
+@pytest.mark.parametrize(("per_day", "pins"), [(1, 7), (4, 17)])
+def test_a_cache_that_is_flushed_and_refilled_has_few_pins(site, per_day, pins):
+    for number in range(10 * per_day):
+        site.day = number / per_day
+        do(site.server, "FLUSHALL")
+        site.hold("page", 50)
+        assert site.night(["--keep", "last=1"]) == 0 and len(names(site.store)) <= pins + 1
+    assert site.is_healthy()
+
+
+def test_regular_flushes_do_not_displace_the_pin_of_a_deletion(site):
+    newest = []
+    for hour, users in enumerate([100, 100, 100, 30, 30, 30, 30]):
+        site.day = hour / 24
+        do(site.server, "SELECT 2", "FLUSHDB")
+        site.hold("user", users)
+        assert site.night(["--keep", "last=1"]) == 0
+        newest.append(names(site.store)[-1])
+    assert newest[2] in names(site.store)
+
+
 def test_one_busy_day_stops_neither_retention_nor_restores(site):
     site.hold("user", 30)
     for day in range(12):

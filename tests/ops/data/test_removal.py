@@ -147,6 +147,32 @@ def test_a_file_is_guarded_like_a_server(redis_pair, saved, tmp_path):
         do(other, "SET a 1")
 
 
+@pytest.mark.parametrize(
+    ("change", "options", "is_saved"),
+    [
+        (["PING"], "--keys k1", True),
+        (["PING"], "--db 0", True),
+        (["FLUSHDB", fill("new", 20)], "", True),
+        (["DEL k1 k2"], "", False),
+        (["PING"], "--keys k1 --save-removed none", False),
+    ],
+)
+def test_a_file_is_saved_before_replace_drops_most_keys(
+    redis_pair, saved, tmp_path, change, options, is_saved
+):
+    source = redis_pair[0]
+    do(source, fill("k", 9), "SELECT 1", "SET other 1")
+    succeeds("restore", source, path := tmp_path / "a.rdb")
+    old = path.read_bytes()
+    do(source, *change)
+    command = "restore", source, path, "--replace", *options.split()
+    assert ("would be saved" in succeeds(*command, "--dry-run")) == is_saved and not saved()
+    output = succeeds(*command)
+    assert [(str(copy) in output, copy.read_bytes()) for copy in saved()] == [(True, old)] * is_saved
+    succeeds("restore", source, fresh := tmp_path / "fresh.rdb", *options.split())
+    assert keys_in(path) == keys_in(fresh)
+
+
 @pytest.mark.parametrize("options", ["", "--keys a*", "--db 0", "--into-db 4"])
 def test_filters_leave_the_same_in_a_file_as_in_a_server(kit_pair, tmp_path, options):
     source, target = kit_pair

@@ -3,7 +3,8 @@
 Each backup stores a `Census`: its key counts, and the drops that still pin an earlier backup. The next backup starts
 from it, so retention can remove the backups in between without hiding a drop or inventing one.
 
-Invariants: the backups' contents suffice for a pin. To block, a drop also needs a flush or a restart (evidence.py).
+Invariants: the backups' contents suffice for a pin, and so does a flush or an empty restart (evidence.py). To block,
+a drop needs both.
 A range of slots is compared with the same slots in the other backup, whichever shards held them.
 """
 
@@ -26,6 +27,7 @@ from gossamer.ops.backup.evidence import (
     ShardReport,
     cause_in,
     causes_since,
+    emptying_cause,
 )
 from gossamer.ops.backup.records import Manifest, canonical, slot_mask
 from gossamer.ops.backup.slot_counts import Ranges, SlotCounts, lost_range, sum_in
@@ -39,6 +41,8 @@ DAY_MS: Final = 86_400_000
 PIN_MS: Final = 7 * DAY_MS
 FEW_KEYS: Final = 10
 TOTAL: Final = "the source"
+# The part of a drop that no count shows. It differs from TOTAL so that regular flushes displace no other pin.
+REFILLED: Final = "the refilled source"
 
 
 def is_almost_empty(before: int, after: int) -> bool:
@@ -59,7 +63,7 @@ def ranges_in(part: str) -> list[list[int]]:
 class Drop:
     backup: str  # the pinned one
     to_latest: bool  # the keys are at the end of its archive
-    part: str  # TOTAL, "slots 0-99" or "database 3"
+    part: str  # TOTAL, REFILLED, "slots 0-99" or "database 3"
     before: int  # the key count, while under a tenth of it is left; then 0
     at_ms: int  # when it was noticed
     text: str
@@ -96,6 +100,8 @@ class Census:
 
     def count(self, part: str) -> int | None:
         """None if it is unknown, as for a database at the end of an archive."""
+        if part == REFILLED:
+            return self.keys[TOTAL]
         if part in self.keys:
             return self.keys[part]
         if ranges := ranges_in(part):
@@ -288,12 +294,20 @@ def restorable_census(store: Store, states: Sequence[State], state: State) -> Ce
 
 def drops_inside(end: State, after: Census) -> Iterator[Drop]:
     """The drop of keys that were both written and flushed during an archive, unless it is pinned already."""
-    if end.window and end.window.has_flush and all(drop.backup != end.backup.name for drop in after.drops):
+    pinned = {drop.backup for drop in after.drops if drop.part != REFILLED}
+    if end.window and end.window.has_flush and end.backup.name not in pinned:
         peak = sum(max((each.keys for each in counts), default=0) for counts in end.window.counts)
         if peak >= FEW_KEYS and has_collapsed(peak, left := after.keys[TOTAL]):
             text = f"the key count of {TOTAL} fell from {peak:,} to {left:,} after {FLUSH}"
             text += " (restore with --to and a time before it)"
             yield Drop(end.backup.name, False, TOTAL, peak, after.at_ms, text, False, False)
+
+
+def hidden_drops(snapshot: State, count: int, after: Census, cause: str) -> Iterator[Drop]:
+    """The drop that new keys may hide after a flush or an empty restart, unless another warns of `snapshot`."""
+    if cause and count and all(drop.backup != snapshot.backup.name for drop in after.warned_drops()):
+        text = f"keys may be missing after {cause}: {TOTAL} had {count:,}, and now has {after.keys[TOTAL]:,}"
+        yield Drop(snapshot.backup.name, False, REFILLED, 0, after.at_ms, text, False, False)
 
 
 def take_census(
@@ -326,4 +340,6 @@ def take_census(
     if earlier[-1].window:  # it may have keys that no snapshot has
         census = advance(earlier[-1], counted(earlier[-1]), census, causes)
     census = advance(snapshot, before, census, causes)
-    return replace(census, drops=[*census.drops, *drops_inside(earlier[-1], census)])
+    census = replace(census, drops=[*census.drops, *drops_inside(earlier[-1], census)])
+    hidden = hidden_drops(snapshot, before.keys[TOTAL], census, emptying_cause(causes, earlier[-1], reports))
+    return replace(census, drops=[*census.drops, *hidden])

@@ -140,6 +140,15 @@ def causes_since(
     return causes
 
 
+def emptying_cause(causes: Causes, state: State, reports: Sequence[ShardReport]) -> str:
+    """FLUSH, or RESTART if such a shard reports no loaded keys; empty if neither applies to any shard."""
+    if FLUSH in causes:
+        return FLUSH
+    restarted = (each for each in reports if slots_held(each.shard, state) & causes.get(RESTART, 0))
+    has_loaded = all(number_in(each.foremost(), "rdb_last_load_keys_loaded") for each in restarted)
+    return "" if has_loaded else RESTART
+
+
 def cause_in(causes: Causes, slots: int) -> str:
     """The cause that applies to most of these slots; empty if there is none."""
     return next(

@@ -32,10 +32,11 @@ from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.partitions import KeyLog, seen_keys
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.removal import RemovalPlan, note_deleted
-from gossamer.ops.data.removed_keys import save_removed, write_copy
+from gossamer.ops.data.removed_keys import NOWHERE, save_removed, write_copy
 from gossamer.ops.data.server_clock import ServerClock
 from gossamer.ops.data.snapshot_file import SnapshotFile
 from gossamer.ops.data.sources import SourceError, file_source
+from gossamer.ops.data.surplus import beyond
 from gossamer.rdb.ambiguous import form_of_file
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.entry_batches import keys_of
@@ -77,14 +78,15 @@ class FileRestore:
                 f"warning: a server that uses the append-only file beside {self.path} ignores that file"
             )
         exists = os.path.isfile(self.path) and os.path.getsize(self.path) > 0
+        needs_old_keys = options.is_exact or (options.replaces and options.removed_directory != NOWHERE)
         with ExitStack() as resources:
             for each in (self.plan, self.written, self.old_keys):
                 resources.callback(each.close)
-            old_extras = self.read_old_file() if exists and options.is_exact else None
+            old_extras = self.read_old_file() if exists and needs_old_keys else None
             batches = resources.enter_context(closing(self.timed(reader, options.ttl)))
             first = list(islice(batches, 1))
             file = resources.enter_context(self.begin())
-            if old_extras:
+            if old_extras and options.is_exact:
                 self.keep_extras(old_extras, file)
             for batch in chain(first, batches):
                 for entry in batch:
@@ -94,11 +96,13 @@ class FileRestore:
             file.add_extras(reader.extras)
             file.report(reader.extras, tally.losses)
             tally.check_balance()
-            if old_extras:
+            if old_extras and options.is_exact:
                 self.plan_removal()
                 self.keep_other_keys(file)
             elif exists and not tally.written:
                 self.reason_to_save = f"the contents of {self.path} are replaced by no keys"
+            elif old_extras:
+                self.plan_replacement()
             if self.reason_to_save:
                 write = partial(write_copy, self.path)
                 save_removed(options.removed_directory, self.reason_to_save, write, self.print_line)
@@ -148,6 +152,16 @@ class FileRestore:
             if old.definitions().keys() - kept.definitions().keys() - new.definitions().keys():
                 self.reason_to_save = f"the search indexes of {self.path} are replaced by the source's"
         file.add_extras(kept)
+
+    def plan_replacement(self) -> None:
+        """Without --exact, the file loses every key that was not written, whatever the source covers."""
+        lost: Counter[int] = Counter()
+        for db_index, keys in beyond(self.written, self.old_keys.by_database()):
+            lost[db_index] += len(keys)
+        if any(2 * count > self.old_counts[self.path, db_index] for db_index, count in lost.items()):
+            self.reason_to_save = (
+                f"the {lost.total():,} keys that {self.path} loses include most of a database"
+            )
 
     def plan_removal(self) -> None:
         plan = self.plan

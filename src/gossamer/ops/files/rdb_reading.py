@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -34,8 +35,8 @@ class Selection:
 
     databases: tuple[int, ...] = ()
     kinds: tuple[int, ...] = ()  # the KIND_ constants of measure.py
-    pattern: bytes = b""
-    not_pattern: bytes = b""
+    patterns: tuple[bytes, ...] = ()
+    not_patterns: tuple[bytes, ...] = ()
 
     def key_filter(self, share: int = 0, shares: int = 1) -> KeyFilter | None:
         if self == Selection() and shares == 1:
@@ -43,11 +44,19 @@ class Selection:
         return KeyFilter(
             list(self.databases),
             list(self.kinds),
-            re.compile(self.pattern, re.DOTALL).match if self.pattern else None,
-            re.compile(self.not_pattern, re.DOTALL).match if self.not_pattern else None,
+            any_of(self.patterns) if self.patterns else None,
+            any_of(self.not_patterns) if self.not_patterns else None,
             share,
             shares,
         )
+
+
+def any_of(patterns: tuple[bytes, ...]) -> Callable[[bytes], re.Match[bytes] | None]:
+    """Each pattern is compiled alone, so that its flags and group numbers stay its own."""
+    matchers = [re.compile(pattern, re.DOTALL).match for pattern in patterns]
+    if len(matchers) == 1:
+        return matchers[0]
+    return lambda key: next((found for match in matchers if (found := match(key))), None)
 
 
 class FormatAwareHandler(Protocol):
