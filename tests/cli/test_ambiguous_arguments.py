@@ -15,9 +15,7 @@ from support.data_path import fails, succeeds
 
 SUBCOMMANDS = all_subcommands() | {each.name: each for each in pod.SUBCOMMANDS}
 PAIRS = [("1", "2"), ("last=1", "daily=2"), ("2026-01-01", "2026-01-02"), (":", "/")]
-SELECTING = set(
-    "--db --into-db --to --system --key-file --ttl --keep --from --slots --in --not-key --dir".split()
-)
+SELECTING = set("--db --into-db --to --system --key-file --ttl --keep --from --in --not-key --dir".split())
 
 
 def two_values(option):

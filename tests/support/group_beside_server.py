@@ -109,7 +109,7 @@ class MembersInKit:
         self.nodes[member].restart()
 
     def start_empty(self, member: int, password: str) -> None:
-        self.nodes[member].options.directives["requirepass"] = password
+        self.nodes[member].options.directives.update(requirepass=password, masterauth=password)
         self.nodes[member].reset()
 
     def wait(self, condition: Any, what: str) -> None:

@@ -108,7 +108,7 @@ SUBCOMMANDS: Final = (
                 nargs="+",
                 help="such as stat or cluster check, followed by the options that you use",
             ),
-            Option("--name", default="", help="the user's name"),
+            Option("--name", default="", help="the user's name", overridable=True),
             Option(
                 "--allow",
                 action="append",

@@ -195,7 +195,7 @@ FORGET: Final = (
 RESHARD: Final = (
     Option("--from", dest="sources", type=names, action="extend", metavar="ID,...|all", help="source nodes"),
     Option("--to", default="", metavar="ID", help="the receiving node"),
-    Option("--slots", type=int, default=0, metavar="N", help="how many slots to move"),
+    Option("--slots", type=int, default=0, metavar="N", help="how many slots to move", overridable=True),
 )
 REBALANCE: Final = (
     Option(
@@ -221,7 +221,12 @@ REBALANCE: Final = (
         harmless=True,
         overridable=True,
     ),
-    Option("--by", choices=("slots", "keys", "bytes", "cpu"), help="what to balance (default: slots)"),
+    Option(
+        "--by",
+        choices=("slots", "keys", "bytes", "cpu"),
+        help="what to balance (default: slots)",
+        overridable=True,
+    ),
 )
 RESTART_COMMAND: Final = Option(
     "--restart-command",

@@ -158,6 +158,9 @@ def log_in(acl: Acl, client: Client, argv: list[bytes], name: bytes, password: b
             if member.accepts(key):
                 record_login(acl, client, member, hashed(key))
                 return True
+    if user is None and name == MEMBER_USER:
+        # Not a denial: a member tries its key before its password, also where the key has not arrived yet.
+        return False
     context = TOPLEVEL if client.queued is None and client.loop_state.depth == 0 else IN_MULTI
     log_denial(acl, client, DENIED_AUTHENTICATION, context, argv[0], name)
     return False
