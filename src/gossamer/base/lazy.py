@@ -4,6 +4,7 @@ from importlib import import_module
 from typing import Any, final
 
 from gossamer.base.errors import MissingExtra
+from gossamer.base.restrictions import RESTRICTIONS
 
 
 @final
@@ -29,6 +30,8 @@ class Lazy:
                     raise
                 self.missing = library
         if self.missing:
+            if self.missing in RESTRICTIONS.libraries:
+                raise MissingExtra(b"ERR " + RESTRICTIONS.libraries[self.missing].encode())
             raise MissingExtra(
                 f"ERR the library {self.missing} is not installed: install Gossamer's extra {self.extra} "
                 f"(pip install 'WHEEL_OR_CLONE[{self.extra}]', with the path of either) and restart".encode()

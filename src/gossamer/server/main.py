@@ -39,6 +39,7 @@ from gossamer.server.server import Server
 from gossamer.server.takeover import take_over
 from gossamer.system.kind import CAN_FORK, HAS_UNIX_SOCKETS, IS_WINDOWS, refusal
 from gossamer.system.resources import resident_bytes
+from gossamer.system.sandbox import probe_system_calls
 
 HELP: Final = """Usage: gossamer serve [file.conf] [--directive value ...] [-]
 
@@ -141,6 +142,11 @@ def set_up_process(config: Config, log: Log) -> str:
 def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host) -> int:
     """Run a server in this process, from startup to shutdown."""
     announce(config, log)
+    restriction = probe_system_calls()
+    if restriction:
+        log.warning(f"Vector sets and VECTOR and GEOSHAPE fields are unavailable: {restriction}.")
+    if not accepts_directory(config, log):
+        return 1
     if config.modules:
         from gossamer.modules.loadmodule import accepts_loadmodule
 
@@ -190,6 +196,22 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
         server.run()
 
     return lifecycle.run(load_and_serve, reason_for_exit)
+
+
+def accepts_directory(config: Config, log: Log) -> bool:
+    """Warn if no snapshot can be written. The container image refuses to start if that would lose the data."""
+    if not config.save_points() or os.access(".", os.W_OK, effective_ids=not IS_WINDOWS):
+        return True
+    log.warning(
+        f"WARNING This server cannot write to {os.getcwd()}, so every save will fail. Give its user write access "
+        "to that directory, choose another with --dir, or turn snapshots off with --save ''."
+    )
+    settings = config.settings
+    depends_on_saving = settings.stop_writes_on_bgsave_error and not settings.appendonly
+    if depends_on_saving and os.environ.get("GOSSAMER_REQUIRE_WRITABLE_DIR") == "1":
+        log.warning("Exiting, because GOSSAMER_REQUIRE_WRITABLE_DIR is 1.")
+        return False
+    return True
 
 
 def wait_for_space(server: Server, lifecycle: Lifecycle) -> bool:

@@ -48,6 +48,7 @@ from gossamer.server.process.timed_processes import TimedProcesses
 from gossamer.server.replication import ServerEnvironment
 from gossamer.server.script_debugging import SocketDebuggerBackend
 from gossamer.system.kind import CAN_FORK
+from gossamer.system.sandbox import probe_executable_memory
 
 if TYPE_CHECKING:
     from gossamer.server.cluster.node import ClusterNode
@@ -155,6 +156,7 @@ class Server:
         self.log: Log = log
         self.clock: Clock = clock if clock is not None else SystemClock()
         self.host: Host = host if host is not None else Host()
+        probe_executable_memory()
         seed = int.from_bytes(self.host.random_bytes(7), "little")
         in_cluster: bool = config.settings.cluster_enabled
         self.engine: Engine = assemble_engine(

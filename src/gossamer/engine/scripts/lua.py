@@ -21,6 +21,7 @@ from mypy_extensions import i64
 from gossamer.base.compat import Compat
 from gossamer.base.errors import GossamerError
 from gossamer.base.numbers import INT64_MIN
+from gossamer.base.restrictions import RESTRICTIONS
 from gossamer.engine.scripts.lupa_modules import load_luajit, load_lupa
 from gossamer.resp.errors import quoted
 from gossamer.resp.writer import ReplyWriter
@@ -226,6 +227,8 @@ class LuaSandbox:
         self.used_bytes: Any = self.runtime.get_memory_used
         if luajit is None:
             self.run_source("lua51")
+        elif RESTRICTIONS.forbids_executable_memory:
+            self.runtime.execute(b"jit.off()")
         replies = self.run_source("replies")
         bounds = self.run_source("bounds", *self.run_source("patterns"), self.run_source("conversions"))
         self.bridge: Any = None
