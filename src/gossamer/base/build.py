@@ -111,6 +111,7 @@ COLD_MODULES: Final = (
     "gossamer.replication.group.sharing",
     "gossamer.replication.group.subscribers",
     "gossamer.replication.group.user_edits",
+    "gossamer.replication.group.user_rights",
     "gossamer.server.embedded_directory",
     "gossamer.server.group.reports",
     "gossamer.server.group.sentinel_queries",

@@ -140,16 +140,84 @@ def test_no_file_brings_back_what_a_command_has_revoked(group, edit):
     configure([member], edited.get(edit, f"{original}\n{edit}"))
     restart(group, member)
     logins = ["default one", "default two", "app a1", "app a2", "gone g1", "new n1"]
+    valid = ["default two", "app a2"] if edit == "put back" else logins[1::2]  # that edit removes `new`
     for each in group.members:
-        assert [login for login in logins if each.value("AUTH", *login.split()) == b"OK"] == logins[1::2]
+        assert [login for login in logins if each.value("AUTH", *login.split()) == b"OK"] == valid
         assert (group.value(each, "ACL", "DRYRUN", "app", "FLUSHALL") == b"OK") == (edit != "-flushall")
+
+
+ALL = "~* +@all"
+# By user: its line, the changes by ACL SETUSER, the edited line, and the user afterwards.
+EDITS = {
+    "suspended": (f"on >1 {ALL}", ["off", "on"], f"off >1 {ALL}", f"off >1 {ALL}"),
+    "disabled": (f"on >1 {ALL}", ["off"], f"on >2 {ALL}", f"off >2 {ALL}"),
+    "limited": (f"on >1 {ALL}", ["-set"], f"on >2 {ALL}", f"on >2 {ALL} -set"),
+    "reader": (f"on >1 {ALL}", ["-@all +@read", "+@all"], "on >1 ~* +@read", "on >1 ~* +@read"),
+    "narrowed": ("on ~a*", ["resetkeys %R~ab*", "resetkeys ~a*"], "on %R~ab*", "on %R~ab*"),
+    "widened": ("on ~a +get", ["~b +set", "resetkeys ~a -set"], "on ~a ~b +get +set", "on ~a +get -set"),
+    "keys": (f"on {ALL}", ["resetkeys ~b"], f"on {ALL} -flushall", "on ~b +@all -flushall"),
+    "commands": ("on ~a +@all", ["-set"], "on ~a ~b +@all", "on ~a ~b +@all -set"),
+    "subcommands": ("on +config", ["-config +config|get"], "on ~a +config", "on ~a -config +config|get"),
+    "arguments": ("on +select", ["-select +select|1"], "on ~a +select", "on ~a -select +select|1"),
+    "channels": ("on &*", ["resetchannels &a"], "on &* +get", "on &a +get"),
+    "databases": ("on", ["db=1,2"], "on +get", "on db=1,2 +get"),
+    "selectors": ("on (~a +get)", ["clearselectors"], "on (~a +get) (~b +get)", "on (~b +get)"),
+    "outdated": (f"on >2 {ALL}", [">1", "<1"], "off >1 ~* +get", "off >2 ~* +get"),
+}
+
+
+def test_an_edit_takes_access_away_and_adds_only_what_it_names(group):
+    def lines(column):
+        return "\n".join(f"user {name} {case[column]}" for name, case in EDITS.items())
+
+    first = group.members[0]
+    configure(group.members, lines(0) + "\nuser removed on")
+    group.start()
+    assert first.value("ACL", "DELUSER", "removed") == 1
+    assert first.value("ACL", "SETUSER", "removed", "on") == b"OK"
+    for name, (_, changes, _, expected) in EDITS.items():
+        for rules in changes:
+            assert first.value("ACL", "SETUSER", name, *rules.split()) == b"OK"
+        assert first.value("ACL", "SETUSER", f"like-{name}", *expected.split()) == b"OK"
+    configure(group.members, lines(2))
+    for member in group.members:
+        restart(group, member)
+        for name in [*EDITS, "removed"]:
+            expected = first.value("ACL", "GETUSER", f"like-{name}")
+            assert [each.value("ACL", "GETUSER", name) for each in group.members] == [expected] * 3, name
+
+
+def test_a_file_cannot_be_rolled_back_past_a_rotation_by_command(group):
+    member = group.members[0]
+    configure(group.members, "user app on >1")
+    group.start()
+    configure([member], "user app on >2")
+    restart(group, member)
+    assert member.value("ACL", "SETUSER", "app", "resetpass", ">3") == b"OK"
+    configure([member], "user app on >1")
+    restart(group, member)
+    for each in group.members:
+        assert [password for password in "123" if each.value("AUTH", "app", password) == b"OK"] == ["3"]
+
+
+def test_a_new_user_in_one_file_ends_any_lockout(group):
+    first, second, _ = group.members
+    configure(group.members, "")
+    group.start()
+    assert first.value("ACL", "SETUSER", "default", "reset") == b"OK"
+    configure([first], "user rescue on >pw ~* &* +@all")
+    assert first.terminate() == 0
+    first.start()
+    wait_until(lambda: second.value("AUTH", "rescue", "pw") == b"OK", 60)
+    with second.client() as client:
+        assert client.pipeline([("AUTH", "rescue", "pw"), ("INCR", "n")])[1].plain() == 1
 
 
 def test_a_new_password_in_one_file_ends_a_lockout_and_a_rollout_can_be_rolled_back(group):
     member = group.members[0]
     configure(group.members, "")
     group.start()
-    assert member.value("ACL", "SETUSER", "default", "reset") == b"OK"
+    assert member.value("ACL", "SETUSER", "default", "resetpass") == b"OK"
     for count, password in enumerate(("one", "two", "one"), 1):
         group.password = password
         configure([member], f"requirepass {group.password}")

@@ -3,9 +3,10 @@
 A member remembers the users and shared settings with which it started, and at its next start proposes those that
 differ. It uses a proposed value at once, so that an edited password works on it even without a majority.
 
-The shared state records the version at which each recent value was set. A proposal is settled once its value has been
-set after a version that the proposal names, so it takes effect at most once. For a password or a user, that version is
-the one of the member's previous start: an edit that reaches it late undoes no later change.
+The shared state records the version at which each recent proposal was taken. A proposal is settled once an equal one
+has been taken after a version that it names, so an edit to every member's file takes effect once. For a password or a
+user, that is the version at which the member last read or wrote its file: an edit that reaches it late undoes no later
+change.
 """
 
 from collections.abc import Mapping
@@ -22,9 +23,11 @@ from gossamer.replication.group.shared_values import (
     digest_of,
     is_credential,
 )
-from gossamer.replication.group.user_edits import NO_PASSWORD, merge_user, parts_of, revoked_key
+from gossamer.replication.group.user_edits import NO_PASSWORD, is_revoked, merge_user, parts_of
 
-HISTORY: Final = b"history:"  # and the digest of an entry: the number of the version that last set it
+HISTORY: Final = (
+    b"history:"  # and the digest of an entry: the number of the version that last took it from a member
+)
 DEFAULT_KEY: Final = USER + DEFAULT_USER
 
 
@@ -59,19 +62,20 @@ def decode_proposals(data: bytes) -> dict[bytes, Proposal]:
     }
 
 
-def outcome(entries: Mapping[bytes, bytes], proposals: dict[bytes, Proposal]) -> Entries:
-    """The values to which one member's proposals lead. A file with a line that is out of date removes no user."""
-    values: Entries = {}
+def outcome(
+    values: SharedValues, entries: Mapping[bytes, bytes], proposals: dict[bytes, Proposal]
+) -> Entries:
+    """The entries to which one member's proposals lead."""
+    merged: Entries = {}
     for key, (value, _, before) in proposals.items():
-        merged: bytes | None = value
         if before is not None and key.startswith(USER):
-            merged = merge_user(entries, key, before, value)
+            merged[key] = merge_user(values, entries, key, before, value)
         elif before is not None and key == REQUIREPASS:
-            password = b"#" + hashed(value[1:]) if value[1:] else NO_PASSWORD
-            merged = None if entries.get(revoked_key(DEFAULT_KEY, password)) else value
-        if merged is not None:
-            values[key] = merged
-    return values if len(values) == len(proposals) else {key: value for key, value in values.items() if value}
+            if not is_revoked(entries, DEFAULT_KEY, b"#" + hashed(value[1:]) if value[1:] else NO_PASSWORD):
+                merged[key] = value
+        else:
+            merged[key] = value
+    return merged
 
 
 class Proposals:
@@ -115,6 +119,7 @@ class Proposals:
         if has_all_users:
             for key in with_prefix(self.configured, USER):
                 del self.configured[key]
+            self.file.set_own({b"started-at": b"%d" % self.state.version.number})
         self.configured |= values
         self.store()
 

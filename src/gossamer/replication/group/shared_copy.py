@@ -55,7 +55,7 @@ class SharedCopy:
             self.file.set_own({b"damaged": b"0"})
 
     def in_effect(self) -> Mapping[bytes, bytes]:
-        return ChainMap(outcome(self.state.entries, self.proposals.open), self.state.entries)
+        return ChainMap(outcome(self.values, self.state.entries, self.proposals.open), self.state.entries)
 
     def adopt(self) -> None:
         """Replace this server's own users and settings by the group's, and log where they differ."""

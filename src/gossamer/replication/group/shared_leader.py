@@ -22,7 +22,7 @@ from gossamer.replication.group.shared_values import (
     generation_of,
 )
 from gossamer.replication.group.subscribers import Subscriber
-from gossamer.replication.group.user_edits import REVOKED, parts_of, revoked_key
+from gossamer.replication.group.user_edits import BY_FILE, REVOKED, parts_of, revoked_key, revoked_parts
 from gossamer.replication.quorum.hooks import EVERYTHING
 from gossamer.replication.quorum.messages import Membership
 from gossamer.replication.quorum.service import QuorumService
@@ -191,19 +191,18 @@ class SharedLeader:
             if key.startswith(USER):
                 self.record_revocations(key, value, is_by_command)
             self.put(key, value)
-            if not key.startswith(SCRIPT):
-                self.record_history(key, value)
 
     def record_history(self, key: bytes, value: bytes) -> None:
         self.put(history_key(key, value), b"%d" % (self.state.version.number + 1))
         self.history_added += 1
 
     def record_revocations(self, key: bytes, value: bytes, is_by_command: bool) -> None:
-        """What an edited file has removed, a rollback of that file may bring back."""
-        for part in sorted(parts_of(self.value_of(key)) - parts_of(value)) if is_by_command else ():
+        for part in revoked_parts(self.value_of(key), value, is_by_command):
             self.put(revoked_key(key, part), b"%d" % (self.state.version.number + 1))
-        for part in parts_of(value):
+            self.history_added += 1
+        for part in sorted(parts_of(value)):
             self.put(revoked_key(key, part), b"")
+            self.put(revoked_key(key, BY_FILE + part), b"")
 
     def trim_history(self) -> None:
         self.history_added = 0
@@ -224,7 +223,7 @@ class SharedLeader:
         if not unsettled:
             return
         entries = ChainMap(self.draft, self.state.entries)
-        values = outcome(entries, unsettled)
+        values = outcome(self.copy.values, entries, unsettled)
         if values:
             self.quorum.events.notice(
                 f"Taking these from a member's edited configuration: {describe(values)}"
