@@ -450,11 +450,19 @@ def a_founder_has_left_an_old_report(s: Scenario) -> None:
 
 
 def three_of_seven_founders_miss_the_proposal(s: Scenario) -> None:
-    a, *_, e, f, g = start_founding(s, 7, 7)
-    s.when("proposed", a, lambda: s.separate(e, f, g))
+    """A node that connects late is no founder, so the three are taken from the proposal."""
+    a, *others = start_founding(s, 7, 7)
+    cut_off: list[Node] = []
+
+    def separate_founders() -> None:
+        founders = {each.member_id for each in process(a).machine.vote.proposal.members}
+        cut_off.extend([each for each in others if process(each).machine.vote.member_id in founders][-3:])
+        s.separate(*cut_off)
+
+    s.when("proposed", a, separate_founders)
     s.wait(ELECTION_MS)
-    s.promote(e, f, g)
-    s.write(e)
+    s.promote(*cut_off)
+    s.write(cut_off[0])
 
 
 def a_primary_comes_back_empty(s: Scenario) -> None:
