@@ -260,6 +260,7 @@ def acl_load(client: Caller, argv: list[bytes]) -> None:
     replace_users(engine, users)
     if listener is not None:
         listener.on_changed(client, keys + listener.undecided_users())
+        listener.on_acl_loaded()
     client.reply.ok()
 
 

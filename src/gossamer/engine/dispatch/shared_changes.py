@@ -37,6 +37,10 @@ class ChangeListener:
         """This server's ACL file, which has these users, was saved or is being loaded."""
         raise NotImplementedError
 
+    def on_acl_loaded(self) -> None:
+        """After `on_changed`: this server's users are now exactly those of some member's ACL file."""
+        raise NotImplementedError
+
     def undecided_users(self) -> list[bytes]:
         """The keys of the users in which the members differ. This server may not have them."""
         raise NotImplementedError

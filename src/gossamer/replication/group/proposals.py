@@ -28,6 +28,7 @@ from gossamer.replication.group.user_edits import NO_PASSWORD, is_revoked, merge
 HISTORY: Final = (
     b"history:"  # and the digest of an entry: the number of the version that last took it from a member
 )
+ACL_LOAD: Final = b"acl-load"  # a key in the history, alone and with each user that the file had
 DEFAULT_KEY: Final = USER + DEFAULT_USER
 
 
@@ -46,7 +47,13 @@ def history_key(key: bytes, value: bytes) -> bytes:
 
 
 def set_at(entries: Entries, key: bytes, value: bytes) -> int:
-    return number_in(entries, history_key(key, value))
+    """The last version that took this value from a file. ACL LOAD also takes the absence of a user."""
+    number = number_in(entries, history_key(key, value))
+    if key.startswith(USER) and not value:
+        loaded = set_at(entries, ACL_LOAD, b"")
+        if set_at(entries, ACL_LOAD, key) < loaded:
+            return max(number, loaded)
+    return number
 
 
 def encode_proposals(proposals: dict[bytes, Proposal]) -> bytes:
@@ -148,7 +155,7 @@ class Proposals:
         for key in settled:
             del self.open[key]
         if settled:
-            self.store()
+            self.record_start()  # it may have missed versions while it was down
         return settled
 
     def store(self) -> None:

@@ -12,7 +12,7 @@ from gossamer.engine.access.confirming import confirm_logins
 from gossamer.engine.dispatch.shared_changes import SCRIPT, SCRIPT_FLUSH, SETTING, USER
 from gossamer.replication.group.elector import Elector
 from gossamer.replication.group.member_keys import MEMBER_KEY
-from gossamer.replication.group.proposals import HISTORY, Proposal, history_key, outcome, set_at
+from gossamer.replication.group.proposals import ACL_LOAD, HISTORY, Proposal, history_key, outcome, set_at
 from gossamer.replication.group.shared_copy import SharedCopy
 from gossamer.replication.group.shared_state import Change, Entries, Version, with_prefix
 from gossamer.replication.group.shared_values import (
@@ -195,6 +195,13 @@ class SharedLeader:
     def record_history(self, key: bytes, value: bytes) -> None:
         self.put(history_key(key, value), b"%d" % (self.state.version.number + 1))
         self.history_added += 1
+
+    def record_acl_load(self) -> None:
+        """The other members may have the same file, and must not apply it again when they restart."""
+        self.record_history(ACL_LOAD, b"")
+        for key in [USER + name for name in self.engine.acl.users]:
+            self.record_history(ACL_LOAD, key)
+            self.record_history(key, self.value_of(key))
 
     def record_revocations(self, key: bytes, value: bytes, is_by_command: bool) -> None:
         for part in revoked_parts(self.value_of(key), value, is_by_command):

@@ -107,6 +107,10 @@ class Sharing(ChangeListener):
     def on_acl_file_used(self, users: dict[bytes, User]) -> None:
         self.copy.record_users({USER + name: b" " + user.text() for name, user in users.items()})
 
+    def on_acl_loaded(self) -> None:
+        if self.leader is not None and self.leader.is_sharing:
+            self.leader.record_acl_load()
+
     def undecided_users(self) -> list[bytes]:
         return [key for key in self.copy.undecided if key.startswith(USER)]
 
