@@ -23,6 +23,11 @@ from support.group_beside_server import Connection, MembersAsProcesses, MembersI
 from support.wire import parse_info
 
 SEEDS = int(os.environ.get("GOSSAMER_SEEDS", "4"))
+RARE_CASES = (
+    7,
+    12,
+    14,
+)  # seeds: a restart after ACL LOAD; a password removed and set again; ACL LOAD beside a client
 USERS = ("alice", "bob")
 PASSWORDS = ("one", "two", "three")
 RULES = (
@@ -471,7 +476,7 @@ def compare(seed, directory, start_members, events):
             run.end_clients(list(run.clients))
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", sorted({*range(SEEDS), *RARE_CASES}))
 def test_a_group_replies_as_one_server(seed, tmp_path):
     events = [Run.hand_over] * 3 + [Run.stop_or_start] * 6 + [Run.administer] * 2 + [Run.crash]
     compare(seed, tmp_path, lambda directives: MembersInKit(seed, directives), events)

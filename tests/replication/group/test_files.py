@@ -252,6 +252,17 @@ def test_acl_load_reads_the_file_of_the_member_that_gets_it(group):
     assert_everywhere(group, [b"default", b"new"], "ACL", "USERS")
 
 
+def test_a_named_administrator_gets_the_reply_to_acl_load_on_any_member(group):
+    configure(group.members, "aclfile users.acl\nmasteruser admin\nmasterauth pw")
+    for member in group.members:
+        (member.directory / "users.acl").write_text("user admin on >pw ~* &* +@all\n")
+    group.start()
+    for count, member in enumerate(group.members, 1):
+        with member.client() as client:
+            assert client.call("AUTH", "admin", "pw").plain() == client.call("ACL", "LOAD").plain() == b"OK"
+        assert member.value("INCR", "n") == count
+
+
 def test_the_replication_stream_has_no_credentials():
     with GroupOfProcesses(arguments=[*PATIENT, "--repl-diskless-sync-delay", "0"]) as group:
         primary = group.primary()

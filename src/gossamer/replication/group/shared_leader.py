@@ -12,7 +12,15 @@ from gossamer.engine.access.confirming import confirm_logins
 from gossamer.engine.dispatch.shared_changes import SCRIPT, SCRIPT_FLUSH, SETTING, USER
 from gossamer.replication.group.elector import Elector
 from gossamer.replication.group.member_keys import MEMBER_KEY
-from gossamer.replication.group.proposals import ACL_LOAD, HISTORY, Proposal, history_key, outcome, set_at
+from gossamer.replication.group.proposals import (
+    ACL_LOAD,
+    DEFAULT_KEY,
+    HISTORY,
+    Proposal,
+    history_key,
+    outcome,
+    set_at,
+)
 from gossamer.replication.group.shared_copy import SharedCopy
 from gossamer.replication.group.shared_state import Change, Entries, Version, with_prefix
 from gossamer.replication.group.shared_values import (
@@ -20,6 +28,7 @@ from gossamer.replication.group.shared_values import (
     UNDECIDED,
     describe,
     generation_of,
+    without_generation,
 )
 from gossamer.replication.group.subscribers import Subscriber
 from gossamer.replication.group.user_edits import BY_FILE, REVOKED, parts_of, revoked_key, revoked_parts
@@ -199,7 +208,11 @@ class SharedLeader:
     def record_acl_load(self) -> None:
         """The other members may have the same file, and must not apply it again when they restart."""
         self.record_history(ACL_LOAD, b"")
-        for key in [USER + name for name in self.engine.acl.users]:
+        for name, user in self.engine.acl.users.items():
+            key = USER + name
+            if key != DEFAULT_KEY and not self.engine.limits.compat.acl_load_keeps_clients:
+                user.generation = self.machine.backend.new_id()  # the followers then close its clients too
+                self.put(key, user.generation + without_generation(key, self.value_of(key)))
             self.record_history(ACL_LOAD, key)
             self.record_history(key, self.value_of(key))
 

@@ -140,7 +140,11 @@ def restore_user(engine: Engine, client: Client, fields: dict[bytes, bytes]) -> 
     user = acl.users.get(name or DEFAULT_USER)
     confirmed = fields.get(b"confirmed", b"")
     is_confirmed: bool = user is not None and confirmed != b"" and confirmed == user.generation
-    if fields.get(b"authenticated") != b"1" or not (name or is_confirmed):
+    if fields.get(b"authenticated") != b"1":
+        act_as_default(acl, client)
+        client.act_as(acl.default, False)  # as on one server, it needs a password as soon as there is one
+        return
+    if not (name or is_confirmed):
         act_as_default(acl, client)
         return
     credential = fields.get(b"credential")
