@@ -76,7 +76,7 @@ class Sharing(ChangeListener):
             leader.commit()
             for subscriber in self.subscribers:  # those that reported before the term's first commit
                 self.send_lease(subscriber)
-            if leader.committed is not None:
+            if leader.committed is not None and self.copy.proposals.open:
                 self.copy.use(self.copy.proposals.settle(leader.committed.number))
 
     def add_info_fields(self, info_fields: InfoFields) -> None:

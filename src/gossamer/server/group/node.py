@@ -33,6 +33,7 @@ from gossamer.replication.group.identity import IDENTITY_OPTION, WRONG_GROUP, mi
 from gossamer.replication.group.sharing import Sharing
 from gossamer.replication.primary_link import CONNECTED, HANDSHAKE
 from gossamer.replication.quorum.control_link import own_address
+from gossamer.replication.quorum.hooks import EVERYTHING
 from gossamer.replication.quorum.machine import TICK_MS, Quorum
 from gossamer.replication.quorum.messages import (
     LEADER,
@@ -62,6 +63,7 @@ from gossamer.server.network.connection import Connection, connection_of
 from gossamer.server.replication import ServerEnvironment
 
 PEER: Final = b"peer"  # the `quorum_member` of a connection that watches this member
+LEASE_RENEWAL_TICKS: Final = 2  # it divides KEEPALIVE_TICKS (state_links.py)
 PROBLEM_LOG_TICKS: Final = 20
 CLIENT_ID_RANGES: Final = 999_999
 CLIENT_IDS_PER_RANGE: Final = 1_000_000_000
@@ -163,7 +165,8 @@ class GroupNode(GroupHooks):
             return -1
         self.elector.tick()
         self.watch.tick()
-        if not self.quorum.is_busy():
+        is_settled: bool = self.machine.commit_limit == EVERYTHING and self.sharing.is_current()
+        if not self.quorum.is_busy() and (not is_settled or self.watch.ticks % LEASE_RENEWAL_TICKS == 0):
             self.share(True)
         self.handover.tick()
         self.readiness.tick()

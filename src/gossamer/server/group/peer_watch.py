@@ -126,7 +126,7 @@ class PeerWatch:
     # -- the shared state ---------------------------------------------------------------------------------
 
     def exchange_state(self, is_tick: bool) -> None:
-        """Between commands. The leader gets a report at every tick, because its answers renew this member's lease."""
+        """Between commands. The leader gets regular reports, because its answers renew this member's lease."""
         subscriptions = [each.subscription for each in self.peers.values() if each.subscription is not None]
         for subscription in subscriptions:
             subscription.receive()
