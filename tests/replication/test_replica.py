@@ -401,6 +401,10 @@ def test_a_replica_that_stops_reading_a_snapshot_does_not_hold_up_the_others(nod
         stuck.send("PSYNC", "?", "-1")  # and never reads: the socket alone takes something
         wait_until(lambda: "wait_bgsave" in primary.info().get("slave0", ""), 60, "the stuck replica")
         replica.follow(primary)
+        wait_until(lambda: b",port=0," not in primary.value("INFO"), 60, "the stuck replica's timeout")
+        primary.value(
+            "CONFIG", "SET", "repl-timeout", "600"
+        )  # the other is silent while it loads and digests
         agree(primary, replica)
         assert primary.info()["connected_slaves"] == "1"
         assert primary.info("clients")["connected_clients"] == "1"

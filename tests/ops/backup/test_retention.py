@@ -153,6 +153,9 @@ def test_backups_are_grouped_by_system(server, store, relation, systems):
         if relation == "successor":
             server.crash()
         assert back_up(other, store, *options) == 0
+        if relation == "named":  # it started empty and has other keys, so the first backup is pinned
+            assert len(counts(store)) == 2
+            assert back_up(other, store, *options, "--allow-shrink") == 0
     assert len(read_catalog(store).systems()) == len(counts(store)) == systems
 
 
