@@ -341,5 +341,6 @@ def take_census(
         census = advance(earlier[-1], counted(earlier[-1]), census, causes)
     census = advance(snapshot, before, census, causes)
     census = replace(census, drops=[*census.drops, *drops_inside(earlier[-1], census)])
-    hidden = hidden_drops(snapshot, before.keys[TOTAL], census, emptying_cause(causes, earlier[-1], reports))
+    cause = emptying_cause(earlier[-1], before.flushes, census.age_ms(before), reports)
+    hidden = hidden_drops(snapshot, before.keys[TOTAL], census, cause)
     return replace(census, drops=[*census.drops, *hidden])

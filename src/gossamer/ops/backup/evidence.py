@@ -140,11 +140,18 @@ def causes_since(
     return causes
 
 
-def emptying_cause(causes: Causes, state: State, reports: Sequence[ShardReport]) -> str:
-    """FLUSH, or RESTART if such a shard reports no loaded keys; empty if neither applies to any shard."""
-    if FLUSH in causes:
+def emptying_cause(
+    state: State, known: dict[str, int], elapsed_ms: int, reports: Sequence[ShardReport]
+) -> str:
+    """FLUSH, or RESTART if such a shard reports no loaded keys; empty if neither applies to any shard.
+
+    A shard without slots does not count: flushing it is a usual step of its removal.
+    """
+    causes = causes_since(state, known, elapsed_ms, reports)
+    serving = [each for each in reports if each.shard.primary.slots or not each.shard.primary.node_id]
+    if FLUSH in causes and any(was_flushed(each, known, elapsed_ms) for each in serving):
         return FLUSH
-    restarted = (each for each in reports if slots_held(each.shard, state) & causes.get(RESTART, 0))
+    restarted = (each for each in serving if slots_held(each.shard, state) & causes.get(RESTART, 0))
     has_loaded = all(number_in(each.foremost(), "rdb_last_load_keys_loaded") for each in restarted)
     return "" if has_loaded else RESTART
 
