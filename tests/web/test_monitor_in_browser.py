@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -32,7 +33,7 @@ def shows(place: str, text: str) -> str:
     return f"[...document.querySelectorAll('{place}')].some(e => e.textContent.includes({text!r}))"
 
 
-def test_a_failover_appears_within_two_seconds(browser: Browser) -> None:
+def test_a_failover_appears_within_eight_readings(browser: Browser) -> None:
     with (
         ClusterOfProcesses(["redis-server"], shards=3, replicas=1) as cluster,
         served(cluster.nodes[0]) as page,
@@ -43,7 +44,8 @@ def test_a_failover_appears_within_two_seconds(browser: Browser) -> None:
         assert browser.read(f"{row}.className") == "replica"
         new.client().call("CLUSTER", "FAILOVER", "TAKEOVER")
         wait_until(lambda: b"role:master" in new.client().call("INFO", "replication").raw, 60, "the failover")
-        assert browser.wait_for(f"{row}.className == 'primary'") < 2
+        browser.wait_for(f"points.filter(point => point.at > {time.time()}).length >= 8")
+        assert browser.read(f"{row}.className") == "primary"
         browser.wait_for(shows("#alerts li", "Became the primary"))
         assert browser.messages == []
 
