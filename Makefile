@@ -319,8 +319,8 @@ asan: $(STAMPS)/libraries $(STAMPS)/test-tools ## run the suite under AddressSan
 	@PYTHON=$(BIN)/python tools/asan -n $(JOBS) --dist loadfile --no-loadscope-reorder $(TESTS) $(ARGS)
 
 screenshots: setup $(STAMPS)/test-tools ## take the pictures of the monitor and the data browser in docs/images; needs chromium, redis-server, valkey-server
-	@PYTHONPATH=tests $(BIN)/python -m support.screenshots $(ARGS)
-	@PYTHONPATH=tests $(BIN)/python -m support.browse_screenshots
+	@PYTHONPATH=tests $(BIN)/python -m support.web.screenshots $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m support.web.browse_screenshots
 
 proof: setup $(STAMPS)/test-tools ## every simulator, fuzzer, campaign and benchmark above at full size on one commit, some hours; ARGS="--only chaos,pods"; resumable
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.proof $(ARGS)

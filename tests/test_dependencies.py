@@ -11,11 +11,11 @@ from types import SimpleNamespace
 import pytest
 
 import gossamer
-from gossamer.ops.browse.decoding import decode
+from gossamer.ops.browse.decoders.decoding import decode
 from gossamer.ops.cluster.dns_lookup import Lookup
-from support.object_store import seaweedfs_server, use_s3
 from support.servers import ServerProcess
-from support.tool_runs import succeed
+from support.tools.object_store import seaweedfs_server, use_s3
+from support.tools.tool_runs import succeed
 
 
 @pytest.fixture

@@ -303,7 +303,7 @@ def test_a_planted_violation_is_caught(tmp_path: Path, kind: str, file: str, sou
         "engine/dispatch.py": "from gossamer.base import clock",
         "base/clock.py": "",
         "sentinel/monitor.py": "from gossamer import __version__",
-        "rdb/strings.py": "",
+        "rdb/types/strings.py": "",
         "engine/client.py": "",
         "engine/engine.py": "from gossamer.engine.client import Client",
     }

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from support import namespaces
+from support.network import namespaces
 from support.programs import OPTIONAL, require
 from support.servers import PACKAGE_ROOT
 

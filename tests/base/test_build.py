@@ -47,8 +47,8 @@ def test_what_is_optimised_in_full_is_compiled() -> None:
 
 def test_letter_case_is_not_compiled() -> None:
     """mypyc's str.lower() gives other results than Python's."""
-    assert source_of("gossamer.modules.search.casing").with_suffix(".py").is_file()
-    assert not is_hot("gossamer.modules.search.casing")
+    assert source_of("gossamer.modules.search.text.casing").with_suffix(".py").is_file()
+    assert not is_hot("gossamer.modules.search.text.casing")
 
 
 def test_the_source_tree_has_no_compiled_module() -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from gossamer.base.durable import directory_of, replace_file
 from gossamer.server.storage import SystemDisk
-from support.fakes import FakeDisk
+from support.in_process.fakes import FakeDisk
 
 
 def test_the_file_is_synced_before_the_rename_and_the_directory_after() -> None:

@@ -16,7 +16,9 @@ with gossamer.Server() as server:
     client = server.client()
     assert client.eval("return 6 * 7", 0) == 42
 """
-STEMMER = "from gossamer.modules.search.stemming import stem; assert stem(b'running', b'english') == b'run'"
+STEMMER = (
+    "from gossamer.modules.search.text.stemming import stem; assert stem(b'running', b'english') == b'run'"
+)
 
 
 @pytest.mark.parametrize("source", [SCRIPT, STEMMER], ids=["lupa", "stemmer"])

@@ -13,10 +13,10 @@ import time
 from pathlib import Path
 
 from bench.machine import machine_description, two_cores
-from support.browse import Browse, Tab
-from support.browser import Browser
 from support.servers import ServerProcess
-from support.tool_runs import succeed
+from support.tools.tool_runs import succeed
+from support.web.browse import Browse, Tab
+from support.web.browser import Browser
 
 FIRST_ROWS_LIMIT_S = 1.0
 COMMAND_LIMIT_MS = 10.0

@@ -33,8 +33,8 @@ from gossamer.cluster.nodes import Link
 from gossamer.cluster.wire import PING, PONG, decode, encode
 from gossamer.server.assembly import assemble_engine
 from sim.cluster.scale import ScaleSimulator, join
-from support.clusters import ClusterOfProcesses
 from support.servers import program_of, wait_until
+from support.systems.clusters import ClusterOfProcesses
 
 NODE_ID: Final = "a" * 40
 ONE_NODE: Final = (

@@ -24,7 +24,7 @@ from typing import Final, NamedTuple
 from bench import cluster_routes, cluster_successions, cluster_troubles
 from bench.cluster_measures import FULL_RUNS, Measure, Size
 from gossamer.base import build
-from support import namespaces
+from support.network import namespaces
 
 
 class Figure(NamedTuple):

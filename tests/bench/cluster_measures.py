@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple, TypeVar
 
-from support.clusters import NODE_TIMEOUT_MS
+from support.systems.clusters import NODE_TIMEOUT_MS
 
 T = TypeVar("T")
 TIMEOUT_S: Final = NODE_TIMEOUT_MS / 1000

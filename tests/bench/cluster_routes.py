@@ -14,9 +14,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from bench.cluster_measures import MAKES, OURS, REAL, Measure, Size, side_by_side
-from support.cluster_load import tag_of
-from support.clusters import ClusterOfProcesses
 from support.servers import wait_until
+from support.systems.cluster_load import tag_of
+from support.systems.clusters import ClusterOfProcesses
 from support.wire import Argument, Reply, WireClient, encode, parse_info
 
 REPLY_WITHIN_S: Final = 5.0  # a client without a reply by then counts as hanging

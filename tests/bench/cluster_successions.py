@@ -26,9 +26,9 @@ from bench.cluster_measures import (
     side_by_side,
 )  # fmt: skip
 from bench.failover_times import percentile
-from support.cluster_load import SLOTS, ShardWriter
-from support.clusters import ClusterOfProcesses
 from support.servers import wait_until
+from support.systems.cluster_load import SLOTS, ShardWriter
+from support.systems.clusters import ClusterOfProcesses
 
 DEADLINE_S: Final = 30.0
 SETTLES_S: Final = 60.0

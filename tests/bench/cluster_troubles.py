@@ -14,9 +14,9 @@ import time
 from typing import Final
 
 from bench.cluster_measures import MAKES, OURS, REAL, TIMEOUT_S, Measure, Size, side_by_side
-from support.cluster_load import ShardWriter, tag_of
-from support.clusters import ClusterOfProcesses
 from support.servers import free_port, wait_until
+from support.systems.cluster_load import ShardWriter, tag_of
+from support.systems.clusters import ClusterOfProcesses
 from support.wire import encode
 
 TICK_S: Final = 0.1  # a node looks at the cluster ten times a second

@@ -27,8 +27,8 @@ import time
 from typing import Final
 
 from gossamer.base import build
-from support.sentinels import SentinelGroup, wait_for_write
 from support.servers import ServerProcess
+from support.systems.sentinels import SentinelGroup, wait_for_write
 
 MAKES: Final = ("redis-server", "gossamer")
 SENTINELS: Final = 3

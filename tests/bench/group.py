@@ -18,10 +18,10 @@ from bench import etcd
 from bench.generator import SERIAL, UNIFORM, drive, fill, text
 from bench.machine import PEERS, REFERENCE, SUBJECT, BenchmarkServer
 from bench.quorum import CLIENTS, KEYS, SET, Row, await_shard, rate_row, shard
-from support.groups import GroupOfProcesses
-from support.quorum import AOF
-from support.sentinels import SentinelGroup
 from support.servers import ServerProcess, packaged_program, wait_until
+from support.systems.groups import GroupOfProcesses
+from support.systems.quorum import AOF
+from support.systems.sentinels import SentinelGroup
 
 HEADER = ("what", "group", "reference", "", "result", "bound")
 RUN_S = 2.0

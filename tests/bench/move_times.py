@@ -20,7 +20,7 @@ import time
 
 import redis
 
-from support.clusters import ClusterOfProcesses
+from support.systems.clusters import ClusterOfProcesses
 
 WRITERS = 4
 VALUE_BYTES = 1000

@@ -12,7 +12,7 @@ from bench.commands.scripts import SCRIPTS
 from bench.generator import Run, drive, fill
 from bench.loads import Load
 from bench.machine import SUBJECT, BenchmarkServer, two_cores
-from support.certificates import make_certificates
+from support.network.certificates import make_certificates
 from support.servers import free_port, wait_until
 
 RUN_S = 0.2

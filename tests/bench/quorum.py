@@ -16,10 +16,10 @@ from dataclasses import dataclass
 
 from bench.generator import SERIAL, UNIFORM, drive, fill, text
 from bench.machine import REFERENCE, SUBJECT, BenchmarkServer
-from support.clusters import ClusterOfProcesses
-from support.quorum import AOF, QUORUM, await_group
-from support.sentinels import SentinelGroup
 from support.servers import ServerProcess, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.quorum import AOF, QUORUM, await_group
+from support.systems.sentinels import SentinelGroup
 
 CLIENTS = 50
 KEYS = 50_000

@@ -24,8 +24,8 @@ from pathlib import Path
 from bench import report
 from bench.machine import REFERENCE, VALKEY, BenchmarkServer
 from gossamer.base.crc16 import key_slot
-from support.clusters import SLOTS, ClusterOfProcesses
 from support.servers import ServerProcess
+from support.systems.clusters import SLOTS, ClusterOfProcesses
 from support.wire import encode
 
 SIZES = (1_000_000, 10_000_000)

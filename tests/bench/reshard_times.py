@@ -15,7 +15,7 @@ import threading
 import time
 
 from gossamer.base.crc16 import key_slot
-from support.clusters import ClusterOfProcesses
+from support.systems.clusters import ClusterOfProcesses
 
 SLOTS = 1000
 

@@ -6,8 +6,8 @@ Owns: which tree, which faults, when, and what must hold afterwards. As a progra
     PYTHONPATH=src:tests python -m campaigns.chaos --seed 7 --seconds 20
 
 A run: three to five servers of random kinds and settings, the tree at most three deep, a misbehaving link
-between each replica and its primary (support/links.py), several connections that write random commands of all
-groups to the top (support/random_load.py). Meanwhile links are cut, stalled and throttled, servers killed,
+between each replica and its primary (support/network/links.py), several connections that write random commands of all
+groups to the top (support/samples/random_load.py). Meanwhile links are cut, stalled and throttled, servers killed,
 paused and restarted, primaries replaced. Now and then all is healed and the load stops: then every link comes
 up within a deadline, every offset and replication id is the primary's, and at equal offsets all hold the
 same. No server has ended on its own, and no command from a primary has failed on its replica.
@@ -33,7 +33,7 @@ from dataclasses import dataclass
 
 from campaigns.tree_nodes import GOSSAMER, REDIS, VALKEY, Broken, Node
 from gossamer.base import build
-from support.random_load import Scenario, Worker, draw_scenarios
+from support.samples.random_load import Scenario, Worker, draw_scenarios
 from support.servers import ServerAbsent, program_of
 
 DEEPEST = 3

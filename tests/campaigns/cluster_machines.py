@@ -10,9 +10,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from support.cluster_load import SLOTS, ShardWriter
-from support.clusters import ClusterOfProcesses
-from support.machines import (
+from support.network.machines import (
     OPEN_TO_ALL,
     SERVER_PORT,
     WAIT_LIMIT_S,
@@ -21,9 +19,11 @@ from support.machines import (
     Hosted,
     HostedServer,
 )  # fmt: skip
-from support.namespaces import Machine
+from support.network.namespaces import Machine
 from support.servers import ServerProcess
 from support.steady_writer import SteadyWriter
+from support.systems.cluster_load import SLOTS, ShardWriter
+from support.systems.clusters import ClusterOfProcesses
 
 SHARDS: Final = 3
 TOLD: Final = re.compile(r"(\d\d:\d\d:\d\d\.\d+) [#*] (.*)")

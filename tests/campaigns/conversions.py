@@ -18,8 +18,8 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from gossamer.cli.main import main as gossamer
-from gossamer.rdb.escapes import backslashed
-from support.data_set import stream_stats, value_of
+from gossamer.rdb.analysis.escapes import backslashed
+from support.samples.data_set import stream_stats, value_of
 from support.servers import ServerAbsent, ServerProcess
 from support.wire import Argument, WireClient
 

@@ -36,9 +36,9 @@ from typing import Final
 from campaigns.cluster_machines import SHARDS, ClusterGroup
 from campaigns.sentinel_machines import MachineGroup
 from gossamer.base import build
-from support import namespaces
-from support.machines import SETTLED_WITHIN_S, Group
-from support.namespaces import Machine
+from support.network import namespaces
+from support.network.machines import SETTLED_WITHIN_S, Group
+from support.network.namespaces import Machine
 from support.servers import wait_until
 
 DOWN_AFTER_MS: Final = 1000

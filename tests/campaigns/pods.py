@@ -35,9 +35,9 @@ from gossamer.base.info import info_fields
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import DiscoveredNode, parse_nodes
 from gossamer.ops.common.targets import Access, Address
-from support import namespaces
-from support.machines import HostedServer
-from support.namespaces import FILES, Network
+from support.network import namespaces
+from support.network.machines import HostedServer
+from support.network.namespaces import FILES, Network
 from support.servers import PACKAGE_ROOT, wait_until
 
 NAME: Final = "redis.default.svc.cluster.local"

@@ -12,7 +12,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from support.machines import (
+from support.network.machines import (
     OPEN_TO_ALL,
     SERVER_PORT,
     SETTLED_WITHIN_S,
@@ -23,10 +23,10 @@ from support.machines import (
     HostedServer,
     role_of,
 )  # fmt: skip
-from support.namespaces import Machine
-from support.sentinels import NAME, SentinelProcess
+from support.network.namespaces import Machine
 from support.servers import wait_until
 from support.steady_writer import SteadyWriter
+from support.systems.sentinels import NAME, SentinelProcess
 from support.wire import WireClient
 
 SENTINEL_PORT: Final = 26379

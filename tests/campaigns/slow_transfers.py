@@ -13,9 +13,9 @@ import subprocess
 import sys
 import time
 
-from support.links import Link
-from support.object_store import s3_server
+from support.network.links import Link
 from support.servers import ServerProcess
+from support.tools.object_store import s3_server
 
 VALUES, VALUE_BYTES = 34, 1 << 20
 STORE = "s3://backups/slow"

@@ -14,7 +14,7 @@ import time
 from collections.abc import Sequence
 
 from conformance.differential import ProcessTarget, content_of
-from support.links import Link
+from support.network.links import Link
 from support.servers import ServerProcess
 from support.wire import parse_info
 

@@ -11,7 +11,7 @@ from gossamer.cli import cluster, cluster_syntax, pod, shell
 from gossamer.cli.options import UsageError
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.tools import all_subcommands
-from support.data_path import fails, succeeds
+from support.tools.data_path import fails, succeeds
 
 SUBCOMMANDS = all_subcommands() | {each.name: each for each in pod.SUBCOMMANDS}
 PAIRS = [("1", "2"), ("last=1", "daily=2"), ("2026-01-01", "2026-01-02"), (":", "/")]

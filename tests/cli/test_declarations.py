@@ -10,8 +10,8 @@ from gossamer.cli.options import UsageError
 from gossamer.cli.subcommand import Writes
 from gossamer.cli.tools import all_subcommands
 from gossamer.cli.values import duration_s
-from support.manager import run_tool
 from support.servers import ServerProcess
+from support.tools.manager import run_tool
 
 SUBCOMMANDS = all_subcommands()
 LINES = (Path(__file__).parents[1] / "data/released/options.txt").read_text().splitlines()

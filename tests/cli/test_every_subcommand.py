@@ -12,9 +12,9 @@ import pytest
 
 from gossamer.cli.subcommand import Writes
 from gossamer.cli.tools import all_subcommands
-from support.browse import Api, cell, port_in
 from support.servers import PACKAGE_ROOT, wait_until
-from support.tool_runs import READING, WRITING, Stage, succeed
+from support.tools.tool_runs import READING, WRITING, Stage, succeed
+from support.web.browse import Api, cell, port_in
 
 pytest.importorskip("zstandard", reason="zstandard is not installed")
 

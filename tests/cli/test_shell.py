@@ -21,8 +21,8 @@ from campaigns.shells import (
     words_of,
 )
 from gossamer.cli.shell import cli
-from support.clusters import ClusterOfProcesses
 from support.servers import PACKAGE_ROOT, ServerAbsent
+from support.systems.clusters import ClusterOfProcesses
 
 DOCUMENT = Path(__file__).resolve().parents[2] / "docs" / "cli.md"
 OTHERS = [

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from campaigns.shells import theirs
-from support.certificates import make_certificates, openssl
+from support.network.certificates import make_certificates, openssl
 from support.servers import PACKAGE_ROOT, ServerAbsent, ServerProcess, free_port
 
 SUITE = "TLS_AES_256_GCM_SHA384"

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from support.clusters import ClusterOfProcesses
 from support.servers import wait_until
+from support.systems.clusters import ClusterOfProcesses
 
 redis = pytest.importorskip("redis", reason="redis-py is absent")
 

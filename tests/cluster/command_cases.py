@@ -7,7 +7,7 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator
 
-from support.still_cluster import ME, MY_REPLICA, OTHER, OTHERS_REPLICA, THIRD, SilentMembers
+from support.systems.still_cluster import ME, MY_REPLICA, OTHER, OTHERS_REPLICA, THIRD, SilentMembers
 
 NOBODY = "f" * 40
 NODE_IDS = (ME, OTHER, THIRD, MY_REPLICA, OTHERS_REPLICA, NOBODY, "x", "")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from support.cluster_load import tag_of
-from support.still_cluster import ME, OTHER, THIRD, Asked, SilentMembers
+from support.systems.cluster_load import tag_of
+from support.systems.still_cluster import ME, OTHER, THIRD, Asked, SilentMembers
 
 # Whose slot it is, and what happens to it; on a replica "mine" are those of its primary.
 SLOTS = {

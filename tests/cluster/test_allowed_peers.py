@@ -6,7 +6,7 @@ Each test also allows the address, to show that the same step does log in. The n
 import pytest
 
 from gossamer.base.crc16 import key_slot
-from support.shards import call, cluster_of, error_of, open_slot
+from support.systems.shards import call, cluster_of, error_of, open_slot
 
 SLOT = key_slot(b"b")  # the first node has it
 

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.cluster_load import tag_of
-from support.clusters import ClusterOfProcesses
 from support.servers import ServerAbsent, wait_until
+from support.systems.cluster_load import tag_of
+from support.systems.clusters import ClusterOfProcesses
 from support.wire import Reply, WireClient
 
 pytestmark = pytest.mark.peers

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.cluster_load import tag_of
-from support.clusters import ClusterOfProcesses
 from support.servers import wait_until
+from support.systems.cluster_load import tag_of
+from support.systems.clusters import ClusterOfProcesses
 from support.wire import Argument, WireClient
 
 pytestmark = pytest.mark.peers

@@ -7,10 +7,10 @@ from contextlib import contextmanager
 
 import pytest
 
-from support.cluster_load import tag_of
-from support.clusters import ClusterOfProcesses
-from support.manager import run
 from support.servers import packaged_program, wait_until
+from support.systems.cluster_load import tag_of
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.manager import run
 
 pytestmark = pytest.mark.peers
 REDIS = "redis-server-8.8"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from support.clusters import NODE_TIMEOUT_MS, ClusterOfProcesses
+from support.systems.clusters import NODE_TIMEOUT_MS, ClusterOfProcesses
 
 
 def test_a_slow_script_does_not_count_as_a_stall() -> None:

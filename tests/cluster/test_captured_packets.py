@@ -8,9 +8,9 @@ from collections import Counter
 import pytest
 
 from gossamer.cluster.wire import TYPE_NAMES, decode, encode
-from support.bus_taps import Taps
-from support.clusters import ClusterOfProcesses
+from support.network.bus_taps import Taps
 from support.servers import ServerAbsent, wait_until
+from support.systems.clusters import ClusterOfProcesses
 
 pytestmark = pytest.mark.peers
 WANTED = int(os.environ.get("GOSSAMER_EXAMPLES", "0")) * 10 or 300

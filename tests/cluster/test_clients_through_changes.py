@@ -20,9 +20,9 @@ from bench.cluster_successions import (
     reshard,
     terminate,
 )
-from support.cluster_load import tag_of
-from support.clusters import ClusterOfProcesses
 from support.servers import wait_until
+from support.systems.cluster_load import tag_of
+from support.systems.clusters import ClusterOfProcesses
 
 
 def test_no_transaction_is_half_applied_while_its_slot_moves() -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from cluster.command_cases import by_chance, life, nodes
 from support.servers import PEERS, ServerAbsent
-from support.still_cluster import Twins, without_times
+from support.systems.still_cluster import Twins, without_times
 from support.wire import Reply
 
 pytestmark = pytest.mark.peers

@@ -6,9 +6,9 @@ from gossamer.base.compat import REDIS_70
 from gossamer.cluster.nodes_file import file_text
 from sim.cluster.scenarios import ScenarioRun
 from sim.cluster.succession_scenarios import replace_partitioned
-from support.cluster_load import tag_of
-from support.clusters import ClusterOfProcesses
 from support.servers import CURRENT_PEERS, ServerProcess, free_port, wait_until
+from support.systems.cluster_load import tag_of
+from support.systems.clusters import ClusterOfProcesses
 
 OK = b"+OK\r\n"
 LONG_S = 60

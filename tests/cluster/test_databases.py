@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.cluster_load import tag_of
-from support.clusters import ClusterOfProcesses
 from support.servers import ServerAbsent, wait_until
+from support.systems.cluster_load import tag_of
+from support.systems.clusters import ClusterOfProcesses
 
 pytestmark = pytest.mark.peers
 LONG_S = 60.0

@@ -10,8 +10,8 @@ from fuzz.bus_fuzz import settled_simulator
 from gossamer.base.compat import REDIS_70
 from gossamer.cluster import membership, roles
 from sim.cluster.simulator import Process, Simulator
-from support.clusters import ClusterOfProcesses
 from support.servers import ServerAbsent, wait_until
+from support.systems.clusters import ClusterOfProcesses
 
 LONG_S = 60.0
 

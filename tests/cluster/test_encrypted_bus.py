@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from support.certificates import make_certificates
-from support.clusters import ClusterOfProcesses
+from support.network.certificates import make_certificates
 from support.servers import ServerAbsent, wait_until
+from support.systems.clusters import ClusterOfProcesses
 
 redis = pytest.importorskip("redis", reason="redis-py is absent")
 pytestmark = pytest.mark.peers

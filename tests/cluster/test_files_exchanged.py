@@ -9,9 +9,9 @@ import pytest
 from cluster.routing_cases import nodes
 from gossamer.cluster.nodes import UnconfirmedClaim
 from gossamer.cluster.nodes_file import file_text, read_file
-from support.clusters import ClusterOfProcesses
 from support.servers import PEERS, ServerAbsent, wait_until
-from support.still_cluster import THIRD, SilentMembers, StillNode, without_times
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.still_cluster import THIRD, SilentMembers, StillNode, without_times
 
 pytestmark = pytest.mark.peers
 # Members in every state that a file can hold: id, address, flags, primary, config epoch.

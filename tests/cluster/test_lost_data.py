@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from support.clusters import ClusterOfProcesses
 from support.servers import free_port, wait_until
+from support.systems.clusters import ClusterOfProcesses
 
 KEY = "{06S}a"  # in slot 0
 NO_FAILOVER = ("--cluster-replica-no-failover", "yes")

@@ -4,9 +4,9 @@ import contextlib
 
 import pytest
 
-from support.clusters import ClusterOfProcesses
-from support.quorum import AOF, QUORUM, await_group, lose_disk
 from support.servers import ServerProcess, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.quorum import AOF, QUORUM, await_group, lose_disk
 
 SLOT = 3300  # of {b}, in the first shard
 OPTIONS = ("--repl-diskless-sync-delay", "0", "--cluster-require-full-coverage", "no")

@@ -1,6 +1,6 @@
 """Replays the packets that real nodes received when a primary failed: our state machine makes the same decisions.
 
-`traces/` has three runs of six nodes, recorded by `support/cluster_trace.py`: of Redis 7.0, of Valkey 8.0,
+`traces/` has three runs of six nodes, recorded by `support/systems/cluster_trace.py`: of Redis 7.0, of Valkey 8.0,
 and of both with nodes of Gossamer among them.
 """
 
@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from gossamer.cluster.nodes_file import read_file
-from support.cluster_trace import NODES, ReplayedNode, load, view
+from support.systems.cluster_trace import NODES, ReplayedNode, load, view
 
 TRACES = Path(__file__).with_name("traces")
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from support.clusters import ClusterOfProcesses
 from support.servers import ServerAbsent, ServerProcess, wait_until
+from support.systems.clusters import ClusterOfProcesses
 
 pytestmark = pytest.mark.peers
 KEYS = 200

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.routing_cases import all_cases, held_keys, nodes
 from support.servers import PEERS, ServerAbsent, ServerProcess
-from support.still_cluster import Twins, answers
+from support.systems.still_cluster import Twins, answers
 
 pytestmark = pytest.mark.peers
 CASES_MIN = 3000

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import ClusterOfProcesses
 from support.servers import ServerAbsent, wait_until
+from support.systems.clusters import ClusterOfProcesses
 
 pytestmark = pytest.mark.peers
 LONG_S = 60.0

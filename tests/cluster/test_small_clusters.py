@@ -7,8 +7,8 @@ import pytest
 from gossamer.cluster import manual_failover, quorum, roles
 from gossamer.cluster.wire import slots_of
 from sim.cluster.simulator import Observer, Simulator
-from support.clusters import ClusterOfProcesses
 from support.servers import ServerAbsent, wait_until
+from support.systems.clusters import ClusterOfProcesses
 
 LONG_S = 60.0
 

@@ -5,10 +5,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support.bus_proxy import ProxiedCluster
-from support.cluster_load import tag_of
-from support.manager import run
+from support.network.bus_proxy import ProxiedCluster
 from support.servers import wait_until
+from support.systems.cluster_load import tag_of
+from support.tools.manager import run
 
 STALL_S = 13  # longer than the source's pause, shorter than the node timeout
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from cluster.command_cases import nodes
-from support.cluster_load import tag_of
 from support.servers import PEERS, ServerAbsent
-from support.still_cluster import OTHER, StillNode, Twins
+from support.systems.cluster_load import tag_of
+from support.systems.still_cluster import OTHER, StillNode, Twins
 from support.wire import Argument
 
 pytestmark = pytest.mark.peers

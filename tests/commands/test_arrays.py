@@ -11,9 +11,9 @@ from gossamer.commands.array_queries import short_number
 from gossamer.datatypes.arrays import Array, ArrayWalk
 from gossamer.engine.debug.digest import value_digest
 from gossamer.fakeredis import FakeRedis, FakeServer
-from support.engines import new_client
-from support.replicas import pairs
+from support.in_process.engines import new_client
 from support.servers import start_gossamer
+from support.systems.replicas import pairs
 
 
 @pytest.mark.parametrize("sparse_max", [0, 10, 256])

@@ -4,7 +4,7 @@ import pytest
 
 from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80, Compat
 from gossamer.commands import bitmaps, strings
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 # After these commands: the events, what is propagated (None: the command as it came), by how much dirty moves.
 EFFECTS = [

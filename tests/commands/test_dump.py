@@ -9,7 +9,7 @@ from gossamer.keyspace.state import ACCESS_LFU
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.payload import dump as dump_payload
 from rdb.content import collect, read_data, value_content
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 NOW_MS = 1_700_000_000_000
 GROUPS = (dump.COMMANDS, strings.COMMANDS, hashes.COMMANDS, lists.COMMANDS, sets.COMMANDS, zsets.COMMANDS)

@@ -11,7 +11,7 @@ from gossamer.base.crc16 import key_slot, pattern_slot
 from gossamer.commands.zset_combine import Source
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.sets import Set
-from support.engines import EngineClient, new_client, new_engine
+from support.in_process.engines import EngineClient, new_client, new_engine
 
 
 def forbid(monkeypatch, owner, name):

@@ -4,7 +4,7 @@ import pytest
 
 from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80, Compat
 from gossamer.commands import geo, zsets
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 PALERMO = "13.361389 38.115556 Palermo"
 CATANIA = "15.087269 37.502669 Catania"

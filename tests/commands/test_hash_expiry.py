@@ -8,7 +8,7 @@ from gossamer.base.errors import CommandError
 from gossamer.commands import expiry, hash_expiry, hashes, keys, sort
 from gossamer.commands.field_requests import LAST_REDIS_EXPIRE_MS
 from gossamer.keyspace.expiry import ExpireCycle
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 START_MS = 1_700_000_000_000
 GROUPS = (hashes.COMMANDS, hash_expiry.COMMANDS, keys.COMMANDS, expiry.COMMANDS, sort.COMMANDS)

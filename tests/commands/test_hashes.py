@@ -5,7 +5,7 @@ import pytest
 from gossamer.base.compat import REDIS_72, VALKEY_80
 from gossamer.base.errors import CommandError
 from gossamer.commands.hashes import COMMANDS
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 
 @pytest.fixture

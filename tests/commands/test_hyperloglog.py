@@ -4,7 +4,7 @@ import pytest
 
 from gossamer.base.errors import CommandError
 from gossamer.commands import hyperloglog, strings
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 EFFECTS = [
     ("PFADD h", "new h, pfadd h", 1, 1),

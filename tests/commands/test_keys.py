@@ -6,7 +6,7 @@ from gossamer.base.compat import REDIS_70
 from gossamer.base.limits import POLICIES
 from gossamer.commands import expiry, keys, lists, object, scan, sets, sort, strings
 from gossamer.keyspace.events import NOTIFY_ALL, NOTIFY_KEY_MISS, NOTIFY_NEW
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 NOW_MS = 1_700_000_000_000
 GROUPS = (

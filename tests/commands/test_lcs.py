@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from gossamer.base.errors import CommandError
 from gossamer.commands import strings
 from gossamer.commands.lcs import growth_rows, lcs_length, lcs_matches
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 texts = st.one_of(
     st.text("ab", max_size=40), st.text("abcd", min_size=55, max_size=90), st.text("abcdefgh", max_size=10)

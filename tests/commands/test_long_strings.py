@@ -5,7 +5,7 @@ import tracemalloc
 import pytest
 
 from gossamer.base.compat import REDIS_88
-from support.engines import new_client
+from support.in_process.engines import new_client
 
 LENGTH = 1 << 20
 

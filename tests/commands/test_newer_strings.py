@@ -5,7 +5,7 @@ import pytest
 from gossamer.base.errors import CommandError
 from gossamer.commands import expiry, sets, strings
 from gossamer.commands.key_positions import find_keys, set_keys
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 START_MS = 1_700_000_000_000
 

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80, Compat
 from gossamer.base.errors import CommandError
 from gossamer.commands import hashes, sets
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 GROUPS = (sets.COMMANDS, hashes.COMMANDS)
 

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from gossamer.commands import lists, sort
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 WHOLE = [b"10", b"9", b"-3", b"9", b"0", b"999999999999999", b"-12", b"100"]
 

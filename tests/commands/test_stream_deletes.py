@@ -4,7 +4,7 @@ import pytest
 
 from gossamer.base.errors import CommandError
 from gossamer.commands import stream_deletes, stream_groups, stream_reads, streams
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from gossamer.commands import stream_claims, stream_groups, stream_info, stream_
 from gossamer.commands.table import Command
 from gossamer.datatypes.stream_ids import make_id
 from gossamer.datatypes.stream_radix import radix_nodes
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 GROUPS = (
     streams.COMMANDS,

@@ -5,7 +5,7 @@ import pytest
 from gossamer.base.compat import REDIS_70, VALKEY_80
 from gossamer.commands import strings
 from gossamer.commands.session import Session
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 NOW_MS = 1_700_000_000_000
 

@@ -8,7 +8,7 @@ from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80, Compat
 from gossamer.base.errors import CommandError
 from gossamer.commands import zset_combine, zset_pops, zset_ranges, zsets
 from gossamer.commands.zset_ranges import parse_score_bound
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 GROUPS = (zsets.COMMANDS, zset_ranges.COMMANDS, zset_pops.COMMANDS, zset_combine.COMMANDS)
 

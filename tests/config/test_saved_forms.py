@@ -12,7 +12,7 @@ from gossamer.config.config import Config
 from gossamer.config.file import FileError, rewritten, start
 from gossamer.config.ignored import ignored_directives
 from gossamer.engine.access.managing import load_file
-from support.engines import new_engine
+from support.in_process.engines import new_engine
 from support.servers import start_gossamer
 
 FORMS = {

@@ -331,7 +331,7 @@ SETS = [
 
 @pytest.mark.parametrize("words", SETS, ids=" ".join)
 def test_several_pairs_are_set_all_or_none(client: WireClient, config: Config, words: list[str]) -> None:
-    from support.files import RealBackend
+    from support.in_process.files import RealBackend
 
     config.backend = RealBackend()
     reply = client.call("CONFIG", "SET", *words).raw
@@ -431,7 +431,7 @@ def peer_complaint(program: str, arguments: list[str], directory: Path, stdin: b
 
 
 def our_complaint(arguments: list[str], directory: Path, compat: Compat, stdin: bytes = b"") -> str:
-    from support.files import RealBackend
+    from support.in_process.files import RealBackend
 
     here = os.getcwd()
     os.chdir(directory)

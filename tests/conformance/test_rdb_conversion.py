@@ -7,7 +7,7 @@ import pytest
 
 from campaigns.conversions import Campaign, Content, differences
 from gossamer.cli.main import main
-from support.data_set import content, fill
+from support.samples.data_set import content, fill
 from support.servers import ServerProcess
 
 pytestmark = pytest.mark.peers

@@ -2,8 +2,8 @@
 
 import pytest
 
-from support.replicas import attach
 from support.servers import start_gossamer, start_peer, wait_until
+from support.systems.replicas import attach
 
 pytestmark = pytest.mark.peers
 

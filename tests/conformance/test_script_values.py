@@ -7,7 +7,7 @@ import struct
 import pytest
 
 from conformance.releases import BY_NAME, RELEASES
-from support.engines import new_client
+from support.in_process.engines import new_client
 from support.servers import start_peer
 
 rng = random.Random(1)

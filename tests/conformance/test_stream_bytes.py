@@ -102,7 +102,7 @@ def test_the_commands_of_a_stream_build_it_again_on_the_real_server(compat: str,
     from gossamer.base.limits import Limits
     from gossamer.datatypes.streams import Stream
     from gossamer.rdb.payload import restore
-    from gossamer.rdb.stream_commands import commands_of_stream
+    from gossamer.rdb.types.stream_commands import commands_of_stream
 
     ours, theirs = targets(compat)
     for seed in range(4):

@@ -2,8 +2,8 @@
 
 import pytest
 
-from support.replicas import attach, catch_up, pairs
 from support.servers import start_gossamer, start_peer, wait_until
+from support.systems.replicas import attach, catch_up, pairs
 
 STARTERS = [start_gossamer, pytest.param(start_peer, marks=pytest.mark.peers)]
 

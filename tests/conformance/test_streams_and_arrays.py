@@ -10,8 +10,8 @@ import re
 
 import pytest
 
-from support.replicas import attach, catch_up, value_of, without_times
 from support.servers import CURRENT_PEERS, start_gossamer, start_peer
+from support.systems.replicas import attach, catch_up, value_of, without_times
 
 pytestmark = pytest.mark.peers
 RUNS = int(os.environ.get("GOSSAMER_EXAMPLES", "25"))

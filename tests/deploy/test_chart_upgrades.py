@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from support.helm_chart import (
+from support.tools.helm_chart import (
     CHART,
     MockCluster,
     assert_refused,

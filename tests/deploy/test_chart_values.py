@@ -8,7 +8,7 @@ from functools import cache, reduce
 
 import pytest
 
-from support.helm_chart import CHART, assert_refused, helm, merged, objects_of, parent_chart, yaml
+from support.tools.helm_chart import CHART, assert_refused, helm, merged, objects_of, parent_chart, yaml
 
 pytestmark = [pytest.mark.sources, pytest.mark.peers]
 

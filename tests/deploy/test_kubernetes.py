@@ -12,7 +12,7 @@ import pytest
 import gossamer
 from gossamer.cli import pod
 from gossamer.cli.tools import all_subcommands
-from support.helm_chart import CHART, PROJECT, RENDERER, documents_of, helm, yaml
+from support.tools.helm_chart import CHART, PROJECT, RENDERER, documents_of, helm, yaml
 
 kubernetes_validate = pytest.importorskip(
     "kubernetes_validate", reason="kubernetes-validate is not installed"

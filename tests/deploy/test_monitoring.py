@@ -17,9 +17,9 @@ import pytest
 from gossamer.ops.monitor.metrics import COUNTERS, GAUGES, exposition
 from gossamer.ops.monitor.readings import Readings
 from gossamer.ops.monitor.samples import REPLICA, NodeSample, Sample, SystemSample
-from support.clusters import ClusterOfProcesses
-from support.pages import PASSWORD, served
 from support.servers import ServerAbsent, free_port, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.web.pages import PASSWORD, served
 
 MONITORING = Path(__file__).resolve().parents[2] / "deploy" / "monitoring"
 NAME = re.compile(r"\bredis_\w+")

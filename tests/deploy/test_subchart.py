@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from support.helm_chart import CHART, MockCluster, assert_refused, helm, objects_of, parent_chart, yaml
+from support.tools.helm_chart import CHART, MockCluster, assert_refused, helm, objects_of, parent_chart, yaml
 
 pytestmark = [pytest.mark.sources, pytest.mark.peers]
 

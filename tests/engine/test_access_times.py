@@ -1,7 +1,7 @@
 """What renews a key's idle time: reads of every client but those that sent CLIENT NO-TOUCH ON."""
 
 from gossamer.base.clock import ManualClock
-from support.engines import EngineClient, new_engine
+from support.in_process.engines import EngineClient, new_engine
 
 
 def test_no_touch_does_not_outlast_its_clients_command() -> None:

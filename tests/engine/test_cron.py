@@ -3,7 +3,7 @@
 from gossamer.engine.cron import Cron
 from gossamer.engine.memory import MemoryAccount
 from gossamer.server.assembly import assemble_engine
-from support.engines import EngineClient, Ticking
+from support.in_process.engines import EngineClient, Ticking
 
 
 def test_the_latency_monitor_records_a_slow_expire_cycle() -> None:

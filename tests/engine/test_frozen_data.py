@@ -11,8 +11,8 @@ from gossamer.engine.clients.pausing import BY_FAILOVER
 from gossamer.engine.commands.config import EngineSettings
 from gossamer.keyspace.eviction import Evictor
 from gossamer.keyspace.expiry import ExpireCycle
-from support.engines import EngineClient, new_engine
-from support.fakes import Tape
+from support.in_process.engines import EngineClient, new_engine
+from support.in_process.fakes import Tape
 
 FREEZES = {
     "pause": lambda client: client.call("CLIENT", "PAUSE", 100_000, "WRITE"),

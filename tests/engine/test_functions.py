@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80, Compat
-from support.engines import new_engine
+from support.in_process.engines import new_engine
 
 Call = Callable[..., bytes]
 COMPATS = (REDIS_70, REDIS_72, VALKEY_80)

@@ -7,7 +7,7 @@ import pytest
 
 from gossamer.engine.scripts.lua import MEMORY_MAX_BYTES, source_of
 from gossamer.engine.scripts.lupa_modules import load_lupa
-from support.engines import EngineClient, new_client, new_engine
+from support.in_process.engines import EngineClient, new_client, new_engine
 
 PIECES = [
     "a", "b", ".", "%a", "%d", "%W", "[ab]", "[^a]", "[%d-]", "[a-c]", "[]a]", "(", ")", "()", "%1", "%b()", "%f[%a]",

@@ -12,7 +12,7 @@ import pytest
 from gossamer.base import build
 from gossamer.engine.engine import Engine
 from gossamer.system.resources import resident_bytes
-from support.engines import Killer, Ticking, new_engine
+from support.in_process.engines import Killer, Ticking, new_engine
 from support.sanitizer import SANITIZED
 
 ENDLESS = b"while true do end"

@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from gossamer.engine import scripts
-from support.engines import EngineClient, new_engine
+from support.in_process.engines import EngineClient, new_engine
 from support.sanitizer import ROUNDS, SANITIZED, SEED
 
 # show() prints values exactly, and attempt() a call's results or its error.

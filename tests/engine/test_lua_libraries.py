@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.engines import new_client
+from support.in_process.engines import new_client
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from gossamer.engine.scripts.lupa_modules import load_lupa
-from support.engines import EngineClient, new_engine
+from support.in_process.engines import EngineClient, new_engine
 
 TEXTS = [
     b"0b1",

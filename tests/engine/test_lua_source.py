@@ -3,7 +3,7 @@
 import pytest
 
 from gossamer.engine.scripts.lua_source import opening, respelled
-from support.engines import new_client
+from support.in_process.engines import new_client
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ import pytest
 
 from gossamer.base.compat import COMPATS, REDIS_70, REDIS_72, REDIS_74, REDIS_80, VALKEY_80, Compat
 from gossamer.engine.observation.info import EngineInfo
-from support.engines import EngineClient, new_client
+from support.in_process.engines import EngineClient, new_client
 
 
 def client_as(compat: Compat) -> EngineClient:

@@ -6,8 +6,8 @@ from gossamer.base.clock import ManualClock
 from gossamer.base.compat import REDIS_88
 from gossamer.engine.observation.hot_key_commands import stop_hot_keys_if_due
 from gossamer.engine.observation.hot_keys import KEYS_MAX
-from support.certificates import make_certificates
-from support.engines import EngineClient, new_client, new_engine
+from support.in_process.engines import EngineClient, new_client, new_engine
+from support.network.certificates import make_certificates
 from support.servers import free_port, start_gossamer
 
 

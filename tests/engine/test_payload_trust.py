@@ -10,8 +10,8 @@ from fuzz.payload_fuzz import doubled_bodies, sealed
 from gossamer.base.limits import SANITIZE_ALWAYS, SANITIZE_CLIENTS, SANITIZE_NOBODY
 from gossamer.datatypes import listpack
 from gossamer.rdb.output import Output
-from gossamer.rdb.plain import write_as_ziplist
-from support.engines import EngineClient, new_engine
+from gossamer.rdb.packed.plain import write_as_ziplist
+from support.in_process.engines import EngineClient, new_engine
 
 DOUBLED = next(body for body in doubled_bodies(random.Random(5)) if body[0] == 20 and b"x" * 70 not in body)
 

@@ -4,7 +4,7 @@ import pytest
 
 from gossamer.engine.client import Client
 from gossamer.engine.interfaces import DebuggerBackend
-from support.engines import EngineClient, new_client
+from support.in_process.engines import EngineClient, new_client
 
 SCRIPT = "local a = 1\nredis.call('SET', 'k', 'v')\nlocal b = a + 1\nreturn b"
 

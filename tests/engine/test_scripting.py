@@ -8,9 +8,9 @@ from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import TARGET_REPLICAS, EngineHooks
 from gossamer.engine.memory import MemoryAccount
-from support import engines
-from support.engines import Ticking
-from support.fakes import Tape
+from support.in_process import engines
+from support.in_process.engines import Ticking
+from support.in_process.fakes import Tape
 from support.sanitizer import SANITIZED
 
 

@@ -26,9 +26,9 @@ from pathlib import Path
 
 from fuzz.hostile_words import FIELDS, IDS, NUMBERS, Words
 from gossamer.base import build
-from support.scripted_primary import ScriptedPrimary, full_answer, stream_of
+from support.samples.small_snapshot import snapshot
 from support.servers import ServerProcess
-from support.small_snapshot import snapshot
+from support.systems.scripted_primary import ScriptedPrimary, full_answer, stream_of
 from support.wire import Reply, WireClient
 
 MODES = {

@@ -10,8 +10,8 @@ import json
 import random
 
 from gossamer.modules.json.library import rewrite
-from support import random_json
-from support.engines import new_client
+from support.in_process.engines import new_client
+from support.samples import random_json
 
 PIECES = [
     *(bytes([code]) for code in b"\"'\\[]{}(),:.*?@$-+0159eE \n\t\0\x1f\x7f\xff\xc3"),

@@ -33,7 +33,7 @@ from gossamer.rdb.output import Output
 from gossamer.rdb.payload import restore
 from gossamer.rdb.reader import KeyAttributes, Reader, Visitor
 from rdb.old_files import FILES
-from support.engines import EngineClient, Ticking, new_engine
+from support.in_process.engines import EngineClient, Ticking, new_engine
 from support.wire import Reply
 
 DATA = Path(__file__).resolve().parent.parent / "data" / "rdb"

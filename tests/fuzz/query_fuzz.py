@@ -6,8 +6,8 @@ PYTHONPATH=src:tests python -m fuzz.query_fuzz --inputs 1000000 --seed 1
 import argparse
 import random
 
-from support import search_corpus
-from support.engines import new_client
+from support.in_process.engines import new_client
+from support.samples import search_corpus
 
 PIECES = [
     *(bytes([code]) for code in b"()[]{}|-~%*:;\"'@$\\ \0\xff\xc3,.=<>!?"),

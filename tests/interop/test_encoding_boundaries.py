@@ -13,8 +13,8 @@ import sys
 import pytest
 
 from gossamer.cli.main import main
-from support.replicas import attach, catch_up
 from support.servers import PACKAGE_ROOT, ServerProcess, free_port, wait_until
+from support.systems.replicas import attach, catch_up
 
 pytestmark = pytest.mark.peers
 IS_FULL = os.environ.get("GOSSAMER_FULL_SWEEP") == "1"

@@ -5,8 +5,8 @@ import contextlib
 import pytest
 
 from interop.writes import ON_EVERYTHING, ON_KEYS, cases, library, run_case
-from support.replicas import attach, catch_up, data_of, pairs
 from support.servers import CURRENT_PEERS, ServerProcess, start_gossamer, start_peer
+from support.systems.replicas import attach, catch_up, data_of, pairs
 
 pytestmark = pytest.mark.peers
 

@@ -6,10 +6,10 @@ import time
 import pytest
 
 from interop.writes import fill
-from support.clusters import ClusterOfProcesses
-from support.replicas import catch_up, data_of
-from support.sentinels import NAME, SentinelGroup
 from support.servers import CURRENT_PEERS, NO_MODULES, ServerProcess, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.replicas import catch_up, data_of
+from support.systems.sentinels import NAME, SentinelGroup
 
 pytestmark = pytest.mark.peers
 VECTOR = ("VADD", "vectors", "VALUES", 2, 1, 2, "a")

@@ -7,8 +7,8 @@ import pytest
 
 from gossamer.cli.main import main
 from interop.writes import fill
-from support.replicas import attach, data_of
 from support.servers import CURRENT_PEERS, ServerProcess, start_gossamer, start_peer, wait_until
+from support.systems.replicas import attach, data_of
 
 pytestmark = pytest.mark.peers
 DIRECTIONS = pytest.mark.parametrize("direction", ["to Gossamer", "from Gossamer"])

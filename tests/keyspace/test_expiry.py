@@ -9,7 +9,7 @@ from gossamer.keyspace.events import NOTIFY_EXPIRED, KeyspaceListener
 from gossamer.keyspace.expiry import SLICE_US, ExpireCycle
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.state import KeyspaceState
-from support.engines import new_client
+from support.in_process.engines import new_client
 
 START_MS = 1_700_000_000_000
 

@@ -16,7 +16,7 @@ from gossamer.keyspace import database as storage
 from gossamer.keyspace.defrag import Defragmenter
 from gossamer.keyspace.walker import Walker
 from gossamer.persistence.snapshot import SnapshotContent
-from gossamer.rdb.stream_commands import commands_of_stream
+from gossamer.rdb.types.stream_commands import commands_of_stream
 from gossamer.server.assembly import assemble_engine
 
 # K key, G group, C consumer, V value, N a new id, R a recent id, # a digit

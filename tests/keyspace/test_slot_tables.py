@@ -7,7 +7,7 @@ import random
 from gossamer.base.crc16 import key_slot
 from gossamer.keyspace import slot_tables
 from gossamer.keyspace.database import Database
-from support.engines import new_engine
+from support.in_process.engines import new_engine
 
 
 def filled(keys: int, hot: int = 0) -> tuple[Database, set[bytes]]:

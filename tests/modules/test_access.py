@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.engines import EngineClient, new_client
+from support.in_process.engines import EngineClient, new_client
 
 READS = """FT.SEARCH sec *; FT.SEARCH live *; FT.AGGREGATE sec *; FT.PROFILE sec SEARCH QUERY *; FT.EXPLAIN sec *;
 FT.INFO live; FT.TAGVALS sec g; FT.SYNDUMP sec; FT.ALIASLIST sec; FT.GET sec sec:1; FT.SPELLCHECK sec word;

@@ -3,7 +3,7 @@
 import pytest
 
 from gossamer.base.compat import REDIS_88
-from support.engines import new_client
+from support.in_process.engines import new_client
 from support.servers import start_gossamer, wait_until
 from support.twins import run
 

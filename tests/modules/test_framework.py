@@ -20,13 +20,13 @@ from gossamer.modules import catalog
 from gossamer.modules.api import ModuleState, stored
 from gossamer.ops.shell.command_help import syntax
 from gossamer.rdb.crc64 import with_footer
-from gossamer.rdb.modules import module_type_id
 from gossamer.rdb.payload import dump
+from gossamer.rdb.types.modules import module_type_id
 from rdb.old_files import file, key
-from support.data_path import do, succeeds
-from support.engines import EngineClient, new_client
-from support.module_data import INDEXES, KEYS, VECTOR_SET
+from support.in_process.engines import EngineClient, new_client
+from support.samples.module_data import INDEXES, KEYS, VECTOR_SET
 from support.servers import ServerProcess
+from support.tools.data_path import do, succeeds
 
 DATA = Path(__file__).parents[1] / "data" / "modules"
 LIBRARIES = ("msgspec", "numpy", "shapely", "Stemmer", "faiss", "re2")

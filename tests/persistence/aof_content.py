@@ -19,8 +19,8 @@ from gossamer.persistence.aof_format import (
 from gossamer.persistence.aof_loading import AofLoading, prepare
 from gossamer.persistence.manifest import Manifest
 from gossamer.resp.requests import write_request
-from support import engines
-from support.fakes import FakeDisk, Lines
+from support.in_process import engines
+from support.in_process.fakes import FakeDisk, Lines
 
 DIRECTORY = "appendonlydir"
 PREFIX = "appendonly.aof"

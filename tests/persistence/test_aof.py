@@ -7,7 +7,7 @@ from gossamer.base.compat import REDIS_70
 from gossamer.config.config import Config
 from gossamer.persistence.aof import AppendOnlyFile
 from gossamer.persistence.aof_format import COMMAND, NEED_MORE, AofScanner, ChecksumState
-from support.fakes import FakeBackground, FakeDisk, FakeOutputFile, GaveUp, Lines, give_up
+from support.in_process.fakes import FakeBackground, FakeDisk, FakeOutputFile, GaveUp, Lines, give_up
 
 NAME = "a.aof"
 

@@ -22,7 +22,7 @@ from persistence.aof_content import (
     timestamp,
 )
 from persistence.test_loading import small
-from support.fakes import Tape
+from support.in_process.fakes import Tape
 
 SET_A = command(b"SET", b"a", b"1")
 SET_B = command(b"SET", b"b", b"2")

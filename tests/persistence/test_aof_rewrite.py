@@ -19,7 +19,7 @@ from gossamer.persistence.info import PersistenceInfo
 from gossamer.persistence.persistence import Persistence
 from gossamer.server.command_table import all_commands
 from gossamer.server.log import NOTHING, Log
-from support.fakes import FakeBackground, FakeDisk, FakeProcesses, give_up
+from support.in_process.fakes import FakeBackground, FakeDisk, FakeProcesses, give_up
 
 DIRECTORY = "appendonlydir"
 MANIFEST = f"{DIRECTORY}/appendonly.aof.manifest"

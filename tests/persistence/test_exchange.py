@@ -17,7 +17,7 @@ import pytest
 from gossamer.ops.files.check_aof import CheckAofOptions
 from gossamer.ops.files.check_aof import run as check_aof
 from gossamer.ops.files.check_rdb import run as check_rdb
-from support.data_set import change, content, digest, fill
+from support.samples.data_set import change, content, digest, fill
 from support.servers import ServerAbsent, ServerProcess, wait_until
 from support.wire import WireClient
 

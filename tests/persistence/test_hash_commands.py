@@ -10,10 +10,10 @@ from gossamer.datatypes.hashes import Hash
 from gossamer.engine.debug.digest import keyspace_digest
 from gossamer.persistence.aof_content import write_commands
 from gossamer.persistence.snapshot import READERS_REDIS, READERS_UNKNOWN, READERS_VALKEY, SnapshotContent
-from gossamer.rdb.hashes import commands_of_field_expiry
+from gossamer.rdb.types.hashes import commands_of_field_expiry
 from persistence.aof_content import commands_of
 from rdb.content import collect
-from support.caller import Caller
+from support.in_process.caller import Caller
 
 GROUPS = (hashes.COMMANDS, hash_expiry.COMMANDS, keys.COMMANDS)
 

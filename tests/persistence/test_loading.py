@@ -11,7 +11,7 @@ from gossamer.persistence.loading import SnapshotLoading, load_snapshot
 from gossamer.persistence.snapshot import SnapshotContent
 from gossamer.rdb.writer import Writer
 from rdb.content import DUMPS, collect, read_data
-from support.fakes import FakeDisk, FakeInputFile, new_keyspace
+from support.in_process.fakes import FakeDisk, FakeInputFile, new_keyspace
 
 
 def loaded(data: bytes, keyspace: Keyspace) -> SnapshotLoading:

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from gossamer.persistence.manifest import AofFile, Manifest, ManifestError, load_manifest, store_manifest
-from support.fakes import FakeDisk
+from support.in_process.fakes import FakeDisk
 from support.servers import PEERS, ServerProcess, wait_until
 
 LINE = b"file appendonly.aof.1.incr.aof seq 1 type i\n"

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from support.clusters import ClusterOfProcesses
 from support.servers import ServerAbsent, ServerProcess, wait_until
+from support.systems.clusters import ClusterOfProcesses
 from support.wire import WireClient, encode
 
 pytestmark = pytest.mark.peers

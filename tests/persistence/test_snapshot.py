@@ -6,7 +6,7 @@ from gossamer.base.errors import CommandError
 from gossamer.datatypes.streams import Stream
 from gossamer.rdb.format import TYPE_STRING
 from rdb.content import collect
-from support.fakes import World
+from support.in_process.fakes import World
 
 
 def saved(world: World) -> dict[bytes, object]:

@@ -6,12 +6,12 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from gossamer.base.limits import Limits
-from gossamer.rdb.conversion import Converter
+from gossamer.rdb.analysis.measure import Measurer
+from gossamer.rdb.analysis.memory_table import MemoryTable
+from gossamer.rdb.analysis.summary import Summary
 from gossamer.rdb.input import Input
-from gossamer.rdb.measure import Measurer
-from gossamer.rdb.memory_table import MemoryTable
 from gossamer.rdb.reader import RawValueHandler, Reader, Visitor
-from gossamer.rdb.summary import Summary
+from gossamer.rdb.transfer.conversion import Converter
 from gossamer.rdb.writer import Writer
 
 MEMBERS = 60_000

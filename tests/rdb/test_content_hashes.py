@@ -17,7 +17,7 @@ from gossamer.rdb.values import Decoder
 from rdb import old_files
 from rdb.content import value_content
 from rdb.newer_files import LATER_MS, file, key, number, packed, roaring, text
-from support.data_path import succeeds
+from support.tools.data_path import succeeds
 
 TIME = struct.pack("<q", LATER_MS)
 

@@ -17,8 +17,8 @@ from gossamer.datatypes.lists import List
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.zsets import ZSet
 from gossamer.rdb.crc64 import crc64
+from gossamer.rdb.packed.sanitize import ORDERED, UNORDERED, DuplicateFilter, zset_order
 from gossamer.rdb.payload import restore
-from gossamer.rdb.sanitize import ORDERED, UNORDERED, DuplicateFilter, zset_order
 from rdb.content import LEGACY, Collector, collect, read_data, write_all
 
 

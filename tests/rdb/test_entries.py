@@ -4,8 +4,8 @@ import io
 
 import pytest
 
-from gossamer.rdb.entries import Entry, EntryReader
 from gossamer.rdb.format import VERSION_VALKEY
+from gossamer.rdb.transfer.entries import Entry, EntryReader
 from gossamer.rdb.writer import Writer
 from rdb.content import DUMPS, LEGACY, collect, read_data
 

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossamer.rdb.legacy import write_ziplist, ziplist_entries
+from gossamer.rdb.packed.legacy import write_ziplist, ziplist_entries
 
 EDGES = [
     0,

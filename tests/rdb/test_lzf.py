@@ -4,7 +4,7 @@ import hashlib
 import random
 from collections.abc import Iterator
 
-from gossamer.rdb.lzf import Compressor, decompress
+from gossamer.rdb.compression.lzf import Compressor, decompress
 
 
 def samples() -> Iterator[bytes]:

@@ -23,9 +23,9 @@ from gossamer.rdb.payload import with_footer
 from gossamer.rdb.reader import Reader, Visitor
 from rdb import newer_files as new
 from rdb.newer_files import LOSSY, PLAIN, WHOLE, file, key, number, packed, text
-from support.data_path import do, fails, succeeds
-from support.scripted_primary import ScriptedPrimary, full_answer, stream_of
 from support.servers import ServerProcess, wait_until
+from support.systems.scripted_primary import ScriptedPrimary, full_answer, stream_of
+from support.tools.data_path import do, fails, succeeds
 
 
 def content(server):

@@ -9,8 +9,8 @@ import pytest
 from gossamer.cli.main import main
 from rdb.content import DATA, LEGACY, collect, read_data, write_all
 from rdb.old_files import CONTENT, FILES, file, old_file
-from support.replicas import data_of
 from support.servers import ServerProcess
+from support.systems.replicas import data_of
 
 RELEASED = DATA.parent / "released" / "persistence"
 

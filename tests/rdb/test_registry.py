@@ -10,11 +10,11 @@ from gossamer.base.compat import REDIS_88
 from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
 from gossamer.cli import rdb as rdb_cli
-from gossamer.rdb.measure import KINDS
+from gossamer.rdb.analysis.measure import KINDS
 from gossamer.rdb.payload import dump, restore
 from gossamer.rdb.registry import type_of
-from support.engines import new_client
-from support.replicas import value_of
+from support.in_process.engines import new_client
+from support.systems.replicas import value_of
 
 
 def test_the_command_line_offers_every_kind():

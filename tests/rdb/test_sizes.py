@@ -9,12 +9,12 @@ from librt.strings import BytesWriter
 
 from gossamer.base.limits import Limits
 from gossamer.ops.files.rdb_report import Report
+from gossamer.rdb.analysis.measure import ENCODINGS, KINDS, KeyStats, KeyStatsVisitor, Measurer
+from gossamer.rdb.analysis.memory import RadixTree, allocated, table_slots
+from gossamer.rdb.analysis.memory_table import write_time
+from gossamer.rdb.analysis.summary import Summary
 from gossamer.rdb.input import Input
-from gossamer.rdb.measure import ENCODINGS, KINDS, KeyStats, KeyStatsVisitor, Measurer
-from gossamer.rdb.memory import RadixTree, allocated, table_slots
-from gossamer.rdb.memory_table import write_time
 from gossamer.rdb.reader import KeyAttributes, Reader, Visitor
-from gossamer.rdb.summary import Summary
 from rdb.content import DUMPS, collect, read_data
 from support.servers import ServerProcess
 from support.wire import WireClient

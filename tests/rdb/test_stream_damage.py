@@ -13,7 +13,7 @@ from gossamer.datatypes.stream_ids import ID_MAX, ID_MIN, NUMBER_MAX, make_id, n
 from gossamer.datatypes.stream_nodes import check_node
 from gossamer.datatypes.streams import Stream
 from gossamer.rdb.payload import dump, restore
-from gossamer.rdb.stream_commands import commands_of_stream
+from gossamer.rdb.types.stream_commands import commands_of_stream
 
 LIMITS = Limits()
 LIMITS.stream_node_max_entries = 4

@@ -21,7 +21,7 @@ from gossamer.rdb.format import (
     TYPE_STREAM_LISTPACKS,
     VERSION_WITH_LISTPACKS,
 )
-from gossamer.rdb.streams import has_history
+from gossamer.rdb.types.streams import has_history
 from gossamer.rdb.writer import Writer
 from rdb.content import DUMPS, Collector, collect, read_data, write_all
 from support.servers import ServerProcess

@@ -23,10 +23,10 @@ from gossamer.engine.server_flags import (
 from gossamer.replication.incoming_stream import IncomingStream
 from gossamer.replication.stream import ReplicationStream
 from sim.replication.simulator import Node, Simulator
-from support.engines import EngineClient, new_engine
-from support.scripted_primary import ScriptedPrimary, full_answer, stream_of
+from support.in_process.engines import EngineClient, new_engine
+from support.samples.small_snapshot import snapshot
 from support.servers import ServerProcess, wait_until
-from support.small_snapshot import snapshot
+from support.systems.scripted_primary import ScriptedPrimary, full_answer, stream_of
 from support.wire import WireClient, encode, parse_info
 
 FLAGS = {

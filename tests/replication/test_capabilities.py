@@ -11,7 +11,7 @@ from gossamer.replication.probe import Probe
 from gossamer.replication.requirements import MODULE_TYPES, is_module_command
 from gossamer.replication.stream import ReplicationStream
 from replication.test_packaged_peers import follow, info, start
-from support.engines import new_engine
+from support.in_process.engines import new_engine
 from support.servers import free_port, wait_until
 from support.stack import StackProcess
 

@@ -7,10 +7,10 @@ import redis
 
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.format import TYPE_HASH_LISTPACK, TYPE_MODULE_2
-from gossamer.rdb.modules import module_type_id
+from gossamer.rdb.types.modules import module_type_id
 from gossamer.rdb.writer import Writer
-from support.scripted_primary import REPLICATION_ID, ScriptedPrimary, full_answer, stream_of
 from support.servers import ServerProcess, wait_until
+from support.systems.scripted_primary import REPLICATION_ID, ScriptedPrimary, full_answer, stream_of
 
 MODULE_DATA = b"\x81" + module_type_id(b"nosuchmod", 1).to_bytes(8) + b"\x02\x01\x00"
 

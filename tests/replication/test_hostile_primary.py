@@ -11,9 +11,9 @@ import pytest
 
 from fuzz.hostile_campaign import MODES as CAMPAIGN_MODES
 from fuzz.hostile_campaign import Campaign
-from support.scripted_primary import REPLICATION_ID, ScriptedPrimary, full_answer, stream_of
+from support.samples.small_snapshot import snapshot
 from support.servers import ServerProcess, wait_until
-from support.small_snapshot import snapshot
+from support.systems.scripted_primary import REPLICATION_ID, ScriptedPrimary, full_answer, stream_of
 
 MODES = ["disabled", "on-empty-db", "swapdb"]
 UNPRINTABLE = b"\xff" * 40

@@ -6,7 +6,7 @@ from gossamer.engine.client import ClientTransport
 from gossamer.engine.interfaces import DurabilityBackend
 from gossamer.replication.incoming_stream import IncomingStream
 from gossamer.replication.stream import ReplicationStream
-from support.engines import new_engine
+from support.in_process.engines import new_engine
 from support.wire import encode
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from support.data_set import value_of
+from support.samples.data_set import value_of
 from support.servers import ServerProcess, wait_until
 from support.wire import WireClient
 

@@ -16,7 +16,7 @@ from gossamer.replication.primary_link import (
 )
 from gossamer.replication.replicas import Replicas, TransferBackend
 from gossamer.replication.role import Role
-from support.engines import new_engine
+from support.in_process.engines import new_engine
 
 KNOWN = b"a" * 40
 OTHER = b"b" * 40

@@ -11,7 +11,7 @@ from gossamer.engine.observation.info_values import InfoFields
 from gossamer.engine.server_flags import SERVER_TOO_FEW_REPLICAS
 from gossamer.replication.replica import BULK, ONLINE, WAIT_END, WAIT_START, Replica
 from gossamer.replication.replicas import Replicas, TransferBackend
-from support.engines import new_engine
+from support.in_process.engines import new_engine
 
 SECOND_US = 1_000_000
 

@@ -3,7 +3,7 @@
 import pytest
 
 from gossamer.replication.quorum.messages import LogPosition, Member, Report
-from support.password_trap import (
+from support.network.password_trap import (
     APPLICATION,
     RELEASED_BACKUP,
     RELEASED_DOWNLOAD,
@@ -12,8 +12,8 @@ from support.password_trap import (
     client_as,
     password_trap,
 )
-from support.quorum import QUORUM, Servers
 from support.servers import wait_until
+from support.systems.quorum import QUORUM, Servers
 
 TOOL_USERS = [RELEASED_BACKUP, RELEASED_DOWNLOAD, "+psync +replconf|ack +replconf|capa +ping"]
 HELLO = "__sentinel__:hello"

@@ -8,9 +8,9 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from support.clusters import ClusterOfProcesses
-from support.sentinels import NAME, QUICK_TIMINGS, SentinelProcess, read_from
 from support.servers import ServerAbsent, ServerProcess, free_port, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.sentinels import NAME, QUICK_TIMINGS, SentinelProcess, read_from
 
 GUARD = ("--safe-start-guard", "yes", "--safe-start-delay", "0")
 AOF = ("--appendonly", "yes", "--appendfsync", "always")

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from bench.machine import REFERENCE, SUBJECT, BenchmarkServer, chosen_commands
 from scaling.scenarios import Scenario, all_scenarios
 from scaling.servers import ServerStage
-from support.engines import new_engine
+from support.in_process.engines import new_engine
 
 LEAST_MS = 1.0  # below this, the delay does not matter
 WORSE = 1.6

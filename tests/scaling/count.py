@@ -21,7 +21,7 @@ from gossamer.engine.client import Client
 from gossamer.engine.interfaces import EngineHooks
 from gossamer.engine.server_flags import SERVER_MAXMEMORY
 from scaling.scenarios import Scenario, Stage, Word, all_scenarios
-from support.engines import new_engine
+from support.in_process.engines import new_engine
 
 SMALL, LARGE = 15, 300
 SUSPICIOUS = 6.0

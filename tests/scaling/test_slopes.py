@@ -13,7 +13,7 @@ from gossamer.server.host import Host
 from gossamer.server.loop import Loop, LoopHooks
 from gossamer.server.network.connection import adopt
 from scaling.rounds import ROUNDS, Round
-from support.engines import new_engine
+from support.in_process.engines import new_engine
 from support.wire import WireClient
 
 WARM, COUNTED = 60, 60

@@ -13,7 +13,7 @@ from gossamer.base.limits import Limits
 from gossamer.cli.main import main
 from gossamer.resp.parser import RequestParser
 from gossamer.server.network import listener
-from support.engines import EngineClient, new_client, new_engine
+from support.in_process.engines import EngineClient, new_client, new_engine
 from support.servers import ServerProcess
 
 

@@ -8,7 +8,7 @@ from decimal import Decimal
 import pytest
 
 from gossamer.base.glob import match
-from support.engines import EngineClient, new_client
+from support.in_process.engines import EngineClient, new_client
 from support.wire import Reply
 
 EDGES = [

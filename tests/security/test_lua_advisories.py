@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.engines import EngineClient, new_client
+from support.in_process.engines import EngineClient, new_client
 
 
 def script(body: str, *words: bytes | str, client: EngineClient | None = None) -> object:

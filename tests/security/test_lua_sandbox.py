@@ -3,7 +3,7 @@
 import pytest
 
 from gossamer.base.compat import REDIS_70, VALKEY_80, Compat
-from support.engines import EngineClient, killed_client, new_client, new_engine
+from support.in_process.engines import EngineClient, killed_client, new_client, new_engine
 
 
 def still_answers(client: EngineClient) -> None:

@@ -26,8 +26,8 @@ from gossamer.persistence.manifest import Manifest, decode_name
 from gossamer.sentinel import config as sentinel_config
 from gossamer.sentinel.info import sentinel_lines
 from gossamer.sentinel.instances import SentinelState
-from support.engines import EngineClient, new_client, new_engine
-from support.sentinel_bench import Bench
+from support.in_process.engines import EngineClient, new_client, new_engine
+from support.systems.sentinel_bench import Bench
 
 PIECES = [each.encode() for each in "\n\r\v\f\x1c\x85\u2028\xa0\0\t \"'\\#,=:()*ä"] + [b"\xff", b"\r\n"]
 SAMPLES = [b"", b'"*"', b"o'b", b"a)", b"*", b"#a", b"h 1\nenable-debug-command yes\n#", b"keys", b"auth"]

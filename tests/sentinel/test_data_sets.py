@@ -4,7 +4,7 @@ import pytest
 
 from gossamer.sentinel.failover import select_replica
 from gossamer.sentinel.instances import SUBJECTIVELY_DOWN
-from support.sentinel_bench import Bench
+from support.systems.sentinel_bench import Bench
 
 REFUSED = b"master_sync_refused:why\r\n"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossamer.sentinel.instances import REQUEST_INFO, REQUEST_IS_DOWN, Instance
-from support.sentinel_bench import Bench
+from support.systems.sentinel_bench import Bench
 
 PRIMARY_INFO = b"role:master\r\n"
 

@@ -14,7 +14,7 @@ from gossamer.sentinel.instances import (
     SUBJECTIVELY_DOWN,
     Instance,
 )
-from support.sentinel_bench import Bench
+from support.systems.sentinel_bench import Bench
 
 
 @pytest.fixture

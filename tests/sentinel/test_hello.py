@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossamer.sentinel.instances import FAILOVER_NONE, REQUEST_PUBLISH, current_address
-from support.sentinel_bench import MY_ID, Bench
+from support.systems.sentinel_bench import MY_ID, Bench
 
 OTHER = b"2" * 40
 

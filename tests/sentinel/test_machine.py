@@ -14,7 +14,7 @@ from gossamer.sentinel.instances import (
     SentinelState,
 )
 from gossamer.sentinel.machine import Sentinel
-from support.sentinel_bench import Bench, BenchBackend
+from support.systems.sentinel_bench import Bench, BenchBackend
 
 
 def test_a_sentinel_without_an_id_generates_one_and_keeps_it() -> None:

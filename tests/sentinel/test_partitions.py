@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import gossamer
-from support import namespaces
+from support.network import namespaces
 
 TESTS = Path(__file__).resolve().parents[1]
 
@@ -39,7 +39,7 @@ def networks() -> set[str]:
 
 def test_a_partition_is_one_way_ends_with_its_last_cause_and_leaves_nothing() -> None:
     before = networks()
-    assert run("support.namespaces").split() == ["open", "cut", "open", "cut", "cut", "open"]
+    assert run("support.network.namespaces").split() == ["open", "cut", "open", "cut", "cut", "open"]
     assert networks() == before
 
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from support.sentinels import NAME, SentinelGroup, SentinelProcess, read_from
 from support.servers import ServerAbsent, ServerProcess, free_port, wait_until
+from support.systems.sentinels import NAME, SentinelGroup, SentinelProcess, read_from
 
 pytestmark = pytest.mark.peers
 

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.sentinels import NAME, SentinelGroup
 from support.servers import ServerAbsent, wait_until
+from support.systems.sentinels import NAME, SentinelGroup
 
 redis_sentinel = pytest.importorskip("redis.sentinel")
 redis_errors = pytest.importorskip("redis.exceptions")

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from support.sentinels import NAME, SentinelGroup, SentinelProcess
 from support.servers import PEERS, ServerAbsent, wait_until
+from support.systems.sentinels import NAME, SentinelGroup, SentinelProcess
 
 pytestmark = pytest.mark.peers
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from support.sentinels import SentinelProcess
 from support.servers import PACKAGE_ROOT, free_port
+from support.systems.sentinels import SentinelProcess
 
 MONITOR = "sentinel monitor main 127.0.0.1 1 1"
 

@@ -7,8 +7,8 @@ import time
 import pytest
 
 from gossamer.sentinel.instances import Instance
-from support.sentinel_bench import Bench
-from support.sentinels import SentinelGroup
+from support.systems.sentinel_bench import Bench
+from support.systems.sentinels import SentinelGroup
 
 
 def lose_link(bench: Bench, instance: Instance) -> None:

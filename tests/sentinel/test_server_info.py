@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossamer.sentinel.instances import PRIMARY_REBOOT, REQUEST_IGNORED, SUBJECTIVELY_DOWN, Instance
-from support.sentinel_bench import Bench
+from support.systems.sentinel_bench import Bench
 
 
 @pytest.fixture

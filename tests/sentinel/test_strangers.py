@@ -8,7 +8,7 @@ from gossamer.resp.writer import ReplyWriter
 from gossamer.sentinel import commands
 from gossamer.sentinel.config import SentinelConfig
 from gossamer.sentinel.instances import MAX_REPLICAS, MAX_SENTINELS, Instance
-from support.sentinel_bench import Bench
+from support.systems.sentinel_bench import Bench
 
 
 def forge(bench: Bench, number: int, epoch: int = 0, primary: bytes = b"10.0.0.1") -> None:

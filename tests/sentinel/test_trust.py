@@ -4,10 +4,10 @@ import pytest
 
 from gossamer.resp.writer import ReplyWriter
 from gossamer.sentinel import commands
-from support.password_trap import APPLICATION, SENTINEL, client_as, password_trap
-from support.sentinel_bench import Bench
-from support.sentinels import NAME, SentinelGroup
+from support.network.password_trap import APPLICATION, SENTINEL, client_as, password_trap
 from support.servers import wait_until
+from support.systems.sentinel_bench import Bench
+from support.systems.sentinels import NAME, SentinelGroup
 
 HELLO = b"__sentinel__:hello"
 

@@ -11,7 +11,7 @@ from gossamer.sentinel.instances import (
     PRIMARY_DOWN,
     REQUEST_IS_DOWN,
 )
-from support.sentinel_bench import MY_ID, Bench
+from support.systems.sentinel_bench import MY_ID, Bench
 
 B, C = b"b" * 40, b"c" * 40
 

@@ -12,9 +12,9 @@ import pytest
 
 from gossamer.base.clock import ManualClock
 from gossamer.server.clock import SystemClock
-from support.engines import EngineClient, new_engine
-from support.sentinels import NAME, SentinelGroup
+from support.in_process.engines import EngineClient, new_engine
 from support.servers import ServerProcess, wait_until
+from support.systems.sentinels import NAME, SentinelGroup
 
 HOUR_MS = 3_600_000
 HOUR_US = HOUR_MS * 1000

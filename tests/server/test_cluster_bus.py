@@ -5,8 +5,8 @@ from __future__ import annotations
 import socket
 
 from gossamer.cluster.wire import MEET, Message, encode
-from support.clusters import ClusterOfProcesses
 from support.servers import wait_until
+from support.systems.clusters import ClusterOfProcesses
 
 NODE_TIMEOUT_MS = 1000
 SLOW_AFTER_MS = 3000  # from here on a script can be killed

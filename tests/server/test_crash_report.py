@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from support.engines import new_client
-from support.sentinels import SentinelProcess
+from support.in_process.engines import new_client
 from support.servers import ServerProcess, wait_until
+from support.systems.sentinels import SentinelProcess
 
 
 @pytest.mark.parametrize(("how", "number"), [("SEGFAULT", signal.SIGSEGV), ("PANIC", signal.SIGABRT)])

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import ClusterOfProcesses
 from support.servers import ServerAbsent, wait_until
+from support.systems.clusters import ClusterOfProcesses
 
 KEYS = 50
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from support.sentinels import NAME, SentinelProcess
 from support.servers import ServerProcess, free_port, wait_until
+from support.systems.sentinels import NAME, SentinelProcess
 
 # Every name is 127.0.0.1, but no answer comes while the file `silent` exists. Look-ups are recorded.
 MOCK = """

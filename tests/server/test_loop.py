@@ -22,7 +22,7 @@ from gossamer.server.loop import AFTER_BUG_MS, EARLY_FLUSH_BYTES, GROUP_CLIENTS,
 from gossamer.server.network.connection import LONG_READS, READ_BYTES, Transport, adopt
 from gossamer.server.network.listener import Listener
 from gossamer.server.network.poller import READ
-from support.engines import BugsKept
+from support.in_process.engines import BugsKept
 from support.wire import encode
 
 

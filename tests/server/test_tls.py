@@ -13,7 +13,7 @@ from gossamer.server.network.acceptor import wants_tls
 from gossamer.server.network.connection import TlsError
 from gossamer.server.network.tls import client_context, server_context
 from gossamer.server.network.tls_transport import TlsTransport
-from support.certificates import make_certificates
+from support.network.certificates import make_certificates
 from support.servers import ServerAbsent, ServerProcess, free_port, start_gossamer, start_peer, wait_until
 
 if shutil.which("openssl") is None:

@@ -19,7 +19,7 @@ import time
 from collections import Counter
 from typing import Final, Self
 
-from support.namespaces import Machine
+from support.network.namespaces import Machine
 from support.wire import WireClient, encode
 
 Place = tuple[str, int]

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from gossamer.rdb.crc64 import crc64
-from support.engines import new_client
+from support.in_process.engines import new_client
 from support.servers import wait_until
 from support.stack import StackProcess
 

@@ -12,12 +12,12 @@ from urllib.parse import quote
 
 import pytest
 
-from support.browse import WAIT_S, Browse, Tab, downloaded
-from support.browser import Browser, BrowserAbsent
-from support.certificates import make_certificates
-from support.pages import LOGIN, PASSWORD, served
-from support.proxy import nginx
+from support.network.certificates import make_certificates
 from support.servers import ServerProcess, free_port
+from support.web.browse import WAIT_S, Browse, Tab, downloaded
+from support.web.browser import Browser, BrowserAbsent
+from support.web.pages import LOGIN, PASSWORD, served
+from support.web.proxy import nginx
 
 pytestmark = pytest.mark.peers
 SERVERS = """

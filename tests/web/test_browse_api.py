@@ -5,9 +5,9 @@ from urllib.parse import urlencode
 
 import pytest
 
-from support.browse import HEADERS, WAIT_S, ApiError, Browse, cell
-from support.pages import LOGIN, served
 from support.servers import ServerProcess, wait_until
+from support.web.browse import HEADERS, WAIT_S, ApiError, Browse, cell
+from support.web.pages import LOGIN, served
 
 pytestmark = pytest.mark.peers
 BINARY, BINARY_TEXT = b"\xff\x00\\<b>\r\n", "\\xff\\x00\\\\<b>\\x0d\\x0a"

@@ -9,13 +9,13 @@ from types import SimpleNamespace
 import pytest
 
 from gossamer.base.crc16 import key_slot
-from support.accessibility import AXE, accessibility_faults
-from support.browse import WAIT_S, Browse, Tab
-from support.browser import Browser, BrowserAbsent
-from support.clusters import ClusterOfProcesses
-from support.sentinels import NAME, SentinelGroup
 from support.servers import ServerProcess, wait_until
-from support.tool_runs import succeed
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.sentinels import NAME, SentinelGroup
+from support.tools.tool_runs import succeed
+from support.web.accessibility import AXE, accessibility_faults
+from support.web.browse import WAIT_S, Browse, Tab
+from support.web.browser import Browser, BrowserAbsent
 
 pytestmark = pytest.mark.peers
 HTML = "<img src=x onerror=alert(1)>\"'</script>"

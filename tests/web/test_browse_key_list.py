@@ -7,9 +7,9 @@ from types import SimpleNamespace
 import pytest
 
 from gossamer.ops.browse.text import escape
-from support.browse import Browse
-from support.browse_keys import CONTROL, SHIFT, chromium, keys_tab
 from support.servers import ServerProcess
+from support.web.browse import Browse
+from support.web.browse_keys import CONTROL, SHIFT, chromium, keys_tab
 
 pytestmark = pytest.mark.peers
 

@@ -13,16 +13,16 @@ import pytest
 import gossamer
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.browse.jobs import Job
+from gossamer.ops.browse.scans.walk import KeyWalk
 from gossamer.ops.browse.source import DataSource, SourceRouter
 from gossamer.ops.browse.text import BrowseError
-from gossamer.ops.browse.walk import KeyWalk
 from gossamer.ops.common.targets import parse_target
-from support.browse import WAIT_S, ApiError, Browse, cell
-from support.clusters import ClusterOfProcesses
-from support.manager import run_tool
-from support.sentinels import NAME, SentinelGroup
 from support.servers import PACKAGE_ROOT, ServerProcess, wait_until
-from support.tool_runs import succeed
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.sentinels import NAME, SentinelGroup
+from support.tools.manager import run_tool
+from support.tools.tool_runs import succeed
+from support.web.browse import WAIT_S, ApiError, Browse, cell
 
 pytestmark = pytest.mark.peers
 SETTINGS = ["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes"]

@@ -11,15 +11,15 @@ import pytest
 
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.backup.restore_source import FIELDS_EXPIRED
-from gossamer.ops.browse.problems import problem_lines
 from gossamer.ops.browse.text import escape
+from gossamer.ops.browse.transfer.problems import problem_lines
 from gossamer.ops.data.dataset import KeyTally
-from support.browse import ApiError, Browse
-from support.browse_keys import chromium, keys_tab
-from support.clusters import ClusterOfProcesses
-from support.proxy import nginx
 from support.servers import ServerProcess, free_port, wait_until
-from support.tool_runs import succeed
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.tool_runs import succeed
+from support.web.browse import ApiError, Browse
+from support.web.browse_keys import chromium, keys_tab
+from support.web.proxy import nginx
 
 pytestmark = pytest.mark.peers
 SETTINGS = ["--repl-diskless-sync-delay", "0"]

@@ -9,11 +9,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from support import serialized
-from support.browse import HEADERS, WAIT_S, ApiError, Browse, Tab
-from support.browser import Browser, BrowserAbsent
+from support.samples import serialized
 from support.servers import ServerProcess, wait_until
-from support.tool_runs import succeed
+from support.tools.tool_runs import succeed
+from support.web.browse import HEADERS, WAIT_S, ApiError, Browse, Tab
+from support.web.browser import Browser, BrowserAbsent
 
 pytestmark = pytest.mark.peers
 SETTINGS = ["--repl-diskless-sync-delay", "0"]

@@ -12,11 +12,11 @@ from gossamer.ops.browse.channels import ABANDONED_S, Subscription
 from gossamer.ops.browse.jobs import RUNNING_MAX, Job, Jobs
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.common.targets import parse_target
-from support.browse import WAIT_S, Browse, Tab, downloaded
-from support.browser import Browser, BrowserAbsent
-from support.clusters import ClusterOfProcesses
-from support.sentinels import NAME, SentinelGroup
 from support.servers import ServerProcess, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.sentinels import NAME, SentinelGroup
+from support.web.browse import WAIT_S, Browse, Tab, downloaded
+from support.web.browser import Browser, BrowserAbsent
 
 pytestmark = pytest.mark.peers
 ENDLESS = "while true do end"

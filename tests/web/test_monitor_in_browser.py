@@ -7,13 +7,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.accessibility import AXE, accessibility_faults
-from support.browser import Browser, BrowserAbsent
-from support.clusters import ClusterOfProcesses
-from support.pages import open_page, served
-from support.quorum import Servers
 from support.servers import ServerProcess, wait_until
-from support.tool_runs import succeed
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.quorum import Servers
+from support.tools.tool_runs import succeed
+from support.web.accessibility import AXE, accessibility_faults
+from support.web.browser import Browser, BrowserAbsent
+from support.web.pages import open_page, served
 
 pytestmark = pytest.mark.peers
 HOSTILE = b"<img src=x onerror=alert(1)>\x1b[2J\"'</script>"

@@ -14,8 +14,8 @@ from gossamer.base.info import info_fields
 from gossamer.ops.monitor.metrics import COUNTERS, GAUGES
 from gossamer.web.monitor import Page
 from gossamer.web.serving import PageError, PageOptions
-from support.pages import LOGIN, served
 from support.servers import ServerProcess, wait_until
+from support.web.pages import LOGIN, served
 
 ASKED_BY_OUR_PAGE = {**LOGIN, "X-Gossamer-Action": "yes", "Sec-Fetch-Site": "same-origin"}
 

@@ -31,7 +31,7 @@ TYPES: Final = (
     "array",
     "pathhash",
     "gcra",
-)  # as in rdb/measure.py
+)  # as in rdb/analysis/measure.py
 ONLY_FOR_COMMAND: Final = {
     "-b": "memory",
     "-l": "memory",

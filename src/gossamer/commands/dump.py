@@ -17,12 +17,12 @@ from gossamer.datatypes.value import Value
 from gossamer.keyspace.database import NO_EXPIRE
 from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.keyspace.state import ACCESS_LFU
-from gossamer.rdb.ambiguous import form_of_payload
 from gossamer.rdb.format import TYPE_ARRAY, TYPE_HASH_ZIPMAP, VERSION_OLDEST_WRITTEN, VERSION_VALKEY, includes
+from gossamer.rdb.packed.ambiguous import form_of_payload
 from gossamer.rdb.payload import default_form, is_accepted
 from gossamer.rdb.payload import dump as dump_payload
 from gossamer.rdb.payload import restore as restore_payload
-from gossamer.rdb.stream_commands import stream_commands
+from gossamer.rdb.types.stream_commands import stream_commands
 from gossamer.rdb.values import needs_newer_rdb, version_for
 from gossamer.resp.errors import BUSY_KEY, SYNTAX
 
@@ -53,8 +53,8 @@ def own_payload(session: Session, value: bytes | Value) -> bytes:
 def propagate_restore(session: Session, argv: list[bytes], value: bytes | Value, absolute_ms: i64) -> None:
     """Propagate RESTORE with an absolute TTL (`absolute_ms`, unless 0) and a payload that replicas can read.
 
-    If releases would read a stream's payload differently (rdb/ambiguous.py), an empty stream is restored instead and
-    then filled by commands.
+    If releases would read a stream's payload differently (rdb/packed/ambiguous.py), an empty stream is restored
+    instead and then filled by commands.
     """
     is_too_new = argv[3][0] > TYPE_ARRAY or not includes(session.limits.compat.dump_version, argv[3][-10])
     is_ambiguous: bool = session.listener.wants_effects() and form_of_payload(argv[3]) != UNKNOWN

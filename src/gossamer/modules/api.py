@@ -21,7 +21,7 @@ from gossamer.keyspace.database import Database
 from gossamer.keyspace.events import NOTIFY_MODULE
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.module_states import ModuleHooks, store_again, stored
-from gossamer.rdb.module_fields import FieldReader, FieldWriter
+from gossamer.rdb.types.module_fields import FieldReader, FieldWriter
 from gossamer.resp.errors import WRONGTYPE
 
 __all__: Final = [

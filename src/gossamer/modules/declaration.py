@@ -5,7 +5,7 @@ from typing import Any, Final, final
 from gossamer.base.lazy import Lazy
 from gossamer.commands.table import Command, Handler, KeyFinder, KeySpec
 from gossamer.datatypes.module_values import AuxType, DataType, StoredType
-from gossamer.rdb.modules import module_type_id
+from gossamer.rdb.types.modules import module_type_id
 
 __all__: Final = [
     "READ_KEY",

@@ -14,8 +14,8 @@ from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.walker import Walker
 from gossamer.persistence.aof_format import write_timestamp
-from gossamer.rdb.modules import aux_commands
 from gossamer.rdb.registry import type_of
+from gossamer.rdb.types.modules import aux_commands
 from gossamer.resp.requests import write_request
 
 PIECE_BYTES: Final = 1 << 18

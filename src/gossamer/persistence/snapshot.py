@@ -28,7 +28,6 @@ from gossamer.keyspace.access import lfu_decayed, lru_idle_seconds
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.walker import Walker
-from gossamer.rdb.ambiguous import form_notice
 from gossamer.rdb.format import (
     VERSION_LAST,
     VERSION_VALKEY,
@@ -37,11 +36,12 @@ from gossamer.rdb.format import (
     VERSION_WITH_LISTPACKS,
     at_least,
 )
-from gossamer.rdb.hashes import version_with_field_expiry
 from gossamer.rdb.loader import LoadReport
-from gossamer.rdb.modules import aux_records
+from gossamer.rdb.packed.ambiguous import form_notice
 from gossamer.rdb.payload import default_form
-from gossamer.rdb.streams import has_history
+from gossamer.rdb.types.hashes import version_with_field_expiry
+from gossamer.rdb.types.modules import aux_records
+from gossamer.rdb.types.streams import has_history
 from gossamer.rdb.values import version_for
 from gossamer.rdb.writer import Writer
 

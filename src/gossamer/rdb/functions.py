@@ -9,9 +9,9 @@ line:
 
 from mypy_extensions import i64
 
+from gossamer.rdb.compression.lzf import Compressor
 from gossamer.rdb.format import OPCODE_FUNCTION, PAYLOAD_FOOTER_BYTES
 from gossamer.rdb.input import Input
-from gossamer.rdb.lzf import Compressor
 from gossamer.rdb.output import Output
 from gossamer.rdb.payload import with_footer
 

@@ -16,10 +16,10 @@ from mypy_extensions import i64
 from gossamer.base.errors import CorruptError
 from gossamer.base.numbers import format_int
 from gossamer.datatypes.back_lengths import LONG, in_form
+from gossamer.rdb.compression.lzf import decompress
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.format import ENCODING_INT8, ENCODING_INT16, ENCODING_INT32, ENCODING_LZF
-from gossamer.rdb.lzf import decompress
-from gossamer.rdb.sanitize import DuplicateFilter
+from gossamer.rdb.packed.sanitize import DuplicateFilter
 
 # How much is read from the stream at once. For an input of unknown size, memory grows by steps of this size.
 CHUNK_BYTES: Final = 1 << 18

@@ -13,10 +13,10 @@ from gossamer.datatypes.field_expiry import remove_due
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.module_values import AuxType, stored_types
 from gossamer.datatypes.value import Value
-from gossamer.rdb.foreign import LOST_PROTECTION, ForeignValue
 from gossamer.rdb.input import Input
-from gossamer.rdb.modules import is_empty_aux, read_module, read_module_value
 from gossamer.rdb.reader import KeyAttributes, Visitor
+from gossamer.rdb.types.foreign import LOST_PROTECTION, ForeignValue
+from gossamer.rdb.types.modules import is_empty_aux, read_module, read_module_value
 
 KEEP_EXPIRED: Final = -1
 

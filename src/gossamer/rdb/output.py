@@ -19,8 +19,8 @@ from mypy_extensions import i16, i32, i64, u8
 
 from gossamer.base.intrinsics import write_span
 from gossamer.datatypes.back_lengths import LONG, SHORT, in_form, is_ambiguous
+from gossamer.rdb.compression.lzf import Compressor
 from gossamer.rdb.format import COMPRESS_MIN_BYTES, VERSION_DEFAULT
-from gossamer.rdb.lzf import Compressor
 
 FLUSH_BYTES: Final = 1 << 17
 

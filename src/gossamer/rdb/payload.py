@@ -16,9 +16,9 @@ from gossamer.base.intrinsics import load, write_number
 from gossamer.base.limits import Limits
 from gossamer.datatypes.back_lengths import LONG, SHORT
 from gossamer.datatypes.value import Value
+from gossamer.rdb.compression.lzf import Compressor
 from gossamer.rdb.crc64 import signed_crc64
 from gossamer.rdb.crc64 import with_footer as with_footer
-from gossamer.rdb.foreign import ForeignValue
 from gossamer.rdb.format import (
     PAYLOAD_FOOTER_BYTES,
     VERSION_LAST_READ,
@@ -28,8 +28,8 @@ from gossamer.rdb.format import (
     type_of_byte,
 )
 from gossamer.rdb.input import Input
-from gossamer.rdb.lzf import Compressor
 from gossamer.rdb.output import Output
+from gossamer.rdb.types.foreign import ForeignValue
 from gossamer.rdb.values import Decoder, value_type_of, version_for, write_value
 
 # Shared by all payloads: its table is scratch space, so one payload does not affect another.

@@ -14,7 +14,8 @@ from mypy_extensions import i64, mypyc_attr
 from gossamer.base.errors import NewerVersionError
 from gossamer.base.limits import Limits
 from gossamer.datatypes.value import Value
-from gossamer.rdb.compressed import open_compressed
+from gossamer.rdb.compression.compressed import open_compressed
+from gossamer.rdb.compression.frame import Frame
 from gossamer.rdb.format import (
     HEADER_BYTES,
     MAGIC_REDIS,
@@ -52,11 +53,10 @@ from gossamer.rdb.format import (
     VERSION_WITH_TEMPLATES,
     type_of_byte,
 )
-from gossamer.rdb.frame import Frame
 from gossamer.rdb.functions import read_function
 from gossamer.rdb.input import Input
-from gossamer.rdb.modules import copy_module
-from gossamer.rdb.templates import as_plain_hash, is_templated, read_template
+from gossamer.rdb.types.modules import copy_module
+from gossamer.rdb.types.templates import as_plain_hash, is_templated, read_template
 from gossamer.rdb.values import Decoder
 
 _MAX_DB_INDEX: Final = 0x7FFFFFFF

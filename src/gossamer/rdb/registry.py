@@ -6,19 +6,19 @@ from mypy_extensions import i64
 
 from gossamer.datatypes.module_values import ModuleValue, stored_types
 from gossamer.datatypes.value import Value
-from gossamer.rdb.arrays import ArrayType
 from gossamer.rdb.format import TYPE_HASH_2, TYPE_LIMIT, TYPE_PATH_HASH
-from gossamer.rdb.hashes import HashType
 from gossamer.rdb.input import Input
-from gossamer.rdb.lists import ListType
-from gossamer.rdb.modules import ModuleType
-from gossamer.rdb.path_hashes import PathHashType
-from gossamer.rdb.rate_limiters import RateLimiterType
-from gossamer.rdb.sets import SetType
-from gossamer.rdb.streams import StreamType
-from gossamer.rdb.strings import StringType
+from gossamer.rdb.types.arrays import ArrayType
+from gossamer.rdb.types.hashes import HashType
+from gossamer.rdb.types.lists import ListType
+from gossamer.rdb.types.modules import ModuleType
+from gossamer.rdb.types.path_hashes import PathHashType
+from gossamer.rdb.types.rate_limiters import RateLimiterType
+from gossamer.rdb.types.sets import SetType
+from gossamer.rdb.types.streams import StreamType
+from gossamer.rdb.types.strings import StringType
+from gossamer.rdb.types.zsets import ZSetType
 from gossamer.rdb.value_type import Form, ValueType
-from gossamer.rdb.zsets import ZSetType
 
 MODULE_TYPE: Final = ModuleType()
 

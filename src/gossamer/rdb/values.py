@@ -22,13 +22,13 @@ from gossamer.rdb.format import (
     TYPE_STRING,
     VERSION_WITH_FIELD_EXPIRY,
 )
-from gossamer.rdb.hashes import packed_hash_type, write_hash_listpack
 from gossamer.rdb.input import Input
-from gossamer.rdb.lists import list_type, write_single_node
 from gossamer.rdb.output import Output
 from gossamer.rdb.registry import type_at, type_of
-from gossamer.rdb.sets import packed_set_type, write_set_listpack
-from gossamer.rdb.zsets import packed_zset_type, write_zset_listpack
+from gossamer.rdb.types.hashes import packed_hash_type, write_hash_listpack
+from gossamer.rdb.types.lists import list_type, write_single_node
+from gossamer.rdb.types.sets import packed_set_type, write_set_listpack
+from gossamer.rdb.types.zsets import packed_zset_type, write_zset_listpack
 
 
 @final

@@ -9,6 +9,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.datatypes.value import Value
+from gossamer.rdb.compression.lzf import Compressor
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.format import (
     HEADER_BYTES,
@@ -34,9 +35,8 @@ from gossamer.rdb.format import (
     includes,
 )
 from gossamer.rdb.functions import write_function
-from gossamer.rdb.lzf import Compressor
-from gossamer.rdb.modules import follows_keys
 from gossamer.rdb.output import Output
+from gossamer.rdb.types.modules import follows_keys
 from gossamer.rdb.values import packed_type, value_type_of, write_packed, write_value
 
 VERSIONS_WRITTEN: Final = [*range(VERSION_OLDEST_WRITTEN, VERSION_LAST + 1), VERSION_VALKEY]

@@ -7,8 +7,8 @@ from gossamer.keyspace.walker import Walker
 from gossamer.persistence.snapshot import SnapshotContent
 from gossamer.rdb.format import VERSION_WITH_ARRAYS, VERSION_WITH_FIELD_EXPIRY, VERSION_WITH_IDEMPOTENCE
 from gossamer.rdb.input import Input
-from gossamer.rdb.modules import module_type_name
-from gossamer.rdb.streams import is_ambiguous_stream
+from gossamer.rdb.types.modules import module_type_name
+from gossamer.rdb.types.streams import is_ambiguous_stream
 from gossamer.replication.requirements import BACK_LENGTHS, FIELD_EXPIRY, MODULE_TYPES, REDIS_7, rdb_version
 
 DATA_REQUIREMENTS: Final = [

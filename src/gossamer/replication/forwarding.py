@@ -16,8 +16,8 @@ from mypy_extensions import i64, mypyc_attr
 from gossamer.base.crc16 import key_slot
 from gossamer.base.numbers import format_int
 from gossamer.base.peers import HELLO_CHANNEL
-from gossamer.rdb.ambiguous import form_of_payload
-from gossamer.rdb.entry_batches import KeySelection
+from gossamer.rdb.packed.ambiguous import form_of_payload
+from gossamer.rdb.transfer.entry_batches import KeySelection
 from gossamer.resp.reply_reader import ErrorReply
 from gossamer.resp.requests import write_request
 from gossamer.resp.write_stream import Unit

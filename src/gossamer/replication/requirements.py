@@ -14,10 +14,10 @@ from gossamer.base.errors import CorruptError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.field_requests import LAST_REDIS_EXPIRE_MS
 from gossamer.datatypes.back_lengths import DESCRIPTION, LONG, SHORT
-from gossamer.rdb.ambiguous import form_of_payload
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, TYPE_ARRAY, TYPE_MODULE_2, VERSION_OLDEST_WRITTEN
 from gossamer.rdb.input import Input
-from gossamer.rdb.modules import module_type_name
+from gossamer.rdb.packed.ambiguous import form_of_payload
+from gossamer.rdb.types.modules import module_type_name
 
 FIELD_EXPIRY: Final = b"hpexpireat"
 REDIS_7: Final = b"function"

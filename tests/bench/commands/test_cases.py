@@ -15,7 +15,7 @@ from gossamer.commands.table import ADMIN, MODULE
 from gossamer.engine.observation.command_docs import DOCS
 from scaling.requests import DATA_GROUPS
 from scaling.scenarios import leaves
-from support.engines import new_client
+from support.in_process.engines import new_client
 
 # They wait for another server; OBJECT FREQ needs another eviction policy.
 WITHOUT_ROW = {b"migrate", b"wait", b"waitaof", b"object|freq"}

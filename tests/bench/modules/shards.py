@@ -14,8 +14,8 @@ from bench.machine import cpu_ns
 from bench.modules import search
 from bench.modules.runner import batches, exchange
 from gossamer.base.crc16 import key_slot
-from support.clusters import SLOTS, ClusterOfProcesses
 from support.servers import ServerProcess
+from support.systems.clusters import SLOTS, ClusterOfProcesses
 
 HEADING = "Three shards | One server | Cost | At most"
 SHARDS = 3

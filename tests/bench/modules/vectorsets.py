@@ -3,7 +3,7 @@
 VSIM gets NOTHREAD, since the CPU time of threads that have ended is not counted.
 """
 
-from support.embeddings import embeddings, recall
+from support.samples.embeddings import embeddings, recall
 
 
 def run(bench):

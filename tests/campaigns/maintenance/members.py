@@ -10,8 +10,8 @@ import time
 from pathlib import Path
 from typing import Final
 
-from support.groups import GroupOfProcesses, is_running
 from support.servers import ServerProcess, program_of, wait_until
+from support.systems.groups import GroupOfProcesses, is_running
 
 ROOT: Final = Path(__file__).resolve().parents[3]
 PREVIOUS_COMMIT: Final = "d76e5334"  # 0.4.0

@@ -13,7 +13,7 @@ from importlib import import_module
 from typing import Final
 
 from campaigns.platforms.steps import ROOT, Failed, Missing
-from support.namespaces import unshare_command
+from support.network.namespaces import unshare_command
 
 PARTS: Final = ("wheels", "pythons", "arm", "macos", "windows")
 ONLY_BUILT: Final = ("macos",)

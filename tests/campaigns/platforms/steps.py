@@ -14,7 +14,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from support.namespaces import unshare_command
+from support.network.namespaces import unshare_command
 
 ROOT: Final = Path(__file__).resolve().parents[3]
 VERSION: Final = "{}.{}".format(*sys.version_info)

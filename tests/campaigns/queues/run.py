@@ -22,10 +22,10 @@ from typing import Final
 
 from campaigns.queues.libraries import LIBRARIES, TICKET, Application, install
 from campaigns.queues.pops import QUEUES, dropped_by_workers, popped_since
-from support import namespaces
-from support.groups import GroupOfProcesses
-from support.machines import SERVER_PORT
+from support.network import namespaces
+from support.network.machines import SERVER_PORT
 from support.servers import ServerProcess, can_bind, peers_directory, wait_until
+from support.systems.groups import GroupOfProcesses
 
 NGINX: Final = peers_directory() / "nginx"
 # With max_fails=0, a refused connection goes to the next member, and a restarted member is used at once.

@@ -11,8 +11,8 @@ from typing import Final
 
 from campaigns.quorum.history import Append, Operation, Read
 from campaigns.quorum.topologies import Member, Topology
-from support.machines import SERVER_PORT
-from support.namespaces import Machine
+from support.network.machines import SERVER_PORT
+from support.network.namespaces import Machine
 from support.wire import Argument, Reply, WireClient
 
 OPERATIONS_A_SECOND: Final = 12  # of a client

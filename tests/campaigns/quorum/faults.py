@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from campaigns.quorum.topologies import Member, SelfElecting, Topology, call, info
-from support.damage import DAMAGES
-from support.namespaces import Machine
+from support.network.namespaces import Machine
+from support.samples.damage import DAMAGES
 from support.servers import wait_until
 
 Fault = Callable[[Topology, Sequence[Member], random.Random], None]

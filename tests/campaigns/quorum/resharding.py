@@ -8,7 +8,7 @@ from collections import Counter
 from typing import Any, Final
 
 from campaigns.quorum.topologies import Member, Topology, call
-from support.machines import SERVER_PORT
+from support.network.machines import SERVER_PORT
 from support.wire import Argument
 
 ATOMIC_SHARE: Final = 0.8  # of the moves; one that goes key by key takes much longer

@@ -27,7 +27,7 @@ from campaigns.quorum.clients import Client, Workload
 from campaigns.quorum.faults import FAULTS, GROUP_FAULTS
 from campaigns.quorum.resharding import Mover
 from campaigns.quorum.topologies import WITHIN_S, SelfElecting, Topology, UnderCluster, UnderSentinels
-from support import namespaces
+from support.network import namespaces
 from support.servers import wait_until
 
 COMPATS: Final = ("redis:8.8", "redis:7.0", "valkey:9.1")

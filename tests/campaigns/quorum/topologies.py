@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from campaigns.sentinel_machines import SENTINEL_PORT, HostedSentinel
-from support.clusters import ClusterOfProcesses
-from support.machines import OPEN_TO_ALL, SERVER_PORT, Hosted, HostedServer
-from support.namespaces import FILES, Machine, Network
-from support.sentinels import NAME
+from support.network.machines import OPEN_TO_ALL, SERVER_PORT, Hosted, HostedServer
+from support.network.namespaces import FILES, Machine, Network
 from support.servers import ServerProcess, program_of, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.sentinels import NAME
 from support.wire import Argument, WireClient, parse_info
 
 DOWN_AFTER_MS: Final = 1000

@@ -12,8 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 from campaigns.shards.comparing import UNAVAILABLE, Difference, check, converse
 from campaigns.shards.workload import Workload
 from gossamer.base.crc16 import key_slot
-from support.clusters import SLOTS, ClusterOfProcesses
 from support.servers import server_environment
+from support.systems.clusters import SLOTS, ClusterOfProcesses
 
 SHARDS = 3
 THREADS = 2

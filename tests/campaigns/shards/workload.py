@@ -3,8 +3,8 @@
 import json
 import struct
 
-from support import search_corpus
-from support.search_corpus import WORDS
+from support.samples import search_corpus
+from support.samples.search_corpus import WORDS
 
 DOCUMENTS = 150
 SERIES = 16

@@ -19,7 +19,7 @@ from campaigns.shards.faults import Faults
 from campaigns.shards.scheduling import Scheduler
 from gossamer.base.crc16 import key_slot
 from gossamer.modules.search.vectors import graph, index
-from support.shards import call
+from support.systems.shards import call
 
 CREATE = "FT.CREATE i SCHEMA state TAG t TEXT n NUMERIC v VECTOR {} 6 TYPE FLOAT32 DIM 4 DISTANCE_METRIC L2"
 DOCUMENTS = 700

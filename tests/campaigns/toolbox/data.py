@@ -7,7 +7,7 @@ from collections.abc import Collection
 from typing import Any
 
 from campaigns.toolbox.systems import HOT_TAGS, WAIT_S, System, call, info, slot_of
-from support.data_set import fields_of, value_of
+from support.samples.data_set import fields_of, value_of
 from support.servers import ServerProcess
 from support.wire import Argument, Reply, WireClient
 

@@ -10,9 +10,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from support.clusters import SLOTS, ClusterOfProcesses, tls_options
-from support.sentinels import SentinelProcess
 from support.servers import ServerProcess, free_port, wait_until
+from support.systems.clusters import SLOTS, ClusterOfProcesses, tls_options
+from support.systems.sentinels import SentinelProcess
 from support.wire import Argument, Reply, parse_info
 
 WAIT_S = 60.0

@@ -16,7 +16,7 @@ from gossamer.engine.client import CLIENT_ACL_RESTRICTED, Client, ClientTranspor
 from gossamer.engine.commands.config import EngineSettings
 from gossamer.engine.engine import Engine
 from gossamer.server.command_table import all_commands
-from support.engines import EngineClient, new_engine
+from support.in_process.engines import EngineClient, new_engine
 
 VERSIONS = (REDIS_70, REDIS_72, VALKEY_80)
 PW = hashlib.sha256(b"pw").hexdigest().encode()

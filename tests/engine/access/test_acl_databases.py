@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.engines import new_client
+from support.in_process.engines import new_client
 from support.servers import start_gossamer, start_peer
 
 REQUESTS = """acl list; acl getuser default; acl setuser b db=3,1 db=2,0,0 (db=1 +get) (+set); acl setuser c resetdbs

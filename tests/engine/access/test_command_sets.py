@@ -2,7 +2,7 @@
 
 import tracemalloc
 
-from support.engines import new_client
+from support.in_process.engines import new_client
 
 
 def test_a_user_takes_a_few_kilobytes():

@@ -9,7 +9,7 @@ from gossamer.base.glob import match
 from gossamer.engine.access.fast_path import is_plainly_allowed
 from gossamer.engine.access.rules import READ_WRITE, KeyPattern
 from gossamer.engine.observation.command_commands import all_commands
-from support.engines import new_client
+from support.in_process.engines import new_client
 
 RULES = [b"+@all ~a* %R~r* %W~w* &a*", b"+@read +select|0 ~* resetchannels", b"+@all ~[a12]* ~S* &*"]
 WORDS = b"a a a a r w x 0 1 2 GET STORE STREAMS KEYS".split()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossamer.base.clock import ManualClock
-from support.engines import EngineClient, new_engine
+from support.in_process.engines import EngineClient, new_engine
 from support.wire import Reply, take_replies
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from support.engines import EngineClient, new_engine
+from support.in_process.engines import EngineClient, new_engine
 
 STORES = [
     ("BLPOP k 0", "SORT list STORE k"),

@@ -8,8 +8,8 @@ from gossamer.base.clock import ManualClock
 from gossamer.engine.engine import Caller
 from gossamer.engine.observation.info import EngineInfo
 from gossamer.engine.observation.info_values import InfoFields
-from support.engines import new_engine
-from support.fakes import Tape
+from support.in_process.engines import new_engine
+from support.in_process.fakes import Tape
 
 
 def call(client: Caller, *words: str) -> bytes:

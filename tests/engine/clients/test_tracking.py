@@ -5,7 +5,7 @@ import pytest
 from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80
 from gossamer.engine.commands.config import EngineSettings
 from gossamer.engine.engine import Caller, Engine
-from support.engines import new_engine
+from support.in_process.engines import new_engine
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import pytest
 from gossamer.base.clock import ManualClock
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
-from support.engines import new_engine
+from support.in_process.engines import new_engine
 
 PONG = b"+OK\r\n+QUEUED\r\n*1\r\n+PONG\r\n"
 ABORTED = b"+OK\r\n+QUEUED\r\n*-1\r\n"

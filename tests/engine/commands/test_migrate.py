@@ -10,8 +10,8 @@ from gossamer.base.clock import ManualClock
 from gossamer.base.compat import REDIS_72, Compat
 from gossamer.engine.interfaces import MigrationTarget, MigrationTargets, TargetLost
 from gossamer.rdb.payload import dump
-from support.engines import EngineClient, new_engine
-from support.fakes import Tape
+from support.in_process.engines import EngineClient, new_engine
+from support.in_process.fakes import Tape
 from support.wire import encode
 
 SLOW = TargetLost(True)

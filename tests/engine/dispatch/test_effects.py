@@ -32,7 +32,7 @@ from gossamer.keyspace.keyspace import Keyspace
 from gossamer.persistence.aof_loading import AofClient
 from gossamer.server.command_table import all_commands
 from gossamer.server.config_backend import FileSystemBackend
-from support.fakes import Tape
+from support.in_process.fakes import Tape
 
 EXAMPLES = int(os.environ.get("GOSSAMER_EXAMPLES", "8"))
 CAMPAIGN = "GOSSAMER_EXAMPLES" in os.environ

@@ -7,7 +7,7 @@ import pytest
 from gossamer.engine.client import CLIENT_LARGE_REQUEST, Client
 from gossamer.engine.engine import Engine
 from gossamer.engine.observation.command_log import CommandLog, wire_bytes
-from support.engines import new_engine
+from support.in_process.engines import new_engine
 from support.wire import encode
 
 

@@ -7,7 +7,7 @@ import pytest
 from gossamer import Cluster, Server
 from gossamer.base.compat import REDIS_88
 from gossamer.engine.observation.info_values import fixed, human_bytes
-from support.engines import EngineClient, new_client
+from support.in_process.engines import EngineClient, new_client
 
 
 def sections_of(text):

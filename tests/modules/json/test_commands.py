@@ -9,7 +9,7 @@ import pytest
 
 from fuzz import json_fuzz
 from gossamer.modules.json.parsing import canonical
-from support.engines import EngineClient, new_client
+from support.in_process.engines import EngineClient, new_client
 from support.servers import ServerProcess
 from support.wire import take_replies
 

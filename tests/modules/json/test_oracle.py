@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from support import random_json
-from support.engines import new_client
+from support.in_process.engines import new_client
+from support.samples import random_json
 from support.servers import start_gossamer, wait_until
 from support.stack import StackProcess
 

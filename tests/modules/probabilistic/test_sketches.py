@@ -5,7 +5,7 @@ import struct
 
 import pytest
 
-from support.engines import new_client
+from support.in_process.engines import new_client
 from support.twins import check_damage, check_extreme_arguments, check_recording, run
 
 TYPES = [

@@ -13,7 +13,7 @@ from gossamer.modules.search.aggregate.dates import WRITERS, parsetime, timefmt
 from gossamer.modules.search.aggregate.expressions import Expression, Scope
 from gossamer.modules.search.aggregate.functions import FUNCTIONS, OPERATORS
 from gossamer.modules.search.aggregate.values import MISSING, Budget
-from support.engines import new_client
+from support.in_process.engines import new_client
 from support.stack import StackProcess
 
 SETUP = """FT.CREATE i SCHEMA t TEXT g TAG s TAG SORTABLE n NUMERIC SORTABLE m NUMERIC

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from support.engines import new_client
+from support.in_process.engines import new_client
 from support.stack import StackProcess
 
 

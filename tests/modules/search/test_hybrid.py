@@ -7,7 +7,7 @@ import pytest
 
 from gossamer.base.compat import REDIS_88
 from gossamer.modules.search.hybrid.fusion import Method, fuse, similarity
-from support.engines import new_client
+from support.in_process.engines import new_client
 
 DOCUMENTS = [("a", "red fox", "x", 3), ("b", "red red", "y", 2), ("c", "dog", "x", 1), ("d", "cat", "y", 0)]
 QUERY = array("f", [0, 0]).tobytes()

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from gossamer.base.clock import ManualClock
-from support import search_corpus as corpus
-from support.engines import EngineClient, new_client, new_engine
-from support.replicas import attach, catch_up
+from support.in_process.engines import EngineClient, new_client, new_engine
+from support.samples import search_corpus as corpus
 from support.servers import ServerProcess, start_gossamer, wait_until
+from support.systems.replicas import attach, catch_up
 from support.wire import parse_one
 
 

@@ -7,7 +7,7 @@ import pytest
 
 import gossamer
 from gossamer.modules.search.schema import LANGUAGES
-from support.engines import new_client
+from support.in_process.engines import new_client
 
 
 def indexed(language, *texts, options=()):

@@ -6,12 +6,12 @@ import sys
 from pathlib import Path
 
 from gossamer.modules.search.catalog import Catalog
-from support.engines import new_client
+from support.in_process.engines import new_client
 
 COUNT_WORK = """
 from scaling import work
 work.install()
-from support.engines import new_client
+from support.in_process.engines import new_client
 
 client = new_client()
 modules = client.engine.keyspace.modules

@@ -6,7 +6,7 @@ import pytest
 
 from fuzz.query_fuzz import campaign
 from gossamer.base.compat import REDIS_74, REDIS_80
-from support.engines import new_client
+from support.in_process.engines import new_client
 
 PETS = """
 FT.CREATE i SCHEMA t TEXT u TEXT WEIGHT 2 SORTABLE w TEXT NOSTEM INDEXEMPTY INDEXMISSING g TAG n NUMERIC l GEO

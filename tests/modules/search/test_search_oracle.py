@@ -5,8 +5,8 @@ import shutil
 
 import pytest
 
-from support import search_corpus as corpus
-from support.engines import new_client
+from support.in_process.engines import new_client
+from support.samples import search_corpus as corpus
 from support.servers import ServerProcess, wait_until
 from support.stack import StackProcess
 

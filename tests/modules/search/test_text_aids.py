@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 
-from support.engines import new_client
+from support.in_process.engines import new_client
 from support.stack import StackProcess
 
 

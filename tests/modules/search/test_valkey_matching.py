@@ -12,10 +12,10 @@ import pytest
 import gossamer
 from gossamer.base.compat import REDIS_72, VALKEY_91
 from gossamer.base.errors import CommandError
-from support import search_corpus
-from support.data_path import at, succeeds
-from support.engines import new_client
+from support.in_process.engines import new_client
+from support.samples import search_corpus
 from support.servers import start_gossamer, wait_until
+from support.tools.data_path import at, succeeds
 
 RELEASED = Path(__file__).parents[2] / "data/released/search/valkey-mode-0.4.0.rdb"
 VECTOR = "VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2"

@@ -5,7 +5,7 @@ from array import array
 import pytest
 
 from gossamer.base.compat import REDIS_72, VALKEY_80, VALKEY_91
-from support.engines import new_client
+from support.in_process.engines import new_client
 
 CREATE = (
     "FT.CREATE i SCHEMA t TEXT NOSTEM n NUMERIC v VECTOR HNSW 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2".split()

@@ -5,10 +5,10 @@ import json
 import numpy as np
 import pytest
 
-from support.data_path import do
-from support.engines import new_client
+from support.in_process.engines import new_client
 from support.servers import start_gossamer, wait_until
 from support.stack import StackProcess
+from support.tools.data_path import do
 from support.wire import parse_info
 
 

@@ -13,7 +13,7 @@ from gossamer.modules.search.definition import create_command
 from gossamer.modules.search.shards.entries import dictionary_and_word, dictionary_prefix, joined
 from gossamer.modules.shards.definitions import DELETIONS_KEPT_MS, Definitions, read_file
 from gossamer.modules.shards.encoding import decode, encode
-from support.shards import (
+from support.systems.shards import (
     CREATE,
     DOCUMENTS,
     add_node,

@@ -6,8 +6,8 @@ import struct
 import pytest
 
 import gossamer
-from support.shard_links import Links
-from support.shards import call, cluster_of
+from support.systems.shard_links import Links
+from support.systems.shards import call, cluster_of
 
 SCHEMA = "state TAG t TEXT n NUMERIC v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2"
 VECTOR = ["PARAMS", 2, "q", bytes(4), "DIALECT", 2]

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from gossamer.modules.shards.encoding import decode, encode
-from support.shard_links import bulk
-from support.shard_messages import reply_to, scene
-from support.shards import call
+from support.systems.shard_links import bulk
+from support.systems.shard_messages import reply_to, scene
+from support.systems.shards import call
 
 RECORDED = decode(gzip.decompress((Path(__file__).parents[2] / "data/released/shards/0.4.0.gz").read_bytes()))
 

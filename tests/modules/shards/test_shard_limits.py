@@ -7,10 +7,10 @@ import tracemalloc
 import pytest
 
 from gossamer.modules.shards.encoding import decode, encode
-from support.clusters import ClusterOfProcesses
 from support.servers import wait_until
-from support.shard_links import Links
-from support.shards import call, cluster_of, error_of
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.shard_links import Links
+from support.systems.shards import call, cluster_of, error_of
 from support.wire import encode as request
 from support.wire import take_replies
 

@@ -12,7 +12,7 @@ import gossamer
 from gossamer.base.errors import ProtocolError
 from gossamer.modules.search.vectors.index import VectorIndex
 from gossamer.modules.shards.encoding import MISSING, decode, encode
-from support.shards import (
+from support.systems.shards import (
     CREATE,
     DOCUMENTS,
     add_node,

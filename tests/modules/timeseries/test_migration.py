@@ -1,7 +1,7 @@
 """Compaction rules while their slot moves key by key."""
 
-from support.clusters import ClusterOfProcesses
-from support.data_path import SLOT, do, open_slot
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.data_path import SLOT, do, open_slot
 
 
 def test_writes_are_retried_while_the_keys_of_a_rule_are_apart():

@@ -6,7 +6,7 @@ import pytest
 
 from gossamer.base.clock import ManualClock
 from gossamer.base.compat import REDIS_88
-from support.engines import EngineClient, new_client, new_engine
+from support.in_process.engines import EngineClient, new_client, new_engine
 from support.servers import start_gossamer, wait_until
 from support.twins import check_damage, check_extreme_arguments, check_recording, run
 

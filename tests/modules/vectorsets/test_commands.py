@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 
 from gossamer.rdb.crc64 import crc64
-from support.embeddings import embeddings, recall
-from support.engines import new_client
+from support.in_process.engines import new_client
+from support.samples.embeddings import embeddings, recall
 
 RECORDED = json.loads((Path(__file__).parents[2] / "data/modules/vectorset-replies.json").read_bytes())
 

@@ -5,8 +5,8 @@ import random
 
 import pytest
 
-from support.embeddings import embeddings, recall
-from support.engines import new_client
+from support.in_process.engines import new_client
+from support.samples.embeddings import embeddings, recall
 from support.servers import ServerProcess, start_gossamer, wait_until
 
 pytestmark = pytest.mark.peers

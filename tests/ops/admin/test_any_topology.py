@@ -17,11 +17,11 @@ import redis.sentinel
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.session import Session
 from gossamer.ops.common.targets import Access, Address
-from support.clusters import ClusterOfProcesses
-from support.manager import run_tool
-from support.sentinels import SentinelGroup
 from support.servers import ServerProcess, free_port, program_of, wait_until
-from support.ssh import ssh_server
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.sentinels import SentinelGroup
+from support.tools.manager import run_tool
+from support.tools.ssh import ssh_server
 
 pytestmark = pytest.mark.peers
 QUICK = ["--repl-diskless-sync-delay", "0"]

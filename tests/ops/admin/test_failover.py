@@ -6,9 +6,9 @@ from typing import Any
 from gossamer.ops.admin.failover import send_with_retry
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import Access, Address
-from support.data_path import succeeds
-from support.sentinels import NAME, SentinelGroup
 from support.servers import start_gossamer, wait_until
+from support.systems.sentinels import NAME, SentinelGroup
+from support.tools.data_path import succeeds
 
 
 def test_the_old_primary_is_demoted_although_a_sentinel_closes_the_connection() -> None:

@@ -16,15 +16,15 @@ from gossamer.ops.common.targets import parse_address, parse_target
 from ops.admin.test_quorum import findings, reading_of
 from ops.backup.test_follow import archived_until, bring, following, now_ms
 from ops.backup.test_live_copy import copying
-from support.browse import Browse, cell
-from support.data_path import at, data, do, fails, succeeds
-from support.groups import GroupOfProcesses
-from support.links import Link
-from support.manager import run_tool
-from support.quorum import Writer, lose_disk
-from support.sentinels import SentinelGroup
+from support.network.links import Link
 from support.servers import ServerProcess, free_port, server_environment, wait_until
-from support.tool_runs import Server
+from support.systems.groups import GroupOfProcesses
+from support.systems.quorum import Writer, lose_disk
+from support.systems.sentinels import SentinelGroup
+from support.tools.data_path import at, data, do, fails, succeeds
+from support.tools.manager import run_tool
+from support.tools.tool_runs import Server
+from support.web.browse import Browse, cell
 
 # The tests choose the primary, so a busy machine must not.
 STEADY = ["--repl-diskless-sync-delay", "0", "--group-election-timeout", "3000"]

@@ -4,8 +4,8 @@ import pytest
 
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.admin import keys
-from support.clusters import ClusterOfProcesses
-from support.data_path import do, fails, succeeds
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.data_path import do, fails, succeeds
 
 pytestmark = pytest.mark.peers
 NAMES = [b"{a}%d" % number for number in range(20)]  # in the second of two shards

@@ -2,10 +2,10 @@
 
 import pytest
 
-from support.clusters import ClusterOfProcesses
-from support.data_path import AT_ONCE
-from support.manager import run_tool
 from support.servers import wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.data_path import AT_ONCE
+from support.tools.manager import run_tool
 
 pytestmark = pytest.mark.peers
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from support.manager import run_tool
 from support.servers import ServerProcess, wait_until
-from support.tool_runs import Server, succeed
+from support.tools.manager import run_tool
+from support.tools.tool_runs import Server, succeed
 
 
 @pytest.mark.parametrize("kind", ["gossamer", pytest.param("valkey-server", marks=pytest.mark.peers)])

@@ -9,11 +9,11 @@ from gossamer.ops.common.targets import parse_target
 from gossamer.ops.monitor.metrics import exposition
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import Readings
-from support.data_path import at, do, fails, succeeds, tool
-from support.manager import run_tool
-from support.quorum import AOF, QUORUM, Servers, Writer, await_group, await_log, restart
-from support.sentinels import NAME, SentinelGroup
-from support.tool_runs import Server
+from support.systems.quorum import AOF, QUORUM, Servers, Writer, await_group, await_log, restart
+from support.systems.sentinels import NAME, SentinelGroup
+from support.tools.data_path import at, do, fails, succeeds, tool
+from support.tools.manager import run_tool
+from support.tools.tool_runs import Server
 
 
 @pytest.fixture

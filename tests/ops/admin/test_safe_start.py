@@ -4,10 +4,10 @@ import json
 
 import pytest
 
-from support.data_path import at, data, do, fails, succeeds
-from support.manager import run_tool
-from support.quorum import Servers, lose_disk
 from support.servers import wait_until
+from support.systems.quorum import Servers, lose_disk
+from support.tools.data_path import at, data, do, fails, succeeds
+from support.tools.manager import run_tool
 
 GUARD = ("--safe-start-guard", "yes", "--safe-start-delay", "0", "--save", "")
 

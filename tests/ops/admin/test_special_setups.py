@@ -7,12 +7,12 @@ import pytest
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.node_actions import fail_over
-from support.certificates import make_certificates
-from support.clusters import tls_options
-from support.manager import run_tool
-from support.sentinels import SentinelGroup
+from support.network.certificates import make_certificates
 from support.servers import free_port, wait_until
-from support.tool_runs import Server, Stage, succeed
+from support.systems.clusters import tls_options
+from support.systems.sentinels import SentinelGroup
+from support.tools.manager import run_tool
+from support.tools.tool_runs import Server, Stage, succeed
 
 
 @pytest.fixture

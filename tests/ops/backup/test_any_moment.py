@@ -25,11 +25,11 @@ from gossamer.ops.common.targets import Access
 from gossamer.ops.data.dataset import KeyTally, Scope
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.stores.stores import open_location
-from gossamer.rdb.entries import Entry, EntryReader
 from gossamer.rdb.payload import restore
+from gossamer.rdb.transfer.entries import Entry, EntryReader
 from gossamer.resp.parser import RequestParser
 from ops.backup.test_follow import AT_ONCE, archived_until, following, now_ms
-from support.clusters import ClusterOfProcesses
+from support.systems.clusters import ClusterOfProcesses
 from support.wire import WireClient
 
 SHARDS = 3

@@ -26,11 +26,11 @@ from gossamer.ops.data.dataset import DataError, KeyTally
 from gossamer.ops.data.destination import Destination
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.ops.stores.stores import GuardedUpload, Store, StoreError, open_location
-from support.clusters import ClusterOfProcesses
-from support.data_set import content, fill
-from support.object_store import s3_server
-from support.sentinels import SentinelProcess
+from support.samples.data_set import content, fill
 from support.servers import ServerProcess, free_port
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.sentinels import SentinelProcess
+from support.tools.object_store import s3_server
 
 pytest.importorskip("zstandard", reason="zstandard is not installed")
 

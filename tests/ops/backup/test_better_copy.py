@@ -19,10 +19,10 @@ from gossamer.ops.stores.stores import open_location
 from ops.backup.test_follow import AT_ONCE, archived_until, following, now_ms
 from ops.backup.test_live_copy import converges, copying
 from ops.backup.test_released_stores import STORES
-from support.clusters import ClusterOfProcesses
-from support.data_path import data, do
-from support.object_store import s3_server, use_s3
 from support.servers import ServerProcess, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.data_path import data, do
+from support.tools.object_store import s3_server, use_s3
 
 pytestmark = pytest.mark.peers
 UNATTENDED = ["--if-empty", "--if-backup-exists"]

@@ -12,8 +12,9 @@ from gossamer.ops.data.dataset import DataError
 from gossamer.ops.stores.stores import open_location
 from gossamer.rdb.crc64 import crc64
 from ops.backup.test_follow import archived_until, following, now_ms
-from support.clusters import ClusterOfProcesses
-from support.data_path import (
+from support.servers import NO_MODULES, ServerProcess, packaged_program, program_of, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.data_path import (
     AT_ONCE,
     add_empty_primary,
     data,
@@ -24,7 +25,6 @@ from support.data_path import (
     open_slot,
     succeeds,
 )
-from support.servers import NO_MODULES, ServerProcess, packaged_program, program_of, wait_until
 
 pytestmark = pytest.mark.peers
 REDIS = "redis-server-7.4"

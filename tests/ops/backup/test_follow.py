@@ -33,10 +33,10 @@ from gossamer.ops.common.targets import Access, parse_target
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.write_stream import WriteStream
 from gossamer.ops.stores.stores import open_location
-from support.clusters import ClusterOfProcesses
-from support.data_path import do, succeeds
-from support.data_set import change, content, fill
+from support.samples.data_set import change, content, fill
 from support.servers import ServerProcess, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.data_path import do, succeeds
 
 pytest.importorskip("zstandard", reason="zstandard is not installed")
 

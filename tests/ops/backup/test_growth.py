@@ -13,8 +13,8 @@ from gossamer.ops.backup.replay import ReplayedSnapshot
 from gossamer.ops.backup.states import State, in_order
 from gossamer.ops.stores.stores import open_location
 from gossamer.resp.requests import request_bytes
-from support.data_path import AT_ONCE, do, succeeds
 from support.servers import ServerProcess
+from support.tools.data_path import AT_ONCE, do, succeeds
 
 
 @pytest.fixture

@@ -13,8 +13,8 @@ from ops.backup.test_better_copy import AOF, UNATTENDED, fill, names, run, size,
 from ops.backup.test_follow import AT_ONCE, archived_until, bring, following, now_ms, settle
 from ops.backup.test_live_copy import copying
 from ops.backup.test_released_stores import STORES
-from support.data_path import data, do
 from support.servers import ServerProcess, free_port, wait_until
+from support.tools.data_path import data, do
 
 # ruff: noqa: F811
 pytestmark = pytest.mark.peers

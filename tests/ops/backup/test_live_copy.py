@@ -20,10 +20,10 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, Address, parse_target
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_feed import ReplicaFeed
-from support.clusters import ClusterOfProcesses
-from support.data_path import AT_ONCE, SLOT, add_empty_primary, data, do, library, move_slot
-from support.data_set import change, content, fill
+from support.samples.data_set import change, content, fill
 from support.servers import ServerProcess, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.data_path import AT_ONCE, SLOT, add_empty_primary, data, do, library, move_slot
 
 REDIS = "redis-server-7.4"
 

@@ -8,9 +8,9 @@ from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.router import Interrupted, Request, SystemRouter
 from ops.backup.test_follow import archived_until, bring, following, now_ms
 from ops.backup.test_live_copy import copying
-from support.data_path import at, data, do, fails, succeeds
-from support.quorum import QUORUM, Servers, Writer, await_group, promote, restart
 from support.servers import wait_until
+from support.systems.quorum import QUORUM, Servers, Writer, await_group, promote, restart
+from support.tools.data_path import at, data, do, fails, succeeds
 
 
 @pytest.fixture

@@ -16,10 +16,10 @@ from gossamer.ops.data import writer as writer_module
 from gossamer.ops.data.dataset import MARKER
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.rdb.writer import Writer
-from support.clusters import ClusterOfProcesses
-from support.data_path import AT_ONCE, at, data, do, fails, library, move_slot, succeeds, tool
-from support.data_set import fill
+from support.samples.data_set import fill
 from support.servers import PACKAGE_ROOT, ServerProcess, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.data_path import AT_ONCE, at, data, do, fails, library, move_slot, succeeds, tool
 
 pytestmark = pytest.mark.peers
 MODULES = Path(__file__).resolve().parents[2] / "data" / "modules"

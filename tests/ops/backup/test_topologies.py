@@ -16,9 +16,9 @@ from gossamer.ops.backup.drops import census_at
 from gossamer.ops.backup.records import read_catalog
 from gossamer.ops.backup.states import State, snapshot_state
 from gossamer.ops.stores.stores import open_location
-from support.data_path import do, succeeds, tool
 from support.servers import ServerProcess
-from support.topologies import TOPOLOGIES, Grouped, Replicated, Sharded, strings_of
+from support.systems.topologies import TOPOLOGIES, Grouped, Replicated, Sharded, strings_of
+from support.tools.data_path import do, succeeds, tool
 
 pytestmark = pytest.mark.peers
 STORES = Path(__file__).resolve().parents[2] / "data" / "released" / "stores"

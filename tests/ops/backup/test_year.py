@@ -11,8 +11,8 @@ from gossamer.ops.backup import create, jobs, retention
 from gossamer.ops.data.server_clock import ServerClock
 from ops.backup.test_better_copy import UNATTENDED, names, run
 from ops.backup.test_follow import AT_ONCE
-from support.data_path import do
 from support.servers import ServerProcess
+from support.tools.data_path import do
 
 pytestmark = pytest.mark.peers
 KEEP = ["--keep", "daily=7,weekly=4"]

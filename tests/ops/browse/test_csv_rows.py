@@ -7,9 +7,9 @@ import re
 
 import pytest
 
-from gossamer.ops.browse.csv_rows import HEAD, cell
+from gossamer.ops.browse.transfer.csv_rows import HEAD, cell
 from gossamer.ops.files.rdb_report import spelled_cell
-from gossamer.rdb.memory_table import is_plain
+from gossamer.rdb.analysis.memory_table import is_plain
 
 PIECES = [*(bytes([code]) for code in b"=+-@;,\"'\t\r\n\\ n1\0\xff"), b"xff", "é".encode(), "\x85".encode()]
 CHANCE = random.Random(1)

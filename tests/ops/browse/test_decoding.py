@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossamer.base.glob import match
-from gossamer.ops.browse.decoding import decode
+from gossamer.ops.browse.decoders.decoding import decode
 from gossamer.ops.browse.text import BrowseError, bytes_of_cell, cell, escape, pattern_of, unescape
 from gossamer.ops.shell.value_view import explain
 

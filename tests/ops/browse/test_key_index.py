@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from gossamer.ops.browse import key_index
-from gossamer.ops.browse.key_index import KeyIndex, KeyRow
+from gossamer.ops.browse.scans import key_index
+from gossamer.ops.browse.scans.key_index import KeyIndex, KeyRow
 
 
 def test_the_tree_has_every_key_once_while_keys_come_and_go(monkeypatch):

@@ -5,13 +5,13 @@ import random
 import pytest
 
 import gossamer
-from gossamer.ops.browse.key_filter import ScanFilter
-from gossamer.ops.browse.key_index import KeyRow
-from gossamer.ops.browse.key_scan import KeyScan
-from gossamer.ops.browse.memory import MemoryReport
+from gossamer.ops.browse.scans.key_filter import ScanFilter
+from gossamer.ops.browse.scans.key_index import KeyRow
+from gossamer.ops.browse.scans.key_scan import KeyScan
+from gossamer.ops.browse.scans.memory import MemoryReport
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.common.targets import parse_target
-from gossamer.rdb.summary import DAY_MS, HOUR_MS, PREFIXES_MAX
+from gossamer.rdb.analysis.summary import DAY_MS, HOUR_MS, PREFIXES_MAX
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from gossamer.ops.browse.name_search import NameSearch, matches
+from gossamer.ops.browse.scans.name_search import NameSearch, matches
 from gossamer.ops.browse.text import escape
 
 

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from gossamer.ops.browse import pending
+from gossamer.ops.browse.editing import pending
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.common.targets import parse_target
 from support.servers import ServerProcess

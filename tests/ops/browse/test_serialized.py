@@ -10,8 +10,8 @@ import uuid
 import pytest
 import xxhash
 
-from gossamer.ops.browse.decoding import decode, glance, inline
-from support import serialized
+from gossamer.ops.browse.decoders.decoding import decode, glance, inline
+from support.samples import serialized
 
 SAMPLES = {name: data for name, data in vars(serialized).items() if name.isupper()}
 CART = '{id: 7, items: {0: é";, 1: 1.5}, owner: null}'
@@ -218,7 +218,9 @@ HOSTILE = {
 
 @pytest.mark.parametrize("name", HOSTILE)
 def test_a_hostile_value_gets_a_note_in_bounded_memory(name, monkeypatch):
-    monkeypatch.setattr("gossamer.ops.browse.decoding.NODES_MAX", 5000)  # tracing a full tree is slow
+    monkeypatch.setattr(
+        "gossamer.ops.browse.decoders.decoding.NODES_MAX", 5000
+    )  # tracing a full tree is slow
     tracemalloc.start()
     found = decode(HOSTILE[name], True)
     peak = tracemalloc.get_traced_memory()[1]

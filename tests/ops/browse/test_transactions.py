@@ -5,16 +5,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from gossamer.ops.browse import changes
-from gossamer.ops.browse.bulk import Deletion
-from gossamer.ops.browse.changes import Shown
-from gossamer.ops.browse.key_scan import KeyScan, ScanFilter
-from gossamer.ops.browse.name_search import NameSearch
-from gossamer.ops.browse.recovery import CHANGED, TTL, Comparison, Restore
+from gossamer.ops.browse.editing import changes
+from gossamer.ops.browse.editing.bulk import Deletion
+from gossamer.ops.browse.editing.changes import Shown
+from gossamer.ops.browse.editing.transactions import Transaction
+from gossamer.ops.browse.editing.versions import element_version, key_version
+from gossamer.ops.browse.scans.key_scan import KeyScan, ScanFilter
+from gossamer.ops.browse.scans.name_search import NameSearch
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.browse.text import BrowseError, NeedsConfirmation
-from gossamer.ops.browse.transactions import Transaction
-from gossamer.ops.browse.versions import element_version, key_version
+from gossamer.ops.browse.transfer.recovery import CHANGED, TTL, Comparison, Restore
 from gossamer.ops.common.targets import parse_target
 from support.servers import ServerProcess
 

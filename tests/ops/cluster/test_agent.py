@@ -15,12 +15,12 @@ import pytest
 
 import gossamer
 from gossamer.ops.cluster.dns_lookup import Lookup
-from support import namespaces
-from support.clusters import ClusterOfProcesses
-from support.manager import run
+from support.network import namespaces
 from support.programs import require
-from support.quorum import QUORUM
 from support.servers import free_port, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.quorum import QUORUM
+from support.tools.manager import run
 from support.wire import parse_info
 
 TESTS = Path(__file__).resolve().parents[2]

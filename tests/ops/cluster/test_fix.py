@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from support.clusters import ClusterOfProcesses
-from support.manager import run
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.manager import run
 from support.wire import WireClient
 
 KEY = "{06S}a"  # in slot 0, which the first node owns

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from support.clusters import ClusterOfProcesses
-from support.manager import run, run_until
 from support.servers import wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.manager import run, run_until
 
 SLOTS = 2
 FIRST_SLOT_KEYS = ["{06S}a", "{06S}b", "{06S}c"]  # all in slot 0

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from support.clusters import ClusterOfProcesses
-from support.manager import run, run_real
 from support.servers import free_port, start_peer
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.manager import run, run_real
 
 PEERS = {"redis-cli": "redis-server", "valkey-cli": "valkey-server"}
 OURS = ("  Cost: ", "    the clock of ")

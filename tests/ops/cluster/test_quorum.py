@@ -12,10 +12,10 @@ from gossamer.ops.common.client import Refused
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.session import Session, SessionOptions
 from gossamer.ops.common.targets import parse_address
-from support.data_path import at, fails, succeeds, tool
-from support.quorum import AOF, QUORUM, Writer, await_group, await_log
 from support.servers import PACKAGE_ROOT, free_port, wait_until
-from support.tool_runs import Cluster, Server
+from support.systems.quorum import AOF, QUORUM, Writer, await_group, await_log
+from support.tools.data_path import at, fails, succeeds, tool
+from support.tools.tool_runs import Cluster, Server
 
 SETTINGS = ["--repl-diskless-sync-delay", "0", "--cluster-node-timeout", "15000"]
 

@@ -5,10 +5,10 @@ from pathlib import Path
 
 from gossamer.cluster.nodes_file import read_file
 from gossamer.ops.cluster.plan import Journal
-from support.cluster_load import tag_of
-from support.clusters import ClusterOfProcesses
-from support.manager import run
 from support.servers import wait_until
+from support.systems.cluster_load import tag_of
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.manager import run
 
 DATA = Path(__file__).parents[2] / "data" / "released" / "cluster"
 

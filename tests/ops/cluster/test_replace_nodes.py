@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 import redis
 
-from support.clusters import ClusterOfProcesses
-from support.manager import run, run_until
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.manager import run, run_until
 
 pytestmark = pytest.mark.peers
 QUICK = ["--repl-diskless-sync-delay", "0"]

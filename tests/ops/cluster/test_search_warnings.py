@@ -4,10 +4,10 @@ import json
 
 import pytest
 
-from support.clusters import ClusterOfProcesses
-from support.data_path import at, do, tool
-from support.manager import run, run_tool
 from support.servers import start_gossamer, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.data_path import at, do, tool
+from support.tools.manager import run, run_tool
 
 PATIENT = ["--cluster-node-timeout", "60000"]  # a node pauses once, to import the search module
 CREATE = "FT.CREATE products SCHEMA t TEXT"

@@ -6,12 +6,12 @@ from gossamer.ops.cluster.epoch_guard import require_epoch_known
 from gossamer.ops.cluster.view import address_at, open_view
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.session import Session, SessionOptions, Stop
-from support.bus_proxy import ProxiedCluster
-from support.cluster_load import tag_of
-from support.clusters import ClusterOfProcesses
-from support.data_path import do
-from support.manager import run
+from support.network.bus_proxy import ProxiedCluster
 from support.servers import CURRENT_PEERS, wait_until
+from support.systems.cluster_load import tag_of
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.data_path import do
+from support.tools.manager import run
 
 LIBRARY = "#!lua name=app\nredis.register_function('one', function() return 1 end)"
 QUICK = ["--repl-diskless-sync-delay", "0"]

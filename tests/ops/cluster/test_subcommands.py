@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from support.clusters import ClusterOfProcesses
-from support.manager import run, run_real, run_until
 from support.servers import ServerProcess, free_port, program_of, start_peer, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.manager import run, run_real, run_until
 
 pytestmark = pytest.mark.peers
 

@@ -7,9 +7,9 @@ from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.targets import Address
 from gossamer.resp.reply_reader import ErrorReply
-from support.clusters import ClusterOfProcesses
-from support.data_path import AT_ONCE, do, fails, succeeds
 from support.servers import wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.data_path import AT_ONCE, do, fails, succeeds
 from support.wire import parse_info
 
 

@@ -12,12 +12,12 @@ from gossamer.ops.common.client import Connection, Unreachable
 from gossamer.ops.common.system_nodes import open_system
 from gossamer.ops.common.targets import Access, Address, Tls, parse_target
 from gossamer.ops.common.tls import has_public_ca, tls_context
-from support.certificates import make_certificates, openssl
-from support.clusters import ClusterOfProcesses
-from support.manager import run_tool
-from support.sentinels import SentinelGroup
+from support.network.certificates import make_certificates, openssl
 from support.servers import wait_until
-from support.tool_runs import succeed
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.sentinels import SentinelGroup
+from support.tools.manager import run_tool
+from support.tools.tool_runs import succeed
 
 
 @pytest.fixture(scope="module")

@@ -5,8 +5,8 @@ import pytest
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import discover, parse_nodes, shards_of
 from gossamer.ops.common.targets import Access, Address, Target
-from support.clusters import ClusterOfProcesses
 from support.servers import ServerProcess, free_port, program_of, wait_until
+from support.systems.clusters import ClusterOfProcesses
 
 ASKED = Address("10.0.0.9", 7)
 NODES = """\

@@ -11,9 +11,7 @@ import pytest
 
 from gossamer.ops.data.dataset import Scope
 from gossamer.replication.forwarding import Forwarder
-from support.clusters import ClusterOfProcesses
-from support.manager import run_tool
-from support.password_trap import (
+from support.network.password_trap import (
     APPLICATION,
     RELEASED_BACKUP,
     REPLICATION,
@@ -22,7 +20,9 @@ from support.password_trap import (
     password_trap,
 )
 from support.servers import PACKAGE_ROOT, ServerProcess, wait_until
-from support.tool_runs import succeed
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.manager import run_tool
+from support.tools.tool_runs import succeed
 
 HELLO = "__sentinel__:hello"
 OPTIONS = ["--repl-diskless-sync-delay", "0", "--user", "admin", "on", ">secret", "~*", "&*", "+@all"]

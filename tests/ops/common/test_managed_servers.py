@@ -6,11 +6,11 @@ from contextlib import ExitStack
 import pytest
 
 from gossamer.cli.main import main
-from support.clusters import ClusterOfProcesses
-from support.manager import run_tool
+from support.network.service_proxies import ManagedServer
 from support.servers import ServerProcess
-from support.service_proxies import ManagedServer
-from support.tool_runs import succeed
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.manager import run_tool
+from support.tools.tool_runs import succeed
 
 pytestmark = pytest.mark.peers
 REPLICATION = (b"PSYNC", b"SYNC", b"REPLCONF")

@@ -228,8 +228,8 @@ def test_a_targets_file_of_the_first_release_keeps_its_meaning():
 
 
 def test_the_name_of_a_sentinel_system_is_not_masked_in_a_choice_of_systems(tmp_path):
-    from support.manager import run_tool
     from support.servers import ServerProcess
+    from support.tools.manager import run_tool
 
     with ServerProcess("gossamer") as server:
         for name in ("10.0.0.5:26379/mymaster", "other"):

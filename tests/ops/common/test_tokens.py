@@ -14,11 +14,11 @@ from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.router import Router
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import Readings
-from support.clusters import ClusterOfProcesses
-from support.manager import run_tool
+from support.network.service_proxies import ManagedServer
 from support.servers import ServerProcess, wait_until
-from support.service_proxies import ManagedServer
-from support.tool_runs import succeed
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.manager import run_tool
+from support.tools.tool_runs import succeed
 
 
 class Tokens:

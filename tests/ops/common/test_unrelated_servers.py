@@ -15,9 +15,9 @@ from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_feed import ReplicaFeed
 from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.data.shards import Layout, is_current
-from support.clusters import ClusterOfProcesses
-from support.data_path import AT_ONCE, at, data, do, fails, succeeds
 from support.servers import ServerProcess, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.data_path import AT_ONCE, at, data, do, fails, succeeds
 
 pytestmark = pytest.mark.peers
 REDIS = "redis-server-7.4"

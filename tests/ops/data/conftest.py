@@ -1,8 +1,8 @@
 import pytest
 
 import gossamer
-from support.data_path import AT_ONCE, do
 from support.servers import ServerProcess
+from support.tools.data_path import AT_ONCE, do
 
 
 @pytest.fixture(scope="module")

@@ -9,9 +9,9 @@ from gossamer.base.quoting import split_arguments
 from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
-from support.clusters import ClusterOfProcesses
-from support.data_path import AT_ONCE, do, fails, library, succeeds
 from support.servers import ServerProcess, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.data_path import AT_ONCE, do, fails, library, succeeds
 
 DATA = (
     "SET text a", "SET timed a PXAT 4000000000000", "RPUSH list a b", "SADD set 1 2", "ZADD zset -1 a 0.1 b",

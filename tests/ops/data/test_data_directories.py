@@ -7,8 +7,8 @@ import sys
 import pytest
 
 import gossamer
-from support.data_path import at, data, do, fails, library, succeeds
 from support.servers import ServerProcess, server_environment
+from support.tools.data_path import at, data, do, fails, library, succeeds
 
 pytestmark = pytest.mark.peers
 AOF = ["--appendonly", "yes", "--appendfsync", "always"]

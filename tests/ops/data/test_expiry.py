@@ -11,8 +11,8 @@ from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.key_copy import copy_keys
 from ops.backup.test_follow import archived_until, following, now_ms
 from ops.backup.test_live_copy import copying
-from support.data_path import AT_ONCE, data, do, fails, succeeds
 from support.servers import ServerProcess
+from support.tools.data_path import AT_ONCE, data, do, fails, succeeds
 
 TTL_S, SKEW_S = 900, 1200
 KEPT = pytest.approx(TTL_S, abs=120)

@@ -17,10 +17,10 @@ from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.dataset import MARKER, DataError
 from gossamer.ops.data.failover_check import FailoverCheck
 from gossamer.ops.data.writer import KeyWriter
-from support.clusters import ClusterOfProcesses
-from support.data_path import AT_ONCE, at, data, do, fails, succeeds
-from support.sentinels import NAME, SentinelGroup
 from support.servers import ServerProcess, wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.systems.sentinels import NAME, SentinelGroup
+from support.tools.data_path import AT_ONCE, at, data, do, fails, succeeds
 
 pytestmark = pytest.mark.peers
 REDIS = "redis-server-7.4"

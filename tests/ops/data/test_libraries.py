@@ -9,7 +9,7 @@ from campaigns.toolbox.systems import System, call
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.destination import load_libraries
 from gossamer.ops.data.router import SystemRouter
-from gossamer.rdb.conversion import Losses
+from gossamer.rdb.transfer.conversion import Losses
 
 
 @pytest.mark.peers

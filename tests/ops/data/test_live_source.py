@@ -2,8 +2,8 @@
 
 import pytest
 
-from support.data_path import AT_ONCE, at, data, do, fails, succeeds
 from support.servers import ServerProcess, wait_until
+from support.tools.data_path import AT_ONCE, at, data, do, fails, succeeds
 
 pytestmark = pytest.mark.peers
 

@@ -4,9 +4,9 @@ import shutil
 
 import pytest
 
-from support.clusters import ClusterOfProcesses
-from support.data_path import at, data, do, fails, library, succeeds
 from support.servers import wait_until
+from support.systems.clusters import ClusterOfProcesses
+from support.tools.data_path import at, data, do, fails, library, succeeds
 
 pytestmark = pytest.mark.peers
 

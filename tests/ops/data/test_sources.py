@@ -13,10 +13,10 @@ import pytest
 
 from gossamer.ops.data.dataset import MARKER, Scope
 from gossamer.ops.data.sources import SourceError, SourceStream, sources_of
-from gossamer.rdb.entries import EntryReader
-from support.clusters import ClusterOfProcesses
-from support.data_set import fill
+from gossamer.rdb.transfer.entries import EntryReader
+from support.samples.data_set import fill
 from support.servers import ServerProcess, wait_until
+from support.systems.clusters import ClusterOfProcesses
 
 CONTENT = b"REDIS0010" + bytes(range(256)) * 3000
 

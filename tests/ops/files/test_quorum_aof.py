@@ -8,9 +8,9 @@ import time
 import pytest
 
 from gossamer.cli.main import run_as_link
-from support.data_path import data, do, fails, succeeds
-from support.quorum import AOF, QUORUM, Servers, await_group, restart
 from support.servers import ServerProcess, wait_until
+from support.systems.quorum import AOF, QUORUM, Servers, await_group, restart
+from support.tools.data_path import data, do, fails, succeeds
 
 INCR = "appendonlydir/appendonly.aof.1.incr.aof"
 STATE = "appendonlydir-appendonly.aof.quorum"

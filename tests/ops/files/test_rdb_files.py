@@ -12,8 +12,8 @@ from gossamer.base.crc16 import key_slot
 from gossamer.cli.main import main
 from gossamer.ops.files.rdb_files import TARGETS
 from rdb.content import DATA, DUMPS, collect
-from support.clusters import ClusterOfProcesses
 from support.servers import ServerAbsent, ServerProcess
+from support.systems.clusters import ClusterOfProcesses
 
 PEERS = {
     "redis-6.2": "redis-server-6.2", "redis-7.0": "redis-server", "valkey-8": "valkey-server",

@@ -8,17 +8,17 @@ import pytest
 
 from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
-from gossamer.rdb.conversion import Converter
-from gossamer.rdb.digest_records import Partitioner
-from gossamer.rdb.elements import ElementReader
-from gossamer.rdb.entries import EntryReader
+from gossamer.rdb.analysis.digest_records import Partitioner
+from gossamer.rdb.analysis.elements import ElementReader
+from gossamer.rdb.analysis.key_records import KeyRecords
+from gossamer.rdb.analysis.measure import Measurer
+from gossamer.rdb.analysis.memory_table import MemoryTable
+from gossamer.rdb.analysis.summary import Summary
+from gossamer.rdb.analysis.text import JsonText
 from gossamer.rdb.input import Input
-from gossamer.rdb.key_records import KeyRecords
-from gossamer.rdb.measure import Measurer
-from gossamer.rdb.memory_table import MemoryTable
 from gossamer.rdb.reader import RawValueHandler, Reader, Visitor
-from gossamer.rdb.summary import Summary
-from gossamer.rdb.text import JsonText
+from gossamer.rdb.transfer.conversion import Converter
+from gossamer.rdb.transfer.entries import EntryReader
 from gossamer.rdb.writer import Writer
 from rdb.content import DUMPS, LEGACY, read_data
 

@@ -7,7 +7,7 @@ import pytest
 
 from gossamer.cli.main import main
 from rdb.test_reader import frame, text
-from support.browser import Browser, BrowserAbsent
+from support.web.browser import Browser, BrowserAbsent
 
 pytestmark = pytest.mark.peers
 

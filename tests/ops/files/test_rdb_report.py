@@ -9,7 +9,7 @@ import pytest
 
 from gossamer.cli.main import main
 from gossamer.ops.files import rdb_summary
-from gossamer.rdb.summary import character_classes, prefix_above, prefix_of
+from gossamer.rdb.analysis.summary import character_classes, prefix_above, prefix_of
 from ops.files.test_rdb_text import hostile, run  # noqa: F401
 from rdb.content import DATA
 from rdb.old_files import old_file
@@ -81,8 +81,8 @@ def test_processes_that_share_a_file_find_what_one_finds(capfd, monkeypatch):
 
 
 def test_excess_prefixes_are_counted_under_their_parents(monkeypatch):
-    from gossamer.rdb import summary
-    from gossamer.rdb.measure import KeyStats
+    from gossamer.rdb.analysis import summary
+    from gossamer.rdb.analysis.measure import KeyStats
     from gossamer.rdb.reader import KeyAttributes
 
     sums = summary.Summary(0, b":", 3)
@@ -98,8 +98,8 @@ def test_excess_prefixes_are_counted_under_their_parents(monkeypatch):
 
 def test_a_stem_is_a_group_only_with_several_keys_and_its_count_is_exact():
     from gossamer.ops.files.rdb_report import Report, report_lines, report_object
-    from gossamer.rdb import summary
-    from gossamer.rdb.measure import KeyStats
+    from gossamer.rdb.analysis import summary
+    from gossamer.rdb.analysis.measure import KeyStats
     from gossamer.rdb.reader import KeyAttributes
 
     sums, stats = summary.Summary(0, b":", 3), KeyStats()

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from gossamer.cli.main import main
-from gossamer.rdb.escapes import ESCAPES, pieces_of, spelled
+from gossamer.rdb.analysis.escapes import ESCAPES, pieces_of, spelled
 from rdb import old_files
 from rdb.content import DATA, DUMPS
 from rdb.old_files import old_file

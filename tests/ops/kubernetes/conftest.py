@@ -2,7 +2,7 @@ import socket
 
 import pytest
 
-from support.pods import SERVERS, Pods
+from support.systems.pods import SERVERS, Pods
 
 
 @pytest.fixture

@@ -14,8 +14,8 @@ from gossamer.ops.kubernetes.dns_cache import Name
 from gossamer.ops.kubernetes.release import Pods
 from gossamer.ops.kubernetes.role_label import RoleLabel
 from gossamer.ops.kubernetes.write_fence import pinging_sentinels
-from support.pods import SENTINELS, SERVERS
 from support.servers import wait_until
+from support.systems.pods import SENTINELS, SERVERS
 
 
 @pytest.mark.slow

@@ -4,8 +4,8 @@ import shutil
 
 import pytest
 
-from support.pods import ALL_SERVERS, SENTINELS, SERVERS
 from support.servers import wait_until
+from support.systems.pods import ALL_SERVERS, SENTINELS, SERVERS
 
 pytestmark = pytest.mark.slow
 

@@ -11,8 +11,8 @@ from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.kubernetes.config_files import sentinel_file, sentinel_state
 from gossamer.ops.kubernetes.release import ReleaseError
 from gossamer.ops.kubernetes.self_test import check_rules
-from support.pods import AWKWARD, SENTINELS, SERVERS
 from support.servers import start_gossamer, wait_until
+from support.systems.pods import AWKWARD, SENTINELS, SERVERS
 
 
 @pytest.mark.slow

@@ -5,8 +5,8 @@ import pytest
 from gossamer.ops.cluster.host_loss import Place
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.kubernetes.self_test import CheckedServer, placement_warnings
-from support.pods import ALL_SERVERS, SENTINELS, SERVERS
 from support.servers import wait_until
+from support.systems.pods import ALL_SERVERS, SENTINELS, SERVERS
 
 
 def start_test(pods, service, wait_s=120):

@@ -5,8 +5,8 @@ import pytest
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.monitor.key_samples import KeySampler
 from gossamer.ops.monitor.monitor import Monitor
-from support.clusters import ClusterOfProcesses
 from support.servers import ServerProcess, wait_until
+from support.systems.clusters import ClusterOfProcesses
 
 
 def calls(server: ServerProcess, command: str) -> int:

@@ -7,8 +7,8 @@ from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import Reading, Readings, seconds_between
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample
-from support.clusters import ClusterOfProcesses
 from support.servers import ServerProcess, free_port, wait_until
+from support.systems.clusters import ClusterOfProcesses
 
 
 def target_of(*servers: ServerProcess) -> Target:

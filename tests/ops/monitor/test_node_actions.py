@@ -12,7 +12,7 @@ from gossamer.ops.monitor.key_samples import KeySampler
 from gossamer.ops.monitor.metrics import exposition
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import Readings, seconds_between
-from support.tool_runs import Stage
+from support.tools.tool_runs import Stage
 
 
 @pytest.fixture

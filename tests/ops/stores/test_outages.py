@@ -17,13 +17,13 @@ from gossamer.ops.common.whole_file import INCOMPLETE
 from gossamer.ops.data.replica_snapshot import PAUSE_S, ReplicaSnapshot
 from gossamer.ops.stores.stores import PART_BYTES, StoreError, open_location
 from ops.backup.test_follow import following
-from support.links import Link
-from support.manager import run_tool
-from support.object_store import seaweedfs_server, use_s3
+from support.network.links import Link
+from support.network.service_proxies import FaultyS3
 from support.servers import ServerProcess, free_port, wait_until
-from support.service_proxies import FaultyS3
-from support.ssh import ssh_server
-from support.tool_runs import succeed
+from support.tools.manager import run_tool
+from support.tools.object_store import seaweedfs_server, use_s3
+from support.tools.ssh import ssh_server
+from support.tools.tool_runs import succeed
 
 pytestmark = pytest.mark.peers
 NOISE = random.Random(1).randbytes(3 << 20)

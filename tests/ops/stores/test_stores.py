@@ -18,10 +18,10 @@ from gossamer.ops.stores.encryption import SealedReader, SealedWriter, read_key
 from gossamer.ops.stores.object_store import open_store
 from gossamer.ops.stores.stores import PART_BYTES, Absent, Store, StoreError, open_location
 from ops.backup.test_released_stores import STORES
-from support.links import Link
-from support.object_store import s3_server, seaweedfs_server, use_s3
+from support.network.links import Link
 from support.servers import free_port, wait_until
-from support.ssh import ssh_server
+from support.tools.object_store import s3_server, seaweedfs_server, use_s3
+from support.tools.ssh import ssh_server
 
 KEY = bytes(range(32))
 CONTENT = bytes(range(256)) * 9000

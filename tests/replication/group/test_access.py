@@ -5,9 +5,9 @@ import ssl
 import pytest
 import redis
 
-from support.certificates import make_certificates
-from support.groups import GroupOfProcesses
+from support.network.certificates import make_certificates
 from support.servers import free_port, wait_until
+from support.systems.groups import GroupOfProcesses
 
 PATIENT = ["--quorum-timeout", "60"]
 

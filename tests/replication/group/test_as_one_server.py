@@ -19,7 +19,7 @@ import random
 import pytest
 
 import gossamer
-from support.group_beside_server import Connection, MembersAsProcesses, MembersInKit, Session
+from support.systems.group_beside_server import Connection, MembersAsProcesses, MembersInKit, Session
 from support.wire import parse_info
 
 SEEDS = int(os.environ.get("GOSSAMER_SEEDS", "4"))

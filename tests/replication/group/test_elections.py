@@ -5,8 +5,8 @@ import time
 
 import pytest
 
-from support.groups import GroupOfProcesses
 from support.servers import free_port, wait_until
+from support.systems.groups import GroupOfProcesses
 
 PATIENT = ["--quorum-timeout", "60"]
 

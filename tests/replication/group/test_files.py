@@ -12,8 +12,8 @@ from gossamer.config.shared import NAMES, PREFIXES, is_shared
 from gossamer.replication.group.heartbeat import LEADING, decode_heartbeat
 from gossamer.replication.group.shared_file import read_records, record
 from gossamer.replication.quorum.messages import MalformedMessage
-from support.groups import GroupOfProcesses
 from support.servers import program_of, wait_until
+from support.systems.groups import GroupOfProcesses
 
 TESTS = Path(__file__).resolve().parents[2]
 RELEASED = TESTS / "data/released/group"

@@ -6,8 +6,8 @@ import threading
 import pytest
 import redis
 
-from support.groups import GroupOfProcesses
 from support.servers import wait_until
+from support.systems.groups import GroupOfProcesses
 from support.wire import encode
 
 

@@ -8,8 +8,8 @@ import pytest
 
 from gossamer.base.errors import ConfigError
 from gossamer.config.group import member_addresses
-from support.groups import GroupOfProcesses
 from support.servers import ServerProcess, free_port, program_of, server_environment, wait_until
+from support.systems.groups import GroupOfProcesses
 
 
 @pytest.fixture

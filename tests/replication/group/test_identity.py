@@ -4,8 +4,8 @@ import pytest
 
 from gossamer.replication.group.identity import Identity, mismatch, read_identity
 from gossamer.replication.quorum.messages import Words
-from support.groups import GroupOfProcesses
 from support.servers import wait_until
+from support.systems.groups import GroupOfProcesses
 
 
 def identity(servers, group=b"", name=b"mymaster", origin=b""):

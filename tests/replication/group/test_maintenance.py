@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from support.groups import GroupOfProcesses
 from support.servers import ServerProcess, wait_until
+from support.systems.groups import GroupOfProcesses
 
 PATIENT = ["--quorum-timeout", "60", "--group-busy-timeout", "600000", "--rdbcompression", "no"]
 SLOW_LOADING = ["--key-load-delay", "1000", "--loading-process-events-interval-bytes", "1024"]

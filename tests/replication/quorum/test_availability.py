@@ -11,8 +11,8 @@ import gossamer
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data import router
-from support.quorum import AOF, Servers, await_group, promote, restart
 from support.servers import wait_until
+from support.systems.quorum import AOF, Servers, await_group, promote, restart
 from support.wire import encode
 
 

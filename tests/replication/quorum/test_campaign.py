@@ -10,7 +10,7 @@ import pytest
 import gossamer
 from campaigns.quorum.clients import Workload
 from campaigns.quorum.history import Append, Read, check
-from support import namespaces
+from support.network import namespaces
 
 FIRST = Append("k", 1, 0, 1, "ok", 1)
 

@@ -12,11 +12,11 @@ from gossamer.server.storage import SystemDisk
 from sim.disk.disk_model import Image
 from sim.quorum.stack_scenarios import Scenario, file_of
 from sim.quorum.stack_simulator import Disk
-from support.damage import DAMAGES
-from support.data_path import at, fails, succeeds
-from support.manager import run_tool
-from support.quorum import QUORUM, Servers, await_group, await_log, restart
+from support.samples.damage import DAMAGES
 from support.servers import ServerProcess, wait_until
+from support.systems.quorum import QUORUM, Servers, await_group, await_log, restart
+from support.tools.data_path import at, fails, succeeds
+from support.tools.manager import run_tool
 
 RELEASED = Path(__file__).parents[2] / "data/released/quorum"
 

@@ -4,8 +4,8 @@ import socket
 
 import pytest
 
-from support.quorum import AOF, QUORUM, Servers, await_group, lose_disk, promote, restart
 from support.servers import ServerProcess, wait_until
+from support.systems.quorum import AOF, QUORUM, Servers, await_group, lose_disk, promote, restart
 from support.wire import encode
 
 NO_QUORUM = b"-NOREPLICAS No quorum: "

@@ -14,7 +14,7 @@ from sim.quorum.history import State, contains
 from sim.quorum.network import between
 from sim.quorum.simulator import CLOCK_RATES
 from sim.quorum.stack_simulator import Disk, Node, Server, Session, Simulator, command
-from support.damage import DAMAGES
+from support.samples.damage import DAMAGES
 
 RECOVERY_MS: Final = 30_000
 FLUSH_BEFORE_LOAD: Final = 4  # by its number, because only Valkey's configuration has the word

@@ -37,7 +37,7 @@ from gossamer.system.inline import MemoryPipe
 from sim.disk.disk_model import Image, ModelDisk, Replay
 from sim.quorum.network import Network
 from sim.replication.simulator import SlowProcesses
-from support.fakes import FakeBackground
+from support.in_process.fakes import FakeBackground
 
 FIRST_PORT = 7000
 START_US = 1_700_000_000_000_000

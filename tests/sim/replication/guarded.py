@@ -15,7 +15,7 @@ from __future__ import annotations
 from gossamer.persistence.aof import ALWAYS
 from sim.replication.run import Run
 from sim.replication.simulator import Node, is_settled
-from support.fakes import FakeDisk
+from support.in_process.fakes import FakeDisk
 from support.wire import parse_info
 
 DELAY_S = 3

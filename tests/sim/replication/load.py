@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from gossamer.engine.client import Client
 from sim.replication.simulator import Node, Simulator
-from support.random_load import Scenario, draw_scenarios
+from support.samples.random_load import Scenario, draw_scenarios
 
 SCENARIOS = 300
 POOL_NUMBER = 1  # all simulations choose from the same scenarios, so that a seed can be replayed alone

@@ -37,8 +37,8 @@ from gossamer.server.assembly import assemble_engine
 from gossamer.system.inline import InlineProcesses, MemoryPipe
 from sim.replication.fingerprint import fingerprint
 from sim.simulation import Timeline
-from support.engines import BugsKept
-from support.fakes import FakeBackground, FakeDisk, give_up
+from support.in_process.engines import BugsKept
+from support.in_process.fakes import FakeBackground, FakeDisk, give_up
 
 LATENCY_MS = (1, 30)
 DIED = "the other side died"

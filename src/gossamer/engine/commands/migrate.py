@@ -26,7 +26,7 @@ from gossamer.engine.interfaces import NO_DATABASE, MigrationTarget, TargetLost
 from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.rdb.format import TYPE_HASH_2, TYPE_HASH_METADATA, VERSION_VALKEY, VERSION_WITH_FIELD_EXPIRY
 from gossamer.rdb.payload import dump
-from gossamer.rdb.streams import is_ambiguous_stream
+from gossamer.rdb.types.streams import is_ambiguous_stream
 from gossamer.resp.errors import SYNTAX
 from gossamer.resp.requests import request_bytes
 

@@ -7,7 +7,7 @@ from gossamer.base.errors import CommandError
 from gossamer.modules.api import Codec
 from gossamer.modules.json.nodes import size_of, text_of
 from gossamer.modules.json.parsing import canonical
-from gossamer.rdb.module_fields import FieldReader, FieldWriter
+from gossamer.rdb.types.module_fields import FieldReader, FieldWriter
 
 
 class JsonCodec(Codec):

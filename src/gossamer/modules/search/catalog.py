@@ -11,11 +11,11 @@ from gossamer.datatypes.value import Value
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.modules.api import ModuleState, may_access_prefixes, module_state, require_all_slots
-from gossamer.modules.search.documents import LAST_SERIAL
-from gossamer.modules.search.index import Index
-from gossamer.modules.search.prefixes import PrefixTable
+from gossamer.modules.search.indexing.documents import LAST_SERIAL
+from gossamer.modules.search.indexing.index import Index
+from gossamer.modules.search.indexing.prefixes import PrefixTable
 from gossamer.modules.search.schema import VECTOR, Schema, load_part
-from gossamer.modules.search.valkey_clients import not_found
+from gossamer.modules.search.valkey.clients import not_found
 
 # A unit of work is the cost of indexing one byte of text (see index.py).
 SLICE_WORK: Final = 20_000  # about a millisecond
@@ -276,7 +276,7 @@ def needs_scan(index: Index, words: list[bytes] | None) -> bool:
         return True
     if not words or not index.pending_fields:
         return False
-    return bool(load_part("field_references").names_any(words, index.pending_fields))
+    return bool(load_part("queries.field_references").names_any(words, index.pending_fields))
 
 
 def is_building(index: Index) -> bool:

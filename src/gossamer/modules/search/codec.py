@@ -5,6 +5,7 @@ from typing import Any
 
 from gossamer.modules.api import AuxCodec, CommandError, FieldReader, FieldWriter
 from gossamer.modules.search.definition import MAX_TEMPORARY_S, SPECIAL_FIELDS, schema_commands
+from gossamer.modules.search.indexing.sources import json_reader
 from gossamer.modules.search.schema import (
     GEO,
     GEOSHAPE,
@@ -18,7 +19,6 @@ from gossamer.modules.search.schema import (
     load_part,
     plugin_of,
 )
-from gossamer.modules.search.sources import json_reader
 
 _CLEARED_BY = {b"NOOFFSETS": 0x1, b"NOFIELDS": 0x2, b"NOFREQS": 0x10, b"NOHL": 0x40}
 _SET_BY = {b"MAXTEXTFIELDS": 0x80, b"SKIPINITIALSCAN": 0x1000}
@@ -54,7 +54,7 @@ class IndexCodec(AuxCodec):
 
     def check_libraries(self, content: Any) -> None:
         for schema in content:
-            load_part("index").Index(schema).revise(False)
+            load_part("indexing.index").Index(schema).revise(False)
 
     def write(self, writer: FieldWriter, content: Any, when: int) -> None:
         writer.unsigned(len(content))

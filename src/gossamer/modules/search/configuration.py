@@ -8,10 +8,10 @@ from gossamer.config.directives import MODULE_DIRECTIVES
 from gossamer.engine.dispatch.shared_changes import SETTING
 from gossamer.engine.engine import Caller
 from gossamer.modules.api import CommandError
-from gossamer.modules.search.analysis import MIN_PHONETIC_BYTES, MIN_STEM_BYTES, VALUE_GAP
 from gossamer.modules.search.catalog import Catalog, catalog_of
-from gossamer.modules.search.options import QueryOptions
-from gossamer.modules.search.scoring import SCORERS
+from gossamer.modules.search.queries.options import QueryOptions
+from gossamer.modules.search.queries.scoring import SCORERS
+from gossamer.modules.search.text.analysis import MIN_PHONETIC_BYTES, MIN_STEM_BYTES, VALUE_GAP
 
 _LOWEST = {b"TIMEOUT": 0, b"MAXSEARCHRESULTS": -1, b"MAXAGGREGATERESULTS": -1}
 _SHARED_KEYS = [

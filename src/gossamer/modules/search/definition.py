@@ -4,6 +4,7 @@ import math
 
 from gossamer.base.errors import CommandError
 from gossamer.modules.search.arguments import Arguments, bad_argument, number_or_nan
+from gossamer.modules.search.indexing.sources import json_reader
 from gossamer.modules.search.schema import (
     GEO,
     GEOSHAPE,
@@ -19,7 +20,6 @@ from gossamer.modules.search.schema import (
     load_part,
     plugin_of,
 )
-from gossamer.modules.search.sources import json_reader
 
 MAX_TEMPORARY_S = 2**40
 INDEX_FLAGS = (b"NOFREQS", b"NOFIELDS", b"NOOFFSETS", b"NOHL", b"MAXTEXTFIELDS")
@@ -134,7 +134,7 @@ def _parse_field_option(field: Field, args: Arguments) -> bool:
             raise bad_argument(b"weight", b"Value is outside acceptable bounds")
     elif field.kind == TEXT and args.accept(b"PHONETIC"):
         field.phonetic = args.value_of(word)
-        load_part("phonetics").check_matcher(field.phonetic)
+        load_part("text.phonetics").check_matcher(field.phonetic)
     elif field.kind == TAG and args.accept(b"SEPARATOR"):
         separator = args.value_of(word)
         if len(separator) != 1:

@@ -7,7 +7,7 @@ from gossamer.modules.api import FieldReader, FieldWriter
 from gossamer.modules.search.arguments import Arguments
 
 SYSTEMS: Final = (b"FLAT", b"SPHERICAL")  # in the order of their numbers in RDB files
-INDEX_CLASS: Final = Lazy("search.shape_index:ShapeIndex")
+INDEX_CLASS: Final = Lazy("search.indexing.shape_index:ShapeIndex")
 INDEX_CLASS.extra = "search"
 
 

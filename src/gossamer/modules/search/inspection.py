@@ -16,14 +16,14 @@ from gossamer.modules.search.catalog import (
     waits_for_index,
 )
 from gossamer.modules.search.definition import FIELD_FLAGS, INDEX_FLAGS
-from gossamer.modules.search.fields import Failures
-from gossamer.modules.search.index import Index
-from gossamer.modules.search.loading import all_fields, load_document
+from gossamer.modules.search.indexing.fields import Failures
+from gossamer.modules.search.indexing.index import Index
 from gossamer.modules.search.management import UNKNOWN_INDEX, alias_target
 from gossamer.modules.search.replies import flattened, write_tree
+from gossamer.modules.search.results.loading import all_fields, load_document
 from gossamer.modules.search.schema import GEOSHAPE, TAG, TEXT, VECTOR, Field, Schema, plugin_of
-from gossamer.modules.search.valkey_clients import expects_valkey
-from gossamer.modules.search.valkey_info import parse_scope, valkey_form
+from gossamer.modules.search.valkey.clients import expects_valkey
+from gossamer.modules.search.valkey.info import parse_scope, valkey_form
 from gossamer.resp.writer import ReplyWriter
 
 _MB = 1024 * 1024

@@ -23,9 +23,9 @@ from gossamer.modules.search.definition import (
     parse_schema,
     with_fields,
 )
-from gossamer.modules.search.index import Index
+from gossamer.modules.search.indexing.index import Index
 from gossamer.modules.search.schema import Field
-from gossamer.modules.search.valkey_clients import already_exists, expects_valkey, not_found
+from gossamer.modules.search.valkey.clients import already_exists, expects_valkey, not_found
 
 UNKNOWN_INDEX = b"Unknown index name"
 

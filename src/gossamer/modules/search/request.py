@@ -8,9 +8,9 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import parse_int64
 from gossamer.modules.search.arguments import Arguments
 from gossamer.modules.search.catalog import Catalog
-from gossamer.modules.search.options import QueryOptions
+from gossamer.modules.search.queries.options import QueryOptions
+from gossamer.modules.search.queries.syntax import circle_node, range_node
 from gossamer.modules.search.schema import load_part
-from gossamer.modules.search.syntax import circle_node, range_node
 
 _MAX_RESULTS: Final = 0x7FFFFFFF
 
@@ -69,7 +69,7 @@ class Request:
             self.with_sort_keys = True
         elif word == b"HIGHLIGHT" or word == b"SUMMARIZE":
             if self.highlighter is None:
-                self.highlighter = load_part("highlight").Highlighter()
+                self.highlighter = load_part("results.highlight").Highlighter()
             if word == b"HIGHLIGHT":
                 self.highlighter.parse_highlight(args)
             else:

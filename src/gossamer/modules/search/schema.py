@@ -6,7 +6,7 @@ from typing import Any, Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.modules.search.tokenizer import lower, spellings
+from gossamer.modules.search.text.tokenizer import lower, spellings
 
 TEXT: Final = b"TEXT"
 TAG: Final = b"TAG"

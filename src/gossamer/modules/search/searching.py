@@ -10,15 +10,15 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import format_double
 from gossamer.commands.session import Session
 from gossamer.modules.search.catalog import catalog_of, open_index, waits_for_index
-from gossamer.modules.search.index import Index
-from gossamer.modules.search.loading import all_fields, load_document, load_payload, one_field
-from gossamer.modules.search.query import Result, run_query
-from gossamer.modules.search.ranking import Ranking
+from gossamer.modules.search.indexing.index import Index
+from gossamer.modules.search.indexing.sources import Source, json_scalars
+from gossamer.modules.search.queries.query import Result, run_query
+from gossamer.modules.search.queries.ranking import Ranking
 from gossamer.modules.search.request import Request
+from gossamer.modules.search.results.loading import all_fields, load_document, load_payload, one_field
 from gossamer.modules.search.schema import NUMERIC, Field, load_part
-from gossamer.modules.search.sources import Source, json_scalars
-from gossamer.modules.search.valkey_clients import expects_valkey
-from gossamer.modules.search.valkey_queries import translated_search, with_dialect
+from gossamer.modules.search.valkey.clients import expects_valkey
+from gossamer.modules.search.valkey.queries import translated_search, with_dialect
 from gossamer.resp.writer import ReplyWriter
 
 _LOAD_STEPS: Final = 50
@@ -192,7 +192,7 @@ class Page:
             self.in_resp3(b"+score\r\n")
             score = self.ranking.numbers[at] if request.sort_by is None else self.result.score(at)
             if request.explain_scores:
-                load_part("explain").write_score(reply, self.result, doc, score)
+                load_part("results.explain").write_score(reply, self.result, doc, score)
             elif request.as_arrays:
                 reply.bulk(format_double(score, reply.compat))
             else:
@@ -235,7 +235,7 @@ class Page:
             if items[at] not in fields:
                 fields[items[at]] = items[at + 1]
         if request.highlighter is not None:
-            load_part("matched_words").highlight(request.highlighter, self.result, doc, fields)
+            load_part("results.matched_words").highlight(request.highlighter, self.result, doc, fields)
         self.begin_fields(len(fields))
         for name, value in fields.items():
             reply.bulk(name)

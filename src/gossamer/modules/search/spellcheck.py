@@ -6,17 +6,17 @@ from typing import Final
 
 from gossamer.modules.api import CommandError, Session, module_state
 from gossamer.modules.search.arguments import Arguments
-from gossamer.modules.search.casing import displayed
 from gossamer.modules.search.catalog import Catalog, catalog_of, open_index, waits_for_index
 from gossamer.modules.search.dictionaries import Dictionaries
-from gossamer.modules.search.index import Index
-from gossamer.modules.search.operators import Scope
-from gossamer.modules.search.planner import Planner
-from gossamer.modules.search.query import QueryOptions, parse_query
-from gossamer.modules.search.scoring import UNSCORED
-from gossamer.modules.search.syntax import TAGS, TERM, QueryNode
-from gossamer.modules.search.tokenizer import fold
-from gossamer.modules.search.vocabulary import Vocabulary
+from gossamer.modules.search.indexing.index import Index
+from gossamer.modules.search.indexing.vocabulary import Vocabulary
+from gossamer.modules.search.queries.operators import Scope
+from gossamer.modules.search.queries.planner import Planner
+from gossamer.modules.search.queries.query import QueryOptions, parse_query
+from gossamer.modules.search.queries.scoring import UNSCORED
+from gossamer.modules.search.queries.syntax import TAGS, TERM, QueryNode
+from gossamer.modules.search.text.casing import displayed
+from gossamer.modules.search.text.tokenizer import fold
 from gossamer.resp.writer import ReplyWriter
 
 STEPS_PER_WORD: Final = 200

@@ -23,8 +23,8 @@ from gossamer.modules.api import (
     save,
 )
 from gossamer.modules.search.arguments import Arguments
-from gossamer.modules.search.casing import caseless
 from gossamer.modules.search.declarations import SUGGESTIONS
+from gossamer.modules.search.text.casing import caseless
 
 TEXT_LIMIT: Final = 1024
 ENTRY_BYTES: Final = 290

@@ -30,7 +30,7 @@ from gossamer.ops.data.partitions import Partitions
 from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.sides import Side
 from gossamer.ops.data.sources import CHUNK_BYTES, Source, file_source, snapshots_in
-from gossamer.rdb.entries import EntryReader
+from gossamer.rdb.transfer.entries import EntryReader
 
 SNAPSHOT_HEADER: Final = re.compile(rb"REDIS\d{4}|VALKEY\d{3}")
 COPY_ATTEMPTS: Final = 5

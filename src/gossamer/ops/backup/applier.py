@@ -29,7 +29,7 @@ from gossamer.ops.data.destination import check_databases
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.indexes import is_definition
 from gossamer.ops.data.router import Pipeline, Router, is_transient
-from gossamer.rdb.conversion import Losses
+from gossamer.rdb.transfer.conversion import Losses
 from gossamer.replication.forwarding import Forwarder, NodeBatch
 from gossamer.resp.write_stream import Unit
 

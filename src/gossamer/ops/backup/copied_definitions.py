@@ -19,7 +19,7 @@ from gossamer.ops.data.extras import Commands, Extras
 from gossamer.ops.data.indexes import carry_indexes, drop_indexes, for_all_shards
 from gossamer.ops.data.router import Router, RouterLink
 from gossamer.ops.data.server_info import is_unknown, search_indexes_of
-from gossamer.rdb.conversion import Losses
+from gossamer.rdb.transfer.conversion import Losses
 
 CREATING: Final = (b"FT.CREATE", b"FT._CREATEIFNX")
 ALIASING: Final = (b"FT.ALIASADD", b"FT._ALIASADDIFNX", b"FT.ALIASUPDATE")

@@ -34,7 +34,7 @@ from gossamer.ops.data.router import WAIT_LIMIT_S, RouterLink
 from gossamer.ops.data.server_info import databases_of, info_of
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.data.write_stream import WriteStream, first_database
-from gossamer.rdb.entry_batches import split_by_slots
+from gossamer.rdb.transfer.entry_batches import split_by_slots
 from gossamer.resp.write_stream import Unit
 
 ITERATION_S: Final = 0.1

@@ -51,9 +51,9 @@ from gossamer.ops.data.shards import SlotsMoved, check_coverage, data_shards
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter
 from gossamer.ops.stores.stores import Store, StoreError
 from gossamer.rdb.crc64 import crc64
-from gossamer.rdb.entries import EntryReader
-from gossamer.rdb.entry_batches import batches_of
 from gossamer.rdb.format import OPCODE_EOF, VERSION_LAST, VERSION_VALKEY
+from gossamer.rdb.transfer.entries import EntryReader
+from gossamer.rdb.transfer.entry_batches import batches_of
 
 BATCH_BYTES: Final = 1 << 20
 REST_BYTES: Final = 1 << 18

@@ -18,8 +18,8 @@ from gossamer.ops.data.series_rules import RULES, linked_keys, recover_rules
 from gossamer.ops.data.server_info import libraries_of, search_indexes_of
 from gossamer.ops.data.surplus import delete_keys, prune_libraries
 from gossamer.ops.data.writer import KeyWriter
-from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import TYPE_MODULE_2
+from gossamer.rdb.transfer.entries import Entry
 
 BATCH_KEYS: Final = 1000
 

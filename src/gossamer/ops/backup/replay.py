@@ -27,9 +27,9 @@ from gossamer.ops.data.dataset import TIME_MAX_MS, Part
 from gossamer.ops.data.extras import ModuleRecord
 from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.write_stream import WriteStream, first_database
-from gossamer.rdb.entries import EntryReader
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES
 from gossamer.rdb.payload import with_footer
+from gossamer.rdb.transfer.entries import EntryReader
 from gossamer.resp.write_stream import StreamEncoder, relative_ttl_index
 
 READ_BYTES: Final = 1 << 18

@@ -20,7 +20,7 @@ from gossamer.ops.data.compare import MISSING, OTHER_EXPIRY, OTHER_TYPE, OTHER_V
 from gossamer.ops.data.dataset import Part, Scope, label
 from gossamer.ops.data.sides import Side
 from gossamer.ops.stores.stores import Store
-from gossamer.rdb.conversion import Losses
+from gossamer.rdb.transfer.conversion import Losses
 
 # Which keys prove a loss. An archive's restart marker stores one of these words.
 NO_KEYS: Final = ""

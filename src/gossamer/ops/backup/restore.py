@@ -61,7 +61,7 @@ from gossamer.ops.data.server_clock import warn_of_clocks
 from gossamer.ops.data.server_info import counts_by_database
 from gossamer.ops.data.surplus import Keys, beyond, delete_keys, held_keys, prune_definitions, prune_libraries
 from gossamer.ops.data.writer import TrialWriter
-from gossamer.rdb.conversion import Losses
+from gossamer.rdb.transfer.conversion import Losses
 
 PASSES: Final = 3
 SHARDS_AT_ONCE: Final = 4  # this process cannot keep more servers busy

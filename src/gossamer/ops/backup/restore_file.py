@@ -37,10 +37,10 @@ from gossamer.ops.data.server_clock import ServerClock
 from gossamer.ops.data.snapshot_file import SnapshotFile
 from gossamer.ops.data.sources import SourceError, file_source
 from gossamer.ops.data.surplus import beyond
-from gossamer.rdb.ambiguous import form_of_file
-from gossamer.rdb.entries import Entry
-from gossamer.rdb.entry_batches import keys_of
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
+from gossamer.rdb.packed.ambiguous import form_of_file
+from gossamer.rdb.transfer.entries import Entry
+from gossamer.rdb.transfer.entry_batches import keys_of
 
 
 def file_clock(reader: DataReader, ttl: str) -> ServerClock:

@@ -27,7 +27,7 @@ from gossamer.ops.data.locations import Kind, locate
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS, warn_of_clocks
 from gossamer.ops.data.sides import Side, common_shard, live_side
 from gossamer.ops.stores.stores import Store, StoreError
-from gossamer.rdb.conversion import Losses
+from gossamer.rdb.transfer.conversion import Losses
 
 UNHEALTHY: Final = 3  # repeated from jobs.py, which is slow to import
 

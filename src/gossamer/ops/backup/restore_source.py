@@ -20,10 +20,10 @@ from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.removal import UNFINISHED
 from gossamer.ops.data.server_clock import ServerClock
 from gossamer.ops.data.writer import decoding, encoded_for
-from gossamer.rdb.entries import Entry
-from gossamer.rdb.entry_batches import of_types
-from gossamer.rdb.entry_times import persist, with_fields_expiring
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
+from gossamer.rdb.transfer.entries import Entry
+from gossamer.rdb.transfer.entry_batches import of_types
+from gossamer.rdb.transfer.entry_times import persist, with_fields_expiring
 
 FIELDS_EXPIRED: Final = (
     "hashes with fields that have expired since they were saved (--ttl drop-all keeps them)"

@@ -14,8 +14,8 @@ from typing import Final
 
 from gossamer.base.copies import has_collapsed
 from gossamer.ops.common.discovery import SLOTS
-from gossamer.rdb.entries import Entry
-from gossamer.rdb.entry_batches import count_by_slot
+from gossamer.rdb.transfer.entries import Entry
+from gossamer.rdb.transfer.entry_batches import count_by_slot
 
 PACKED: Final = struct.Struct(f"<{2 * SLOTS}Q")
 # A range is lost if its collapsed slots outnumber three times its intact ones by this much. Deleting half of all keys

@@ -31,8 +31,8 @@ from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.server_info import info_of
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.data.snapshot_file import SnapshotFile, writing
-from gossamer.rdb.conversion import Losses
 from gossamer.rdb.format import VERSION_LAST
+from gossamer.rdb.transfer.conversion import Losses
 
 BATCH_KEYS: Final = 1000
 EMPTIED_MIN_KEYS: Final = 100  # fewer may be a queue that was drained just after the restart

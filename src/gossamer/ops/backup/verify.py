@@ -25,11 +25,11 @@ from gossamer.ops.data.server_clock import read_clock
 from gossamer.ops.data.sides import Side
 from gossamer.ops.data.writer import FOREIGN_TYPES, KeyWriter
 from gossamer.ops.stores.stores import Store
-from gossamer.rdb.entries import Entry
-from gossamer.rdb.entry_batches import is_long_bitmap, of_types
-from gossamer.rdb.entry_times import shifted
 from gossamer.rdb.format import TYPE_BITMAP, TYPE_MODULE_2
-from gossamer.rdb.modules import decoded_module
+from gossamer.rdb.transfer.entries import Entry
+from gossamer.rdb.transfer.entry_batches import is_long_bitmap, of_types
+from gossamer.rdb.transfer.entry_times import shifted
+from gossamer.rdb.types.modules import decoded_module
 
 FROZEN_MS: Final = 1_000_000_000_000  # before any backup was made, so that no key or field has expired
 POSTPONED_MS: Final = 100 * 365 * 86_400_000  # the same for keys in a --replay-server, whose clock runs

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from gossamer.ops.browse.connections import STRING_MAX_BYTES, ClippedList
-from gossamer.ops.browse.name_search import NameSearch
+from gossamer.ops.browse.scans.name_search import NameSearch
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.text import BrowseError, Clipped, NeedsConfirmation, clipped, size_of
 from gossamer.ops.common.progress import size_text

@@ -18,8 +18,8 @@ from gossamer.base.info import key_count
 from gossamer.ops.backup.aof_source import load_aof
 from gossamer.ops.backup.jobs import FAILURES
 from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
-from gossamer.ops.browse.problems import page_lines
 from gossamer.ops.browse.source import DataSource
+from gossamer.ops.browse.transfer.problems import page_lines
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, LocationError, Target
@@ -30,7 +30,7 @@ from gossamer.ops.data.indexes import carry_indexes
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.writer import KeyWriter, payload_of
-from gossamer.rdb.entries import Entry
+from gossamer.rdb.transfer.entries import Entry
 from gossamer.resp.reply_reader import ErrorReply
 
 LARGE_BYTES: Final = 1 << 16  # such a value is sent alone, and perhaps in pieces

@@ -12,7 +12,9 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from gossamer.ops.browse.connections import STRING_MAX_BYTES
-from gossamer.ops.browse.decoding import TreeBuilder, decode, glance, parse_json
+from gossamer.ops.browse.decoders.decoding import TreeBuilder, decode, glance, parse_json
+from gossamer.ops.browse.decoders.structures import TooLarge
+from gossamer.ops.browse.editing.versions import element_version, version_of, version_to_show
 from gossamer.ops.browse.elements import (
     BLOCKING_BYTES,
     CELL_BYTES,
@@ -25,9 +27,8 @@ from gossamer.ops.browse.elements import (
     number_in,
     size_of_key,
 )
-from gossamer.ops.browse.name_search import NameSearch
+from gossamer.ops.browse.scans.name_search import NameSearch
 from gossamer.ops.browse.source import Key
-from gossamer.ops.browse.structures import TooLarge
 from gossamer.ops.browse.text import (
     BrowseError,
     Clipped,
@@ -37,7 +38,6 @@ from gossamer.ops.browse.text import (
     escape,
     plain_text,
 )
-from gossamer.ops.browse.versions import element_version, version_of, version_to_show
 from gossamer.ops.common.progress import size_text
 
 STRING_PAGE_BYTES: Final = 32 << 10

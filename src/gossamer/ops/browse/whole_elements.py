@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from gossamer.ops.browse.editing.versions import version_of
 from gossamer.ops.browse.elements import Collection, size_of_key
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.text import BrowseError, Clipped, Document, size_of
 from gossamer.ops.browse.values import COLLECTIONS, PageRequest, bytes_page, read_element, whole_value
-from gossamer.ops.browse.versions import version_of
 
 
 @dataclass(frozen=True)

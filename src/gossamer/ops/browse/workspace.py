@@ -7,11 +7,11 @@ from typing import Final
 
 from gossamer.ops.browse.channels import Subscription
 from gossamer.ops.browse.jobs import Job, Jobs
-from gossamer.ops.browse.key_filter import ScanFilter
-from gossamer.ops.browse.key_scan import KeyScan
-from gossamer.ops.browse.recovery import Comparison
+from gossamer.ops.browse.scans.key_filter import ScanFilter
+from gossamer.ops.browse.scans.key_scan import KeyScan
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.browse.text import BrowseError
+from gossamer.ops.browse.transfer.recovery import Comparison
 
 SCANS_MAX: Final = 4
 SUBSCRIPTIONS_MAX: Final = 32

@@ -179,7 +179,7 @@ class KeyMover:
 
         Returns False if some keys fail that check or change meanwhile, so that `convert` must move them.
         """
-        from gossamer.rdb.ambiguous import form_of_payload
+        from gossamer.rdb.packed.ambiguous import form_of_payload
 
         connection = self.source.connection
         for begin in range(0, len(keys), CONVERTED_AT_ONCE):

@@ -30,9 +30,9 @@ from gossamer.ops.data.series_rules import RULES
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS
 from gossamer.ops.data.server_info import libraries_of
 from gossamer.ops.data.sides import Side
-from gossamer.rdb.conversion import Losses
-from gossamer.rdb.entries import Entry
-from gossamer.rdb.measure import KIND_STREAM
+from gossamer.rdb.analysis.measure import KIND_STREAM
+from gossamer.rdb.transfer.conversion import Losses
+from gossamer.rdb.transfer.entries import Entry
 
 MISSING: Final = "keys only in the source"
 EXTRA: Final = "keys only in the target"

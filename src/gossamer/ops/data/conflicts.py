@@ -16,7 +16,7 @@ from gossamer.ops.data.dataset import temporary_file_error
 from gossamer.ops.data.digest import digest_of, same_value
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.router import Router
-from gossamer.rdb.entries import Entry
+from gossamer.rdb.transfer.entries import Entry
 from gossamer.resp.pipelines import key_requests
 
 HUGE_BYTES: Final = 16 << 20

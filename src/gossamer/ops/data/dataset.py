@@ -18,13 +18,13 @@ from gossamer.ops.common.readable import Readable
 if TYPE_CHECKING:
     from gossamer.ops.common.progress import Progress
     from gossamer.ops.data.server_clock import ServerClock
-    from gossamer.rdb.conversion import Losses
-    from gossamer.rdb.entry_batches import KeySelection
+    from gossamer.rdb.transfer.conversion import Losses
+    from gossamer.rdb.transfer.entry_batches import KeySelection
 
 MARKER: Final = b"gossamer:restore:unfinished"  # marks a target that a job is writing to; not copied
 PARTIAL_PREFIX: Final = b"gossamer:restore:partial:"  # a large value that is being assembled
 AUX_OMITTED: Final = b"gossamer-omitted"  # an RDB aux field: something that SCAN could not read
-LOST_FIELD_EXPIRY: Final = "hashes whose fields no longer expire"  # as `rdb/hashes.py` reports it
+LOST_FIELD_EXPIRY: Final = "hashes whose fields no longer expire"  # as `rdb/types/hashes.py` reports it
 SHOWN_BYTES: Final = 120
 TIME_MAX_MS: Final = (1 << 63) - 1
 
@@ -86,7 +86,7 @@ class Scope:
 
     @cached_property
     def selection(self) -> KeySelection:
-        from gossamer.rdb.entry_batches import (
+        from gossamer.rdb.transfer.entry_batches import (
             KeySelection,
         )  # imported late, so that `gossamer cluster join` loads no value types
 
@@ -126,7 +126,9 @@ class KeyTally:
     """Counts a job's keys by outcome (written, expired, rejected ...), and collects its losses and notes."""
 
     def __init__(self) -> None:
-        from gossamer.rdb.conversion import Losses  # late, so that `cluster join` loads no value types
+        from gossamer.rdb.transfer.conversion import (
+            Losses,  # late, so that `cluster join` loads no value types
+        )
 
         self.read = 0
         self.filtered = 0

@@ -25,9 +25,9 @@ from gossamer.ops.data.router import NoDatabase, Router, RouterLink, SystemRoute
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS
 from gossamer.ops.data.server_info import counts_by_database, info_of, libraries_of
 from gossamer.ops.data.writer import KeyWriter, decoding
-from gossamer.rdb.conversion import Losses
-from gossamer.rdb.entries import Entry
-from gossamer.rdb.entry_batches import memory_needed
+from gossamer.rdb.transfer.conversion import Losses
+from gossamer.rdb.transfer.entries import Entry
+from gossamer.rdb.transfer.entry_batches import memory_needed
 
 LOST_MISSING: Final = "keys were written but are not in the target"
 LOST_LIBRARY: Final = "function libraries were not loaded"

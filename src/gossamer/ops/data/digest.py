@@ -1,6 +1,6 @@
 """The digest of a key: its content, independent of its encoding and of the server that wrote it, and its expiry.
 
-A digest is valid within one process; `rdb/content_hashes.py` computes it.
+A digest is valid within one process; `rdb/analysis/content_hashes.py` computes it.
 """
 
 from __future__ import annotations
@@ -10,9 +10,8 @@ from typing import Final, NamedTuple
 from gossamer.base.errors import CorruptError
 from gossamer.ops.data.dataset import DataError, key_text
 from gossamer.ops.data.key_reader import entry_of_payload
-from gossamer.rdb.content_hashes import ContentHasher
-from gossamer.rdb.elements import ElementReader, ElementVisitor
-from gossamer.rdb.entries import Entry
+from gossamer.rdb.analysis.content_hashes import ContentHasher
+from gossamer.rdb.analysis.elements import ElementReader, ElementVisitor
 from gossamer.rdb.format import (
     TYPE_HASH_2,
     TYPE_HASH_LISTPACK_EX,
@@ -22,6 +21,7 @@ from gossamer.rdb.format import (
 )
 from gossamer.rdb.input import Input
 from gossamer.rdb.reader import KeyAttributes
+from gossamer.rdb.transfer.entries import Entry
 
 WITH_FIELD_EXPIRY: Final = frozenset(
     (TYPE_HASH_2, TYPE_HASH_METADATA, TYPE_HASH_LISTPACK_EX, TYPE_SET_LISTPACK_EX, TYPE_SET_METADATA)

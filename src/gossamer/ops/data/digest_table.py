@@ -9,8 +9,8 @@ from typing import Final
 from gossamer.base.errors import CorruptError
 from gossamer.ops.data.digest import undecodable
 from gossamer.ops.data.partitions import Partitions
-from gossamer.rdb.digest_records import LEVELS, PARTITIONS, Join, Partitioner
-from gossamer.rdb.entries import Entry
+from gossamer.rdb.analysis.digest_records import LEVELS, PARTITIONS, Join, Partitioner
+from gossamer.rdb.transfer.entries import Entry
 
 JOIN_BYTES: Final = 4 << 20  # a larger partition is split
 

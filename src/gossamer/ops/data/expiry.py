@@ -12,8 +12,8 @@ from gossamer.ops.data.dataset import KeyTally, label
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.server_clock import ServerClock
 from gossamer.ops.data.writer import KeyWriter, decoding
-from gossamer.rdb.entries import Entry
-from gossamer.rdb.entry_times import shifted, with_fields_expiring
+from gossamer.rdb.transfer.entries import Entry
+from gossamer.rdb.transfer.entry_times import shifted, with_fields_expiring
 
 LOST_EARLY: Final = "keys that are live in the source, but have expired by the target's clock"
 LOST_EARLY_FIELDS: Final = (

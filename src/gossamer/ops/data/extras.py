@@ -10,9 +10,9 @@ from typing import Final
 
 from gossamer.base.errors import CorruptError
 from gossamer.ops.data.dataset import library_name
-from gossamer.rdb.conversion import Losses
 from gossamer.rdb.input import Input
-from gossamer.rdb.modules import follows_keys, is_empty_aux, module_type_name, read_module
+from gossamer.rdb.transfer.conversion import Losses
+from gossamer.rdb.types.modules import follows_keys, is_empty_aux, module_type_name, read_module
 
 Commands = list[list[bytes]]
 

@@ -11,7 +11,7 @@ from gossamer.ops.data.dataset import Scope
 from gossamer.ops.data.extras import LOST_MODULE_DATA, Commands, Extras
 from gossamer.ops.data.router import Router, RouterLink, is_transient
 from gossamer.ops.data.server_info import NEEDS_ALL_SLOTS, info_of, search_indexes_of, shares_definitions
-from gossamer.rdb.conversion import Losses
+from gossamer.rdb.transfer.conversion import Losses
 
 PROBE: Final = b"gossamer:restore:probe"
 DEFINING_FIELDS: Final = ("index_options", "index_definition", "attributes", "stopwords_list")

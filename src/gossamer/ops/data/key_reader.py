@@ -9,11 +9,11 @@ from gossamer.base.errors import CorruptError
 from gossamer.ops.common.client import text_of
 from gossamer.ops.data.dataset import TIME_MAX_MS, DataError, Name, key_text
 from gossamer.ops.data.router import Interrupted, Request, Router
-from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, TYPE_HASH, VERSION_VALKEY, type_of_byte
 from gossamer.rdb.input import Input
 from gossamer.rdb.reader import KeyAttributes
-from gossamer.rdb.templates import as_plain_hash, is_templated
+from gossamer.rdb.transfer.entries import Entry
+from gossamer.rdb.types.templates import as_plain_hash, is_templated
 from gossamer.resp.reply_reader import ErrorReply
 
 FIRST_BATCH_KEYS: Final = 4

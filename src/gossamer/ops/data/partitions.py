@@ -14,10 +14,10 @@ from contextlib import closing, contextmanager
 from typing import IO, Final
 
 from gossamer.ops.data.dataset import DataError, Name, temporary_file_error
-from gossamer.rdb.entries import Entry
-from gossamer.rdb.entry_batches import keys_of
-from gossamer.rdb.entry_times import end_times_ms
-from gossamer.rdb.key_fingerprints import KeyFingerprints
+from gossamer.rdb.analysis.key_fingerprints import KeyFingerprints
+from gossamer.rdb.transfer.entries import Entry
+from gossamer.rdb.transfer.entry_batches import keys_of
+from gossamer.rdb.transfer.entry_times import end_times_ms
 from gossamer.system.files import read_at
 
 CHUNK_KEYS: Final = 500  # the least that a KeyLog writes at once, because each chunk takes some memory

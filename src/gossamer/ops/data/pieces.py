@@ -19,12 +19,12 @@ from gossamer.ops.common.client import Reply, unless_denied
 from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, PARTIAL_PREFIX, DataError, key_text
 from gossamer.ops.data.digest import visit
 from gossamer.ops.data.router import Interrupted, Request, Router
-from gossamer.rdb.elements import ElementVisitor
-from gossamer.rdb.entries import Entry
-from gossamer.rdb.foreign import LOST_MEMBER_EXPIRY
-from gossamer.rdb.measure import KIND_HASH, KIND_LIST, KIND_SET, KIND_ZSET
+from gossamer.rdb.analysis.elements import ElementVisitor
+from gossamer.rdb.analysis.measure import KIND_HASH, KIND_LIST, KIND_SET, KIND_ZSET
 from gossamer.rdb.registry import TYPES, kind_of
-from gossamer.rdb.stream_commands import commands_of_stream
+from gossamer.rdb.transfer.entries import Entry
+from gossamer.rdb.types.foreign import LOST_MEMBER_EXPIRY
+from gossamer.rdb.types.stream_commands import commands_of_stream
 from gossamer.rdb.value_type import ValueType
 
 PIECE_BYTES: Final = 1 << 18  # the smallest limit that a server can be configured with is 1 MB

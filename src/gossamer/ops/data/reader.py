@@ -30,8 +30,7 @@ from gossamer.ops.data.extras import CHANGING, Extras, describe_trailing_data
 from gossamer.ops.data.key_reader import entry_of_payload, make_entry
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.partitions import seen_keys
-from gossamer.rdb.entries import Entry, EntryReader, ValueJoiner
-from gossamer.rdb.entry_batches import batches_of, of_types, split_by_slots
+from gossamer.rdb.analysis.key_fingerprints import KeyFingerprints
 from gossamer.rdb.format import (
     TYPE_HASH_LISTPACK_EX_PRE_GA,
     TYPE_HASH_METADATA_PRE_GA,
@@ -39,8 +38,9 @@ from gossamer.rdb.format import (
     VERSION_WITH_FIELD_EXPIRY,
 )
 from gossamer.rdb.input import Input
-from gossamer.rdb.key_fingerprints import KeyFingerprints
 from gossamer.rdb.payload import dump
+from gossamer.rdb.transfer.entries import Entry, EntryReader, ValueJoiner
+from gossamer.rdb.transfer.entry_batches import batches_of, of_types, split_by_slots
 from gossamer.rdb.values import Decoder
 
 UNLIMITED: Final = 1 << 40

@@ -16,7 +16,7 @@ from gossamer.ops.data.dataset import DataError, KeyTally, Part, label
 from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.surplus import Keys, beyond
-from gossamer.rdb.entry_batches import keys_by_node
+from gossamer.rdb.transfer.entry_batches import keys_by_node
 
 UNFINISHED: Final = "a restore or copy into the source had not finished, so keys may be missing"
 UNCOVERED: Final = "keys are kept, because the source does not cover their slot or database"

@@ -34,8 +34,8 @@ from gossamer.ops.data.dataset import DataError, key_text
 from gossamer.ops.data.failover_check import FAILOVER_WAIT_S, FailoverCheck
 from gossamer.ops.data.server_clock import ServerClock, read_clock
 from gossamer.ops.data.shards import check_coverage, data_shards, own_view, with_nodes
-from gossamer.rdb.entries import Entry
-from gossamer.rdb.entry_batches import entries_by_node, keys_by_node
+from gossamer.rdb.transfer.entries import Entry
+from gossamer.rdb.transfer.entry_batches import entries_by_node, keys_by_node
 from gossamer.resp.reply_reader import ErrorReply
 
 REPLY_TIMEOUT_S: Final = 120.0

@@ -28,9 +28,7 @@ from gossamer.ops.data.server_info import (
     search_data_of,
 )
 from gossamer.ops.data.writer import encoded_for
-from gossamer.rdb.conversion import can_hold
-from gossamer.rdb.dumped_keys import copy_dumps, copy_strings, count_strings, payload_bytes
-from gossamer.rdb.entries import Entry
+from gossamer.rdb.analysis.key_fingerprints import KeyFingerprints
 from gossamer.rdb.format import (
     TYPE_HASH_2,
     TYPE_HASH_LISTPACK_EX_PRE_GA,
@@ -41,8 +39,10 @@ from gossamer.rdb.format import (
     VERSION_VALKEY,
     VERSION_WITH_FIELD_EXPIRY,
 )
-from gossamer.rdb.key_fingerprints import KeyFingerprints
-from gossamer.rdb.templates import is_templated
+from gossamer.rdb.transfer.conversion import can_hold
+from gossamer.rdb.transfer.dumped_keys import copy_dumps, copy_strings, count_strings, payload_bytes
+from gossamer.rdb.transfer.entries import Entry
+from gossamer.rdb.types.templates import is_templated
 from gossamer.rdb.writer import Writer
 from gossamer.resp.pipelines import key_requests
 from gossamer.resp.requests import request_bytes

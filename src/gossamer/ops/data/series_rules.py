@@ -7,11 +7,11 @@ from gossamer.ops.common.client import Refused, pairs
 from gossamer.ops.data.dataset import KeyTally, Name, label
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.server_info import info_of
-from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, TYPE_MODULE_2, VERSION_OLDEST_WRITTEN
 from gossamer.rdb.input import Input
-from gossamer.rdb.modules import decoded_module, module_type_name
 from gossamer.rdb.payload import dump
+from gossamer.rdb.transfer.entries import Entry
+from gossamer.rdb.types.modules import decoded_module, module_type_name
 
 RULES: Final = b"compaction rules of time series"
 SPLIT_RULES: Final = "compaction rules whose keys are in different slots (give them one hash tag)"

@@ -19,11 +19,11 @@ from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.dataset import DataError, KeyTally, label, now_ms
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.writer import encoded_for, is_ambiguous, unambiguous
-from gossamer.rdb.ambiguous import form_notice, is_stream
-from gossamer.rdb.conversion import Losses
-from gossamer.rdb.entries import Entry
-from gossamer.rdb.foreign import LOST_PROTECTION
 from gossamer.rdb.format import VERSION_WITH_LISTPACKS
+from gossamer.rdb.packed.ambiguous import form_notice, is_stream
+from gossamer.rdb.transfer.conversion import Losses
+from gossamer.rdb.transfer.entries import Entry
+from gossamer.rdb.types.foreign import LOST_PROTECTION
 from gossamer.rdb.writer import Writer
 
 PIECE_BYTES: Final = 1 << 18

@@ -3,8 +3,8 @@
 Owns the encoding that each node gets, and what an error reply to RESTORE means. Nothing is assumed from a
 server's name: a value goes in its own encoding first, and is converted only for a node that rejects it.
 
-A whole batch is encoded (`rdb/write_requests.py`) and sent while the nodes still work on the previous one. A key
-that does not get +OK is written again by `write_batch`, which follows redirections and examines each error.
+A whole batch is encoded (`rdb/transfer/write_requests.py`) and sent while the nodes still work on the previous
+one. A key that does not get +OK is written again by `write_batch`, which follows redirections and examines each error.
 
 Invariant: every entry is counted under exactly one outcome in the `KeyTally`, or DataError is raised.
 """
@@ -31,13 +31,8 @@ from gossamer.ops.data.key_reader import entry_of_payload, make_entry
 from gossamer.ops.data.pieces import PieceWriter, partial_name
 from gossamer.ops.data.router import Interrupted, Pipeline, Request, Router
 from gossamer.ops.data.series_rules import SplitRules
-from gossamer.rdb.ambiguous import copy_nodes, form_of_payload, form_of_value, is_stream
-from gossamer.rdb.conversion import Losses, can_hold, payload_for
+from gossamer.rdb.compression.lzf import Compressor
 from gossamer.rdb.crc64 import crc64
-from gossamer.rdb.entries import Entry, oldest_version
-from gossamer.rdb.entry_batches import batches_of, is_long_bitmap, keys_of, of_types
-from gossamer.rdb.entry_times import DamagedEntry, has_expired
-from gossamer.rdb.foreign import LOST_BITMAP, LOST_PATH_HASH, LOST_PROTECTION, LOST_RATE_LIMITER
 from gossamer.rdb.format import (
     PAYLOAD_FOOTER_BYTES,
     TYPE_BITMAP,
@@ -50,12 +45,17 @@ from gossamer.rdb.format import (
     TYPE_STRING,
 )
 from gossamer.rdb.input import Input
-from gossamer.rdb.lzf import Compressor
-from gossamer.rdb.modules import module_type_name
 from gossamer.rdb.output import Output
+from gossamer.rdb.packed.ambiguous import copy_nodes, form_of_payload, form_of_value, is_stream
 from gossamer.rdb.payload import dump
+from gossamer.rdb.transfer.conversion import Losses, can_hold, payload_for
+from gossamer.rdb.transfer.entries import Entry, oldest_version
+from gossamer.rdb.transfer.entry_batches import batches_of, is_long_bitmap, keys_of, of_types
+from gossamer.rdb.transfer.entry_times import DamagedEntry, has_expired
+from gossamer.rdb.transfer.write_requests import LARGE_BYTES, VERSIONS, RequestEncoder
+from gossamer.rdb.types.foreign import LOST_BITMAP, LOST_PATH_HASH, LOST_PROTECTION, LOST_RATE_LIMITER
+from gossamer.rdb.types.modules import module_type_name
 from gossamer.rdb.values import Decoder
-from gossamer.rdb.write_requests import LARGE_BYTES, VERSIONS, RequestEncoder
 from gossamer.resp.pipelines import OK
 from gossamer.resp.reply_reader import ErrorReply
 

@@ -22,10 +22,10 @@ from gossamer.ops.data.partitions import seen_keys
 from gossamer.ops.data.sources import Source
 from gossamer.ops.files.rdb_reading import Head, Selection, read_source
 from gossamer.ops.files.rdb_report import short, spelled_cell, table, time_text
-from gossamer.rdb.escapes import utf8_of
-from gossamer.rdb.key_records import KeyRecords
-from gossamer.rdb.measure import KINDS
-from gossamer.rdb.summary import STEMS_MAX, character_classes, has_stem, prefix_above, prefix_of
+from gossamer.rdb.analysis.escapes import utf8_of
+from gossamer.rdb.analysis.key_records import KeyRecords
+from gossamer.rdb.analysis.measure import KINDS
+from gossamer.rdb.analysis.summary import STEMS_MAX, character_classes, has_stem, prefix_above, prefix_of
 
 PREFIXES_MAX: Final = 20000
 EXPIRY_TOLERANCE_MS: Final = 1

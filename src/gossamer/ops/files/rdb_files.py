@@ -1,7 +1,7 @@
 """Makes new snapshots from others: converted for another server, split by slot, or merged into one.
 
 Owns which RDB version each server reads, and which losses fail the job. Values stream through
-`rdb/conversion.py` in constant memory.
+`rdb/transfer/conversion.py` in constant memory.
 """
 
 from __future__ import annotations
@@ -27,11 +27,8 @@ from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.snapshot_file import LOST_FUNCTIONS, SnapshotFile
 from gossamer.ops.data.sources import Source
 from gossamer.ops.files.rdb_reading import Head, ToolError, read_source
-from gossamer.rdb.ambiguous import form_of_file
-from gossamer.rdb.conversion import LOST_MODULE, Converter
-from gossamer.rdb.entries import EntryReader
-from gossamer.rdb.escapes import backslashed
-from gossamer.rdb.foreign import LOST_PROTECTION
+from gossamer.rdb.analysis.escapes import backslashed
+from gossamer.rdb.analysis.key_records import RepeatedKeys
 from gossamer.rdb.format import (
     MAGIC_COMPRESSED,
     VERSION_LAST_READ,
@@ -40,7 +37,10 @@ from gossamer.rdb.format import (
     VERSION_VALKEY_LAST_READ,
     common_version,
 )
-from gossamer.rdb.key_records import RepeatedKeys
+from gossamer.rdb.packed.ambiguous import form_of_file
+from gossamer.rdb.transfer.conversion import LOST_MODULE, Converter
+from gossamer.rdb.transfer.entries import EntryReader
+from gossamer.rdb.types.foreign import LOST_PROTECTION
 from gossamer.rdb.writer import Writer
 
 # The RDB version for each server: the newest one that all releases with that version number can read.

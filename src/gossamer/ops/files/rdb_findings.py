@@ -12,10 +12,10 @@ from gossamer.base.errors import CorruptError, NewerVersionError
 from gossamer.base.limits import Limits
 from gossamer.base.quoting import quote
 from gossamer.ops.common.progress import Progress
-from gossamer.rdb.compressed import open_compressed
+from gossamer.rdb.analysis.key_counts import KeyCounts
+from gossamer.rdb.compression.compressed import open_compressed
 from gossamer.rdb.format import HEADER_BYTES, VERSION_WITH_CHECKSUM
 from gossamer.rdb.input import Input
-from gossamer.rdb.key_counts import KeyCounts
 from gossamer.rdb.reader import Reader, Visitor
 from gossamer.rdb.registry import TYPES
 

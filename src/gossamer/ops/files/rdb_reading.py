@@ -19,10 +19,10 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import AUX_OMITTED
 from gossamer.ops.data.extras import Extras, describe_trailing_data
 from gossamer.ops.data.sources import Source
-from gossamer.rdb.entries import skip_value
+from gossamer.rdb.analysis.measure import KeyFilter, KeyStatsVisitor, Measurer
 from gossamer.rdb.input import Input
-from gossamer.rdb.measure import KeyFilter, KeyStatsVisitor, Measurer
 from gossamer.rdb.reader import KeyAttributes, RawValueHandler, Reader, Visitor
+from gossamer.rdb.transfer.entries import skip_value
 
 
 class ToolError(Exception):

@@ -14,10 +14,10 @@ from typing import Any, Final, cast
 
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.progress import size_text
-from gossamer.rdb.escapes import spelled_key, utf8_of
-from gossamer.rdb.measure import ENCODINGS
-from gossamer.rdb.memory import table_slots
-from gossamer.rdb.summary import SEPARATOR, character_classes, has_stem, prefix_above
+from gossamer.rdb.analysis.escapes import spelled_key, utf8_of
+from gossamer.rdb.analysis.measure import ENCODINGS
+from gossamer.rdb.analysis.memory import table_slots
+from gossamer.rdb.analysis.summary import SEPARATOR, character_classes, has_stem, prefix_above
 
 SECTIONS: Final = ("types", "databases", "prefixes", "expiry", "sizes", "slots", "largest")
 SHOWN_BY_DEFAULT: Final = ("types", "databases", "prefixes", "expiry", "largest")
@@ -75,13 +75,13 @@ class Report:
         self.classes = character_classes(separators)
         self.sources: list[str] = []
         self.total: Row = [0, 0, 0, 0]
-        self.unseen_bytes = 0  # memory that MEMORY USAGE does not count; see rdb/memory.py
+        self.unseen_bytes = 0  # memory that MEMORY USAGE does not count; see rdb/analysis/memory.py
         self.tables: dict[Any, Row] = {}  # by snapshot and database, since each has its own hash table
         self.rows: dict[str, dict[Any, Row]] = {name: {} for name in SECTIONS}
         self.largest: list[LargeKey] = []
 
     def add(self, name: str, export: dict[str, object]) -> None:
-        """Add the totals that a `Summary` (rdb/summary.py) exported for one snapshot, or for some of its keys."""
+        """Add the totals that a `Summary` (rdb/analysis/summary.py) exported for a snapshot, or some of its keys."""
         sums = cast(dict[str, Any], export)
         if name not in self.sources:
             self.sources.append(name)

@@ -18,7 +18,7 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.sources import Source, file_source
 from gossamer.ops.files.rdb_reading import Selection, measure_source
 from gossamer.ops.files.rdb_report import Report
-from gossamer.rdb.summary import Summary
+from gossamer.rdb.analysis.summary import Summary
 from gossamer.system.kind import CAN_FORK
 from gossamer.system.resources import usable_cores
 

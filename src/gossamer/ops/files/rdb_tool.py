@@ -22,13 +22,21 @@ from gossamer.ops.data.sources import Source
 from gossamer.ops.files.rdb_reading import Head, Selection, ToolError, measure_source, read_source
 from gossamer.ops.files.rdb_report import report_lines, report_object, spelled_cell
 from gossamer.ops.files.rdb_summary import ReportRequest, summarize
-from gossamer.rdb.conversion import Losses
-from gossamer.rdb.elements import ElementReader
-from gossamer.rdb.entries import skip_value
+from gossamer.rdb.analysis.elements import ElementReader
+from gossamer.rdb.analysis.memory_table import MemoryTable
+from gossamer.rdb.analysis.text import (
+    DiffText,
+    JsonText,
+    KeysText,
+    KeyValsText,
+    ProtocolText,
+    TextVisitor,
+    Write,
+)
 from gossamer.rdb.input import Input
-from gossamer.rdb.memory_table import MemoryTable
 from gossamer.rdb.reader import KeyAttributes, RawValueHandler
-from gossamer.rdb.text import DiffText, JsonText, KeysText, KeyValsText, ProtocolText, TextVisitor, Write
+from gossamer.rdb.transfer.conversion import Losses
+from gossamer.rdb.transfer.entries import skip_value
 
 BUFFER_BYTES: Final = 1 << 18
 

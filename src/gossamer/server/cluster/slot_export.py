@@ -34,7 +34,7 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import TARGET_AOF, TARGET_REPLICAS, WriteFeed
 from gossamer.persistence.aof_content import write_value_commands
 from gossamer.rdb.payload import dump
-from gossamer.rdb.streams import is_ambiguous_stream
+from gossamer.rdb.types.streams import is_ambiguous_stream
 from gossamer.resp.errors import without_quoted_arguments
 from gossamer.resp.parser import RequestParser
 from gossamer.resp.requests import write_request

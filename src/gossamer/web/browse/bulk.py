@@ -6,8 +6,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from gossamer.ops.browse.bulk import BulkChange, Deletion, TtlChange
-from gossamer.ops.browse.key_scan import KeyScan
+from gossamer.ops.browse.editing.bulk import BulkChange, Deletion, TtlChange
+from gossamer.ops.browse.scans.key_scan import KeyScan
 from gossamer.ops.browse.source import FAILURES
 from gossamer.ops.browse.text import Document
 from gossamer.ops.browse.workspace import Workspace

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from gossamer.ops.browse import changes, pending
+from gossamer.ops.browse.editing import changes, pending
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.text import BrowseError, Document
 from gossamer.web.browse.parameters import Parameters, Route

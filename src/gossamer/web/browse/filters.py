@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from gossamer.ops.browse.key_filter import ScanFilter, Selection
+from gossamer.ops.browse.scans.key_filter import ScanFilter, Selection
 from gossamer.ops.browse.text import BrowseError, unescape
 from gossamer.web.browse.parameters import Parameters
 

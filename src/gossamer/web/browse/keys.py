@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from gossamer.ops.browse.key_index import ORDERS
-from gossamer.ops.browse.key_scan import PAGE_ROWS, KeyScan
+from gossamer.ops.browse.scans.key_index import ORDERS
+from gossamer.ops.browse.scans.key_scan import PAGE_ROWS, KeyScan
 from gossamer.ops.browse.text import BrowseError, Document, unescape
 from gossamer.web.browse.filters import filter_of
 from gossamer.web.browse.parameters import Parameters, Route

@@ -1,6 +1,7 @@
 """The routes of the data browser's Recovery view, which compares a backup with the live system and restores keys.
 
-A "verdict" is the result of the comparison for one key, such as `missing` or `changed` (ops/browse/recovery.py).
+A "verdict" is the result of the comparison for one key, such as `missing` or `changed`
+(ops/browse/transfer/recovery.py).
 """
 
 from __future__ import annotations
@@ -8,10 +9,18 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from gossamer.ops.browse.differences import key_differences
-from gossamer.ops.browse.name_search import NameSearch
-from gossamer.ops.browse.recovery import ADDED, CHANGED, MISSING, RESTORABLE, Batch, Comparison, Restore
+from gossamer.ops.browse.scans.name_search import NameSearch
 from gossamer.ops.browse.text import BrowseError, Document
+from gossamer.ops.browse.transfer.differences import key_differences
+from gossamer.ops.browse.transfer.recovery import (
+    ADDED,
+    CHANGED,
+    MISSING,
+    RESTORABLE,
+    Batch,
+    Comparison,
+    Restore,
+)
 from gossamer.web.browse.parameters import Parameters, Route
 
 

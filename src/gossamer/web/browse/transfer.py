@@ -9,12 +9,12 @@ import base64
 import time
 from typing import Final, TypeVar
 
-from gossamer.ops.browse.duplicates import duplicate
-from gossamer.ops.browse.exports import Export
-from gossamer.ops.browse.imports import Import, ImportPreview, Upload
+from gossamer.ops.browse.editing.duplicates import duplicate
 from gossamer.ops.browse.jobs import Job
-from gossamer.ops.browse.spool import SpoolReader
 from gossamer.ops.browse.text import BrowseError, Document
+from gossamer.ops.browse.transfer.exports import Export
+from gossamer.ops.browse.transfer.imports import Import, ImportPreview, Upload
+from gossamer.ops.browse.transfer.spool import SpoolReader
 from gossamer.ops.browse.workspace import Workspace
 from gossamer.web.browse.parameters import DATABASE_MAX, Parameters, Route
 from gossamer.web.serving import PageRequest

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from gossamer.ops.browse import pending, values
-from gossamer.ops.browse.name_search import NameSearch
+from gossamer.ops.browse import values
+from gossamer.ops.browse.editing import pending
+from gossamer.ops.browse.scans.name_search import NameSearch
 from gossamer.ops.browse.source import Key, SourceRouter
 from gossamer.ops.browse.text import Document
 from gossamer.ops.browse.whole_elements import CellAddress, cell_page, read_cell

@@ -10,11 +10,11 @@ from gossamer.modules.search.aggregate.table import Table
 from gossamer.modules.search.aggregate.values import MISSING, Budget
 from gossamer.modules.search.arguments import Arguments
 from gossamer.modules.search.catalog import catalog_of, open_index, waits_for_index
-from gossamer.modules.search.index import Index
-from gossamer.modules.search.matched_words import matched_terms
-from gossamer.modules.search.query import QueryOptions, Result, run_query
-from gossamer.modules.search.valkey_clients import expects_valkey
-from gossamer.modules.search.valkey_queries import translated, with_dialect
+from gossamer.modules.search.indexing.index import Index
+from gossamer.modules.search.queries.query import QueryOptions, Result, run_query
+from gossamer.modules.search.results.matched_words import matched_terms
+from gossamer.modules.search.valkey.clients import expects_valkey
+from gossamer.modules.search.valkey.queries import translated, with_dialect
 
 
 def aggregate(session: Session, argv: list[bytes]) -> None:

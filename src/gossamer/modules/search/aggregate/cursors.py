@@ -7,8 +7,8 @@ from typing import Final
 from gossamer.modules.api import CommandError, Keyspace, ModuleState, Session
 from gossamer.modules.search.aggregate.table import Table, load_values
 from gossamer.modules.search.aggregate.values import BYTES_PER_WORK, MISSING, Value, weight
-from gossamer.modules.search.index import Index
-from gossamer.modules.search.loading import load_fields
+from gossamer.modules.search.indexing.index import Index
+from gossamer.modules.search.results.loading import load_fields
 
 CURSORS_PER_INDEX: Final = 128
 REPLY_LIMIT: Final = 512 << 20

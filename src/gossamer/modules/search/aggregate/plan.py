@@ -8,7 +8,7 @@ from gossamer.modules.search.aggregate.expressions import LENGTH_LIMIT, Expressi
 from gossamer.modules.search.aggregate.reducers import parse_reducer
 from gossamer.modules.search.aggregate.steps import Evaluate, Group, Load, SortAndLimit, Step
 from gossamer.modules.search.arguments import Arguments, bad_argument
-from gossamer.modules.search.query import QueryOptions
+from gossamer.modules.search.queries.query import QueryOptions
 
 ARGUMENT_LIMIT: Final = 8192
 PAGE_ROWS: Final = 1000

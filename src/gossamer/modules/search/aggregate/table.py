@@ -16,10 +16,10 @@ from gossamer.modules.search.aggregate.values import (
     number_or_none,
     weight,
 )
-from gossamer.modules.search.index import Index
-from gossamer.modules.search.loading import load_document
+from gossamer.modules.search.indexing.index import Index
+from gossamer.modules.search.indexing.sources import Source, plain
+from gossamer.modules.search.results.loading import load_document
 from gossamer.modules.search.schema import NUMERIC, Field
-from gossamer.modules.search.sources import Source, plain
 
 
 def load_values(session: Session, index: Index, key: bytes, names: list[bytes]) -> dict[bytes, Value] | None:

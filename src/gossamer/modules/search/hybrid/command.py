@@ -10,12 +10,12 @@ from gossamer.modules.search.aggregate.values import MISSING, Budget
 from gossamer.modules.search.catalog import catalog_of, open_index, waits_for_index
 from gossamer.modules.search.hybrid.fusion import Fused, Ranked, fuse
 from gossamer.modules.search.hybrid.request import VECTOR_DISTANCE, HybridRequest, from_valkey
-from gossamer.modules.search.index import Index
-from gossamer.modules.search.query import run_query
+from gossamer.modules.search.indexing.index import Index
+from gossamer.modules.search.queries.query import run_query
 from gossamer.modules.search.request import Request
 from gossamer.modules.search.schema import VECTOR, Schema
 from gossamer.modules.search.searching import Page
-from gossamer.modules.search.valkey_clients import expects_valkey
+from gossamer.modules.search.valkey.clients import expects_valkey
 from gossamer.resp.writer import ReplyWriter
 
 

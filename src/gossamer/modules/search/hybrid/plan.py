@@ -7,7 +7,7 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import INT64_MAX
 from gossamer.modules.search.aggregate.plan import Plan
 from gossamer.modules.search.aggregate.steps import Load, SortAndLimit
-from gossamer.modules.search.options import QueryOptions
+from gossamer.modules.search.queries.options import QueryOptions
 
 _QUERY_OPTIONS: Final = (b"PARAMS", b"TIMEOUT", b"DIALECT")
 _PLAN_OPTIONS: Final = (b"WITHCURSOR", b"COUNT", b"MAXIDLE", b"FORMAT")

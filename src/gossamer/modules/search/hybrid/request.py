@@ -5,17 +5,17 @@ from collections.abc import Callable
 from typing import Final
 
 from gossamer.base.errors import CommandError
-from gossamer.modules.search import syntax
 from gossamer.modules.search.aggregate.plan import positive
 from gossamer.modules.search.arguments import Arguments, bad_argument
 from gossamer.modules.search.catalog import Catalog
 from gossamer.modules.search.hybrid.fusion import Method
 from gossamer.modules.search.hybrid.plan import HybridPlan
-from gossamer.modules.search.options import QueryOptions
-from gossamer.modules.search.parser import Parser
+from gossamer.modules.search.queries import syntax
+from gossamer.modules.search.queries.options import QueryOptions
+from gossamer.modules.search.queries.parser import Parser
 from gossamer.modules.search.schema import Schema
-from gossamer.modules.search.valkey_queries import checked_query
-from gossamer.modules.search.valkey_syntax import escaped
+from gossamer.modules.search.valkey.queries import checked_query
+from gossamer.modules.search.valkey.syntax import escaped
 
 Clause = dict[bytes, bytes]  # the options of a clause, by name
 

@@ -18,14 +18,14 @@ from gossamer.modules.search.aggregate.steps import Evaluate, Group, SortAndLimi
 from gossamer.modules.search.aggregate.table import Table
 from gossamer.modules.search.aggregate.values import Budget, Value
 from gossamer.modules.search.catalog import Catalog, catalog_of
-from gossamer.modules.search.documents import key_order
 from gossamer.modules.search.hybrid import command as hybrid_command
 from gossamer.modules.search.hybrid.fusion import Fused, Ranked, fuse
 from gossamer.modules.search.hybrid.request import HybridRequest
-from gossamer.modules.search.index import Index
-from gossamer.modules.search.loading import load_document
-from gossamer.modules.search.query import QueryOptions, run_query
+from gossamer.modules.search.indexing.documents import key_order
+from gossamer.modules.search.indexing.index import Index
+from gossamer.modules.search.queries.query import QueryOptions, run_query
 from gossamer.modules.search.request import Request
+from gossamer.modules.search.results.loading import load_document
 from gossamer.modules.search.shards import release_04
 from gossamer.modules.search.shards.candidates import (
     Ask,
@@ -58,8 +58,8 @@ from gossamer.modules.search.shards.tables import (
     names_read_by,
     needs_of,
 )
-from gossamer.modules.search.valkey_clients import expects_valkey
-from gossamer.modules.search.valkey_queries import translated, with_dialect
+from gossamer.modules.search.valkey.clients import expects_valkey
+from gossamer.modules.search.valkey.queries import translated, with_dialect
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.encoding import encode
 from gossamer.modules.shards.interfaces import Message, OlderRelease

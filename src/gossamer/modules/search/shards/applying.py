@@ -13,7 +13,7 @@ from gossamer.modules.api import CommandError, Keyspace, ModuleState, Session, m
 from gossamer.modules.search.catalog import catalog_of, drop_command
 from gossamer.modules.search.definition import with_fields
 from gossamer.modules.search.dictionaries import WORDS_PER_COMMAND
-from gossamer.modules.search.index import Index
+from gossamer.modules.search.indexing.index import Index
 from gossamer.modules.search.shards.entries import (
     ALIAS,
     INDEX,

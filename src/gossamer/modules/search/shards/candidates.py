@@ -15,10 +15,10 @@ from typing import Any, Final, TypeVar
 from zlib import crc32
 
 from gossamer.base.errors import CommandError
-from gossamer.modules.search.index import Index
+from gossamer.modules.search.indexing.index import Index
+from gossamer.modules.search.queries.statistics import Totals, summed
 from gossamer.modules.search.shards.messages import packed, unpacked
 from gossamer.modules.search.shards.serving import Context
-from gossamer.modules.search.statistics import Totals, summed
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.interfaces import Message
 from gossamer.modules.shards.query import Query

@@ -16,7 +16,7 @@ from gossamer.engine.engine import Caller
 from gossamer.modules.api import CommandError, follows_others, require_all_slots
 from gossamer.modules.search import dictionaries, management
 from gossamer.modules.search.catalog import catalog_of, drop_command, find_index
-from gossamer.modules.search.index import Index
+from gossamer.modules.search.indexing.index import Index
 from gossamer.modules.search.shards.applying import applied_of, apply
 from gossamer.modules.search.shards.entries import (
     ALIAS,

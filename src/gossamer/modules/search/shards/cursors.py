@@ -21,7 +21,7 @@ from gossamer.modules.search.aggregate.command import (
 from gossamer.modules.search.aggregate.cursors import NUMBER_BITS, Cursor, Cursors, Row
 from gossamer.modules.search.aggregate.table import Table
 from gossamer.modules.search.aggregate.values import Budget, Value
-from gossamer.modules.search.index import Index
+from gossamer.modules.search.indexing.index import Index
 from gossamer.modules.search.shards.later_pages import Reload, Reloaded
 from gossamer.modules.search.shards.messages import packed, unpacked
 from gossamer.modules.search.shards.serving import Context, Writer, attempt, index_of, open_for_query

@@ -5,13 +5,14 @@ from typing import Any, Final
 
 from gossamer.commands.table import Handler
 from gossamer.engine.engine import Caller
-from gossamer.modules.search import inspection, profiling, spellcheck
+from gossamer.modules.search import inspection, spellcheck
 from gossamer.modules.search.aggregate.plan import Plan
 from gossamer.modules.search.catalog import Catalog, catalog_of
-from gossamer.modules.search.index import Index
+from gossamer.modules.search.indexing.index import Index
 from gossamer.modules.search.management import UNKNOWN_INDEX
-from gossamer.modules.search.query import QueryOptions, run_query
+from gossamer.modules.search.queries.query import QueryOptions, run_query
 from gossamer.modules.search.request import Request
+from gossamer.modules.search.results import profiling
 from gossamer.modules.search.shards.aggregating import aggregate_steps
 from gossamer.modules.search.shards.entries import dictionary_prefix
 from gossamer.modules.search.shards.searching import search_steps
@@ -25,8 +26,8 @@ from gossamer.modules.search.shards.serving import (
     open_for_query,
     shards_of,
 )
-from gossamer.modules.search.valkey_clients import expects_valkey
-from gossamer.modules.search.valkey_queries import translated, with_dialect
+from gossamer.modules.search.valkey.clients import expects_valkey
+from gossamer.modules.search.valkey.queries import translated, with_dialect
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.interfaces import LoginRefused
 from gossamer.modules.shards.query import Query

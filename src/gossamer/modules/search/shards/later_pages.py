@@ -17,13 +17,13 @@ from gossamer.modules.search.catalog import Catalog
 from gossamer.modules.search.hybrid.command import fused_table
 from gossamer.modules.search.hybrid.fusion import Fused
 from gossamer.modules.search.hybrid.request import HybridRequest
-from gossamer.modules.search.index import Index
-from gossamer.modules.search.query import QueryOptions, run_query
+from gossamer.modules.search.indexing.index import Index
+from gossamer.modules.search.queries.query import QueryOptions, run_query
+from gossamer.modules.search.queries.statistics import Totals
 from gossamer.modules.search.shards.candidates import version_of
 from gossamer.modules.search.shards.messages import packed, unpacked
 from gossamer.modules.search.shards.searching import Search, own_statistics
 from gossamer.modules.search.shards.serving import Context, index_of, on_share, shards_of, with_settings_of
-from gossamer.modules.search.statistics import Totals
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.encoding import decode
 from gossamer.modules.shards.interfaces import Message

@@ -19,12 +19,13 @@ from gossamer.modules.search.aggregate.steps import Group, Load, SortAndLimit, S
 from gossamer.modules.search.aggregate.table import Table
 from gossamer.modules.search.aggregate.values import Budget, Value
 from gossamer.modules.search.catalog import Catalog, catalog_of
-from gossamer.modules.search.documents import key_order
 from gossamer.modules.search.hybrid import command as hybrid_command
 from gossamer.modules.search.hybrid.fusion import Fused, Ranked
 from gossamer.modules.search.hybrid.request import HybridRequest
-from gossamer.modules.search.index import Index
-from gossamer.modules.search.query import QueryOptions, run_query
+from gossamer.modules.search.indexing.documents import key_order
+from gossamer.modules.search.indexing.index import Index
+from gossamer.modules.search.queries.query import QueryOptions, run_query
+from gossamer.modules.search.queries.statistics import Totals
 from gossamer.modules.search.request import Request
 from gossamer.modules.search.shards.cursors import page_at, rows_of
 from gossamer.modules.search.shards.searching import (
@@ -36,7 +37,6 @@ from gossamer.modules.search.shards.searching import (
     summary,
 )
 from gossamer.modules.search.shards.serving import Context, on_share
-from gossamer.modules.search.statistics import Totals
 from gossamer.modules.shards.interfaces import Request as Arguments
 from gossamer.modules.shards.query import Query
 from gossamer.modules.shards.tasks import Steps

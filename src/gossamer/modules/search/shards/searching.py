@@ -16,10 +16,17 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.engine.engine import Caller
 from gossamer.modules.search.catalog import Catalog, catalog_of
-from gossamer.modules.search.documents import key_order
-from gossamer.modules.search.index import Index
-from gossamer.modules.search.options import QueryOptions
-from gossamer.modules.search.query import Result, collect_statistics, needs_statistics, parse_query, run_query
+from gossamer.modules.search.indexing.documents import key_order
+from gossamer.modules.search.indexing.index import Index
+from gossamer.modules.search.queries.options import QueryOptions
+from gossamer.modules.search.queries.query import (
+    Result,
+    collect_statistics,
+    needs_statistics,
+    parse_query,
+    run_query,
+)
+from gossamer.modules.search.queries.statistics import Statistics, Totals, summed
 from gossamer.modules.search.request import Request
 from gossamer.modules.search.searching import Page, check_request, is_scored, write_head, write_tail
 from gossamer.modules.search.shards.candidates import (
@@ -40,9 +47,8 @@ from gossamer.modules.search.shards.serving import (
     open_for_query,
     shards_of,
 )
-from gossamer.modules.search.statistics import Statistics, Totals, summed
-from gossamer.modules.search.valkey_clients import expects_valkey
-from gossamer.modules.search.valkey_queries import translated_search, with_dialect
+from gossamer.modules.search.valkey.clients import expects_valkey
+from gossamer.modules.search.valkey.queries import translated_search, with_dialect
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.interfaces import MOVING, Message, OlderRelease, Retry
 from gossamer.modules.shards.query import Query

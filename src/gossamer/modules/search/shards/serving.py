@@ -11,8 +11,8 @@ from gossamer.base.errors import CommandError
 from gossamer.commands.table import Handler
 from gossamer.engine.engine import Caller
 from gossamer.modules.search.catalog import COMMAND_WORK, catalog_of, find_index, needs_scan
-from gossamer.modules.search.index import Index
-from gossamer.modules.search.options import QueryOptions
+from gossamer.modules.search.indexing.index import Index
+from gossamer.modules.search.queries.options import QueryOptions
 from gossamer.modules.search.shards.applying import Opened, applied_of, apply, selects
 from gossamer.modules.search.shards.entries import ALIAS, INDEX
 from gossamer.modules.shards.coverage import Share

@@ -15,7 +15,7 @@ from gossamer.modules.search.aggregate.cursors import Cursor, Row, load_row
 from gossamer.modules.search.aggregate.steps import Evaluate, Group, Load, SortAndLimit, Step
 from gossamer.modules.search.aggregate.table import Table, load_values
 from gossamer.modules.search.aggregate.values import MISSING, Budget, Value
-from gossamer.modules.search.index import Index
+from gossamer.modules.search.indexing.index import Index
 from gossamer.modules.search.schema import Field
 from gossamer.modules.search.shards.candidates import Candidates
 from gossamer.modules.search.shards.messages import unpacked

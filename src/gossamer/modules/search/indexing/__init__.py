@@ -1,0 +1,1 @@
+"""The data structures of an index, and how they follow the keys."""

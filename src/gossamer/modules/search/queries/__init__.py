@@ -1,0 +1,1 @@
+"""Parses, plans, runs and scores a query."""

@@ -1,0 +1,1 @@
+"""What a reply shows: fields, highlights, explanations and profiles."""

@@ -1,0 +1,1 @@
+"""Turns text into terms, for documents and for queries."""

@@ -1,0 +1,1 @@
+"""valkey-search's syntax and replies, for Valkey's clients."""

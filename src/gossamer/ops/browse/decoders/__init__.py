@@ -1,0 +1,1 @@
+"""Readers of serialization formats. They execute nothing, and their work is bounded."""

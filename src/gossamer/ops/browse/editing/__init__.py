@@ -1,0 +1,1 @@
+"""Changes to keys, each checked against what the page showed."""

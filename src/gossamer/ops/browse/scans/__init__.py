@@ -1,0 +1,1 @@
+"""The key list: scans, their filters and their memory report."""

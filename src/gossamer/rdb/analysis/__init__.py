@@ -1,0 +1,1 @@
+"""What the tools compute from a snapshot: sizes, sums, digests and text."""

@@ -1,0 +1,1 @@
+"""The compression of RDB strings and of whole files."""

@@ -1,0 +1,1 @@
+"""Listpacks and their predecessors inside RDB values: validation, measurement and conversion."""

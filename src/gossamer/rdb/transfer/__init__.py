@@ -1,0 +1,1 @@
+"""Moves keys between files and servers while their values stay encoded."""

@@ -1,0 +1,1 @@
+"""The codec of each value type. `rdb/registry.py` lists the types."""
