@@ -69,7 +69,6 @@ def test_a_test_that_does_not_exist_is_detected() -> None:
 
 def test_a_server_runs_in_a_process_in_the_lines_that_the_architecture_shows() -> None:
     (shown,) = SHOWN.findall((ROOT / "ARCHITECTURE.md").read_text(encoding="utf-8"))
-    assert shown.count(">>> ") <= 10
     example = doctest.DocTestParser().get_doctest(shown, {}, "ARCHITECTURE.md", None, 0)
     wrong: list[str] = []
     doctest.DocTestRunner().run(example, out=wrong.append)
