@@ -106,7 +106,7 @@ def server_address(server):
 
 
 def test_extra_ops_edits_a_line(server, tmp_path):
-    from cli.test_terminal import at_terminal
+    from cli.terminal import at_terminal
 
     person = at_terminal(SimpleNamespace(address=SimpleNamespace(port=server.port)), tmp_path / "history")
     person.wait_for(f"{server_address(server)}> ")

@@ -254,6 +254,32 @@ def test_only_the_server_calls_the_intrinsics_that_use_a_socket() -> None:
     assert users == {"server"}
 
 
+def imported_names(source: str) -> Iterator[str]:
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            yield from (f"{node.module or ''}.{alias.name}" for alias in node.names)
+
+
+def test_nothing_imports_a_test_file() -> None:
+    """What tests share belongs in tests/support, or in a helper module or conftest.py beside them."""
+    files = [
+        path
+        for folder in ("tests", "tools", "buildtools")
+        for path in (SOURCES.parent / folder).rglob("*.py")
+    ]
+    test_files = {path.stem for path in files if path.stem.startswith("test_")}
+    found = [
+        f"{path.relative_to(SOURCES.parent)} imports {name}"
+        for path in files
+        if re.search(r"\b(from|import) .*\btest_", source := path.read_text(encoding="utf-8"))
+        for name in imported_names(source)
+        if not name.startswith("gossamer.") and test_files.intersection(name.split("."))
+    ]
+    assert found == []
+
+
 def test_every_package_has_a_layer() -> None:
     parts = {part_of(module) for module in module_names(SOURCES)} - {None}
     assert parts <= set(LAYERS)

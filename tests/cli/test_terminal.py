@@ -1,10 +1,8 @@
 """The interactive shell: completion, hints, confirmations and history."""
 
-import gc
 import gzip
 import os
 import pickle
-import signal
 import sys
 
 import pytest
@@ -14,7 +12,8 @@ pytest.importorskip("prompt_toolkit")
 from prompt_toolkit.completion import CompleteEvent
 from prompt_toolkit.document import Document
 
-from campaigns.shells import Person, resize, run_here
+from campaigns.shells import resize
+from cli.terminal import at_terminal
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.shell.shell import ShellOptions
 from gossamer.ops.shell.terminal import CommandCompleter, LineHistory, help_line
@@ -86,37 +85,6 @@ def test_values_are_formatted_by_their_content():
     assert explain(gzip.compress(b"[1]")).endswith("decompressed:\n[\n  1\n]")
     assert "not loaded" in explain(pickle.dumps({"a": print}))
     assert explain(b"plain") == explain(b"{no") == explain(b"\x1f\x8bxx") == ""
-
-
-class Gate:
-    """Holds the import of the editor's library until a byte arrives."""
-
-    def __init__(self, descriptor):
-        self.descriptor = descriptor
-
-    def find_spec(self, name, path=None, target=None):
-        if name == "prompt_toolkit":
-            os.read(self.descriptor, 1)
-
-
-def at_terminal(shell, history, gate=-1):
-    """A user at a new shell; with a gate, its editor is loaded when that opens."""
-
-    def start():
-        # A fork of the test process: drop the handler that an earlier test's tool may have left, and the
-        # finalizers and collector callbacks in which a KeyboardInterrupt would be swallowed.
-        signal.signal(signal.SIGINT, signal.default_int_handler)
-        gc.disable()
-        os.environ.update(TERM="xterm", REDISCLI_HISTFILE=str(history))
-        if gate >= 0:
-            for name in [
-                name for name in sys.modules if name.startswith(("prompt_toolkit", "gossamer.ops.shell.term"))
-            ]:
-                del sys.modules[name]
-            sys.meta_path.insert(0, Gate(gate))
-        run_here(["-p", str(shell.address.port)])
-
-    return Person(start)
 
 
 def test_the_first_prompt_appears_before_the_editor_loads_and_keeps_typed_keys(shell, tmp_path):

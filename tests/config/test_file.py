@@ -2,8 +2,9 @@
 
 import pytest
 
+from config.memory_files import Files
 from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80
-from gossamer.config.config import Config, ConfigBackend
+from gossamer.config.config import Config
 from gossamer.config.file import (
     FileError,
     Loader,
@@ -14,29 +15,6 @@ from gossamer.config.file import (
     rewritten,
     start,
 )
-
-
-class Files(ConfigBackend):
-    """Files by path."""
-
-    def __init__(self, files):
-        self.files = dict(files)
-
-    def current_directory(self):
-        return b"/work"
-
-    def read_file(self, path):
-        if path not in self.files:
-            raise FileNotFoundError(2, "No such file or directory")
-        return self.files[path]
-
-    def expand(self, pattern):
-        if b"*" not in pattern:
-            return [pattern]
-        return sorted(path for path in self.files if path.startswith(pattern.rstrip(b"*")))
-
-    def replace_file(self, path, content):
-        self.files[path] = content
 
 
 def loaded(text, files=()):

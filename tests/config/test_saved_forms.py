@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import gossamer
-from config.test_file import Files
+from config.memory_files import Files
 from gossamer.base.compat import COMPATS
 from gossamer.config.config import Config
 from gossamer.config.file import FileError, rewritten, start

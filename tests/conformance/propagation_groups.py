@@ -27,8 +27,8 @@ from conformance.arguments import (
     timestamp_ms,
     value,
 )
+from conformance.catalog import load
 from conformance.groups.dump import payload
-from conformance.test_differential import load
 
 SLEEP = ("DEBUG", "SLEEP", b"0.003")
 LAZY = (

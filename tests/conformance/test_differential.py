@@ -2,28 +2,16 @@
 
 from __future__ import annotations
 
-import importlib
-import os
-from pathlib import Path
-
 import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 
-from conformance.arguments import Group, Snippet
+from conformance.arguments import Snippet
+from conformance.catalog import CAMPAIGN, EXAMPLES, GROUPS, load
 from conformance.conftest import Pair
 from conformance.differential import assert_same
 from conformance.releases import BY_NAME, RELEASES
 
-EXAMPLES = int(os.environ.get("GOSSAMER_EXAMPLES", "8"))
-CAMPAIGN = "GOSSAMER_EXAMPLES" in os.environ
-GROUPS = sorted(path.stem for path in (Path(__file__).parent / "groups").glob("*.py") if path.stem[0] != "_")
-
 pytestmark = pytest.mark.peers
-
-
-def load(name: str) -> Group:
-    group: Group = importlib.import_module(f"conformance.groups.{name}").GROUP
-    return group
 
 
 # The protocol alternates between releases and between groups; a campaign takes both.

@@ -9,10 +9,10 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 
 from conformance.arguments import Group, Snippet
+from conformance.catalog import load
 from conformance.propagation import Effect, Listening
 from conformance.propagation_groups import DATA_GROUPS, FORMS_GROUP, SERVED_GROUP
 from conformance.releases import RELEASES
-from conformance.test_differential import load
 from support.servers import ServerAbsent, wait_until
 
 EXAMPLES = int(os.environ.get("GOSSAMER_EXAMPLES", "12"))

@@ -3,9 +3,9 @@
 import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 
+from conformance.catalog import CAMPAIGN, EXAMPLES, load
 from conformance.differential import ProcessTarget, content_of
 from conformance.propagation import Recorder
-from conformance.test_differential import CAMPAIGN, EXAMPLES, load
 from support.in_process.engines import EngineClient, new_engine
 from support.servers import start_gossamer, start_peer, wait_until
 

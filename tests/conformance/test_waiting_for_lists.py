@@ -5,10 +5,9 @@ A scenario is a list of steps `client: command`; client 0 never waits.
 
 import pytest
 
-from conformance.arguments import Step
 from conformance.conftest import Pair
-from conformance.differential import Target, stepwise
 from conformance.releases import RELEASES
+from conformance.waiting import played
 
 pytestmark = pytest.mark.peers
 
@@ -55,25 +54,6 @@ SCENARIOS = {
         "0: BLMPOP 0 1 a LEFT COUNT 5", "0: CONFIG SET notify-keyspace-events ''",
     ],
 }  # fmt: skip
-
-
-def played(target: Target, steps: list[str], protocol: int) -> list[list[list[bytes]]]:
-    """Per step and client, the raw replies."""
-    target.control().call("FLUSHALL")
-    clients = [target.connect() for _ in range(3)]
-    try:
-        for client in clients:
-            client.call("HELLO", str(protocol))
-        parsed = []
-        for step in steps:
-            number, _, words = step.partition(": ")
-            parsed.append(Step(tuple(word.replace("''", "").encode() for word in words.split()), int(number)))
-        observed = stepwise(target, clients, parsed)
-        return [[[reply.raw for reply in replies] for replies in step] for step in observed]
-    finally:
-        for client in clients:
-            client.close()
-        target.settle()
 
 
 @pytest.mark.parametrize("compat", RELEASES)

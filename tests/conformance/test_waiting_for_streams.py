@@ -7,7 +7,7 @@ import pytest
 
 from conformance.conftest import Pair
 from conformance.releases import RELEASES
-from conformance.test_waiting_for_lists import played
+from conformance.waiting import played
 from support.wire import encode
 
 pytestmark = pytest.mark.peers

@@ -6,14 +6,14 @@ import json
 import pytest
 
 from gossamer.ops.common.read_commands import requests_in
-from ops.backup.test_follow import archived_until, bring, following, settle
-from ops.backup.test_live_copy import copying
 from support.samples.module_data import CHANGES, INDEXES, KEYS, VECTOR_SET, values, view
 from support.servers import start_gossamer, wait_until
 from support.stack import StackProcess
 from support.systems.clusters import ClusterOfProcesses
 from support.systems.replicas import attach, catch_up, pairs
+from support.tools.archiving import archived_until, bring, following, settle
 from support.tools.data_path import AT_ONCE, SLOT, do, fails, move_slot, succeeds, tool
+from support.tools.live_copies import copying
 
 
 def empty(server):

@@ -21,7 +21,7 @@ from persistence.aof_content import (
     command,
     timestamp,
 )
-from persistence.test_loading import small
+from persistence.small_files import small
 from support.in_process.fakes import Tape
 
 SET_A = command(b"SET", b"a", b"1")

@@ -9,7 +9,7 @@ from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.state import ACCESS_LFU
 from gossamer.persistence.loading import SnapshotLoading, load_snapshot
 from gossamer.persistence.snapshot import SnapshotContent
-from gossamer.rdb.writer import Writer
+from persistence.small_files import small
 from rdb.content import DUMPS, collect, read_data
 from support.in_process.fakes import FakeDisk, FakeInputFile, new_keyspace
 
@@ -58,19 +58,6 @@ def test_a_file_is_loaded_in_steps() -> None:
         steps += 1
     assert 10 < steps < 40
     assert keyspace.size() == 330
-
-
-def small(*keys: tuple[int, bytes, int, int, int], history: bytes = b"") -> bytes:
-    pieces: list[bytes] = []
-    writer = Writer(pieces.append)
-    writer.begin()
-    if history:
-        writer.aux(b"repl-id", history)
-    for index, key, expire, idle, frequency in keys:
-        writer.database(index, 1, 0)
-        writer.key(key, b"v", expire, idle, frequency)
-    writer.end()
-    return b"".join(pieces)
 
 
 def test_expired_keys_are_dropped_except_on_a_replica() -> None:

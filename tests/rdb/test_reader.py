@@ -8,26 +8,16 @@ import pytest
 from gossamer.base.compat import REDIS_70, VALKEY_80, Compat
 from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
-from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.input import Input
 from gossamer.rdb.reader import Reader
 from rdb.content import DUMPS, Collector, collect, comparable, expected_content, name_of, read_data
+from rdb.framing import frame, text
 
 
 def limits_of(compat: Compat) -> Limits:
     limits = Limits()
     limits.compat = compat
     return limits
-
-
-def frame(body: bytes, version: bytes = b"REDIS0010") -> bytes:
-    """A file of that body, with its end and a right checksum."""
-    data = version + body + b"\xff"
-    return data + crc64(data).to_bytes(8, "little")
-
-
-def text(data: bytes) -> bytes:
-    return bytes([len(data)]) + data
 
 
 @pytest.mark.parametrize("name", DUMPS)

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from conformance.test_streams_and_arrays import ARRAYS, NACKS, STREAMS, TRIMMING, run_of
+from conformance.templates import ARRAYS, NACKS, STREAMS, TRIMMING, run_of
 from gossamer.base.compat import REDIS_88
 from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits

@@ -7,45 +7,14 @@ from random import Random
 import pytest
 from librt.strings import BytesWriter
 
-from gossamer.base.limits import Limits
 from gossamer.ops.files.rdb_report import Report
-from gossamer.rdb.analysis.measure import ENCODINGS, KINDS, KeyStats, KeyStatsVisitor, Measurer
 from gossamer.rdb.analysis.memory import RadixTree, allocated, table_slots
 from gossamer.rdb.analysis.memory_table import write_time
 from gossamer.rdb.analysis.summary import Summary
-from gossamer.rdb.input import Input
-from gossamer.rdb.reader import KeyAttributes, Reader, Visitor
 from rdb.content import DUMPS, collect, read_data
+from rdb.measuring import measure, measured
 from support.servers import ServerProcess
 from support.wire import WireClient
-
-
-class Sizes(KeyStatsVisitor):
-    def __init__(self) -> None:
-        self.keys: dict[bytes, tuple[str, str, int, int, int]] = {}
-        self.total = 0
-
-    def on_key_stats(self, key: bytes, stats: KeyStats, attributes: KeyAttributes) -> None:
-        self.keys[key] = (
-            KINDS[stats.kind].decode(),
-            ENCODINGS[stats.encoding].decode(),
-            stats.elements,
-            stats.largest,
-            stats.memory_bytes,
-        )
-        self.total += stats.memory_bytes + stats.unseen_bytes
-
-
-def measure(data: bytes, visitor: KeyStatsVisitor, for_valkey: bool, in_detail: bool = True) -> None:
-    measurer = Measurer(visitor, for_valkey, in_detail)
-    measurer.is_valkey_file = data.startswith(b"VALKEY")
-    Reader(Input(data), Visitor(), Limits(), True, measurer).read_all()
-
-
-def measured(data: bytes, for_valkey: bool = False, in_detail: bool = True) -> Sizes:
-    sizes = Sizes()
-    measure(data, sizes, for_valkey, in_detail)
-    return sizes
 
 
 def fill_shapes(client: WireClient, chance: Random) -> None:

@@ -10,7 +10,7 @@ from gossamer.datatypes.module_values import stored_types
 from gossamer.replication.probe import Probe
 from gossamer.replication.requirements import MODULE_TYPES, is_module_command
 from gossamer.replication.stream import ReplicationStream
-from replication.test_packaged_peers import follow, info, start
+from replication.peers import follow, info, start
 from support.in_process.engines import new_engine
 from support.servers import free_port, wait_until
 from support.stack import StackProcess

@@ -8,15 +8,12 @@ from typing import Any
 
 import pytest
 
+from replication.peers import follow, info, start
 from support.samples.data_set import value_of
 from support.servers import ServerProcess, wait_until
 from support.wire import WireClient
 
 PACKAGED = ("redis-server-6.2", "valkey-server-9")
-
-
-def start(stack: ExitStack, kind: str, *options: str) -> ServerProcess:
-    return stack.enter_context(ServerProcess(kind, ["--repl-diskless-sync-delay", "0", *options]))
 
 
 @pytest.fixture
@@ -52,12 +49,6 @@ def fill(client: WireClient, mark: str, streams: bool = True) -> None:
     )
 
 
-def follow(replica: ServerProcess, primary: ServerProcess) -> None:
-    with replica.client() as client:
-        assert client.call("REPLICAOF", "127.0.0.1", str(primary.port)).value == b"OK"
-        wait_until(lambda: b"master_link_status:up" in info(client), 60, "the link")
-
-
 def content(client: WireClient) -> dict[bytes, Any]:
     """What servers of all these versions report about their keys."""
     found: dict[bytes, Any] = {}
@@ -72,12 +63,6 @@ def content(client: WireClient) -> dict[bytes, Any]:
             value = value_of(client, key, kind)
         found[key] = (kind, value, client.call("PTTL", key).plain() < 0)
     return found
-
-
-def info(client: WireClient) -> bytes:
-    text = client.call("INFO").value
-    assert isinstance(text, bytes)
-    return text
 
 
 def offset(client: WireClient) -> str:

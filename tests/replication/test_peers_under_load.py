@@ -8,10 +8,10 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 
 from conformance.arguments import Group, Snippet
+from conformance.catalog import load
 from conformance.differential import ProcessTarget, content_differences, content_of, prepare
 from conformance.propagation import play
 from conformance.propagation_groups import DATA_GROUPS
-from conformance.test_differential import load
 from support.servers import PEERS, ServerAbsent, ServerProcess, wait_until
 from support.wire import WireClient
 

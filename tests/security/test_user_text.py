@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import gossamer
-from config.test_file import Files
+from config.memory_files import Files
 from gossamer.base.compat import REDIS_70, REDIS_72, REDIS_88, VALKEY_91
 from gossamer.base.errors import ConfigError
 from gossamer.cluster.nodes_file import read_file

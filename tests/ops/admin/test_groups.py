@@ -13,15 +13,15 @@ from gossamer.ops.common.client import Connection, Refused
 from gossamer.ops.common.discovery import discover
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.targets import parse_address, parse_target
-from ops.admin.test_quorum import findings, reading_of
-from ops.backup.test_follow import archived_until, bring, following, now_ms
-from ops.backup.test_live_copy import copying
+from ops.admin.readings import findings, reading_of
 from support.network.links import Link
 from support.servers import ServerProcess, free_port, server_environment, wait_until
 from support.systems.groups import GroupOfProcesses
 from support.systems.quorum import Writer, lose_disk
 from support.systems.sentinels import SentinelGroup
+from support.tools.archiving import archived_until, bring, following, now_ms
 from support.tools.data_path import at, data, do, fails, succeeds
+from support.tools.live_copies import copying
 from support.tools.manager import run_tool
 from support.tools.tool_runs import Server
 from support.web.browse import Browse, cell

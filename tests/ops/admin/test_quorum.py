@@ -1,14 +1,11 @@
 """The administration tools on a primary and replicas with `durability quorum`."""
 
-import json
 import re
 
 import pytest
 
-from gossamer.ops.common.targets import parse_target
 from gossamer.ops.monitor.metrics import exposition
-from gossamer.ops.monitor.monitor import Monitor
-from gossamer.ops.monitor.readings import Readings
+from ops.admin.readings import findings, reading_of
 from support.systems.quorum import AOF, QUORUM, Servers, Writer, await_group, await_log, restart
 from support.systems.sentinels import NAME, SentinelGroup
 from support.tools.data_path import at, do, fails, succeeds, tool
@@ -34,21 +31,8 @@ def with_files(servers, *options, count=3):
     return started
 
 
-def findings(server):
-    found = json.loads(run_tool(["doctor", at(server), "--json"])[1])["findings"]
-    return {each["kind"]: each for each in found}
-
-
 def quorum_kinds(found):
     return {kind.removeprefix("quorum-") for kind in found if kind.startswith("quorum-")}
-
-
-def reading_of(server):
-    monitor = Monitor([parse_target(at(server))], timeout_s=30)
-    try:
-        return Readings().add_sample(monitor.poll())
-    finally:
-        monitor.close()
 
 
 def metrics(reading, server):

@@ -28,8 +28,8 @@ from gossamer.ops.stores.stores import open_location
 from gossamer.rdb.payload import restore
 from gossamer.rdb.transfer.entries import Entry, EntryReader
 from gossamer.resp.parser import RequestParser
-from ops.backup.test_follow import AT_ONCE, archived_until, following, now_ms
 from support.systems.clusters import ClusterOfProcesses
+from support.tools.archiving import AT_ONCE, archived_until, following, now_ms
 from support.wire import WireClient
 
 SHARDS = 3

@@ -27,10 +27,10 @@ from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.shards import Layout, SlotsMoved
 from gossamer.ops.stores.stores import Folder, StoreError, open_location
 from gossamer.rdb.transfer.entries import EntryReader
-from ops.backup.test_follow import archived_until, following, now_ms
 from support.network.links import Link
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
+from support.tools.archiving import archived_until, following, now_ms
 from support.tools.data_path import AT_ONCE, data, do, fails, move_slot, succeeds
 from support.tools.ssh import ssh_server
 from support.wire import encode, take_replies

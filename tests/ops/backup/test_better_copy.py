@@ -7,7 +7,6 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from gossamer.cli.main import main
 from gossamer.ops.backup import create, retention
 from gossamer.ops.backup.archiver import LATE_MS
 from gossamer.ops.backup.copy_job import CopyJob
@@ -16,49 +15,21 @@ from gossamer.ops.backup.records import backups_in
 from gossamer.ops.backup.restore import MARKER
 from gossamer.ops.cluster import replace_nodes
 from gossamer.ops.stores.stores import open_location
-from ops.backup.test_follow import AT_ONCE, archived_until, following, now_ms
-from ops.backup.test_live_copy import converges, copying
-from ops.backup.test_released_stores import STORES
+from ops.backup.pairs import AOF, UNATTENDED, fill, names, run, size
+from ops.backup.released import STORES
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
+from support.tools.archiving import AT_ONCE, archived_until, following, now_ms
 from support.tools.data_path import data, do
+from support.tools.live_copies import converges, copying
 from support.tools.object_store import s3_server, use_s3
 
 pytestmark = pytest.mark.peers
-UNATTENDED = ["--if-empty", "--if-backup-exists"]
-
-
-@pytest.fixture
-def source():
-    with ServerProcess("redis-server", AT_ONCE) as server:
-        yield server
-
-
-@pytest.fixture
-def target():
-    with ServerProcess("redis-server") as server:
-        yield server
-
-
-def run(*words):
-    return main([f"127.0.0.1:{w.port}" if isinstance(w, ServerProcess) else str(w) for w in words])
-
-
-def fill(server, count=500, prefix="key"):
-    do(server, ["MSET", *(word for n in range(count) for word in (f"{prefix}:{n}", n))])
-
-
-def size(server):
-    return do(server, "DBSIZE") - do(server, ["EXISTS", MARKER])
 
 
 def restart(server):
     server.crash()
     server.start()
-
-
-def names(place):
-    return [backup.name for backup in backups_in(open_location(str(place)))]
 
 
 def set_clock(monkeypatch, days):
@@ -328,8 +299,6 @@ def test_the_manifest_of_snapshots_in_an_object_store_is_read(tmp_path, monkeypa
 
 
 # -- a restart that leaves no replication history -------------------------------------------------------------
-
-AOF = ["--appendonly", "yes", "--appendfsync", "always"]
 
 
 def restart_without(server, *commands, arrived):

@@ -11,9 +11,9 @@ from gossamer.ops.backup.records import ShardRecord
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.stores.stores import open_location
 from gossamer.rdb.crc64 import crc64
-from ops.backup.test_follow import archived_until, following, now_ms
 from support.servers import NO_MODULES, ServerProcess, packaged_program, program_of, wait_until
 from support.systems.clusters import ClusterOfProcesses
+from support.tools.archiving import archived_until, following, now_ms
 from support.tools.data_path import (
     AT_ONCE,
     add_empty_primary,

@@ -9,14 +9,13 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from gossamer.ops.backup.archiver import LATE_MS
-from ops.backup.test_better_copy import AOF, UNATTENDED, fill, names, run, size, source, target  # noqa: F401
-from ops.backup.test_follow import AT_ONCE, archived_until, bring, following, now_ms, settle
-from ops.backup.test_live_copy import copying
-from ops.backup.test_released_stores import STORES
+from ops.backup.pairs import AOF, UNATTENDED, fill, names, run, size
+from ops.backup.released import STORES
 from support.servers import ServerProcess, free_port, wait_until
+from support.tools.archiving import AT_ONCE, archived_until, bring, following, now_ms, settle
 from support.tools.data_path import data, do
+from support.tools.live_copies import copying
 
-# ruff: noqa: F811
 pytestmark = pytest.mark.peers
 RDB = ["--save", "900 1"]
 

@@ -5,76 +5,23 @@ switch.
 from __future__ import annotations
 
 import random
-import sys
-import threading
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing
 
 import pytest
 
 from gossamer.ops.backup.copy_shards import ShardCopy
-from gossamer.ops.backup.live_copy import LiveCopy
-from gossamer.ops.backup.restore import MARKER, BackupRestoreOptions
+from gossamer.ops.backup.restore import MARKER
 from gossamer.ops.common.discovery import DiscoveredNode
-from gossamer.ops.common.progress import Progress
-from gossamer.ops.common.targets import Access, Address, parse_target
+from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_feed import ReplicaFeed
 from support.samples.data_set import change, content, fill
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.tools.data_path import AT_ONCE, SLOT, add_empty_primary, data, do, library, move_slot
+from support.tools.live_copies import converges, copying
 
 REDIS = "redis-server-7.4"
-
-
-class Running:
-    """A copy in a thread."""
-
-    def __init__(self, source: int, target: int, **options: object) -> None:
-        self.lines: list[str] = []
-        self.stop, self.switch = threading.Event(), threading.Event()
-        self.problem: Exception | None = None
-        places = parse_target(f"127.0.0.1:{source}"), parse_target(f"127.0.0.1:{target}")
-        self.copy = LiveCopy(
-            places[0],
-            places[1],
-            Progress(sys.stderr, False),
-            self.lines.append,
-            options=BackupRestoreOptions(**options),
-        )
-        self.thread = threading.Thread(target=self.run)
-        self.thread.start()
-
-    def run(self) -> None:
-        try:
-            self.copy.run(self.stop, self.switch)
-        except Exception as error:
-            self.problem = error
-
-    def switch_over(self) -> None:
-        self.switch.set()
-        self.end()
-        if self.problem:
-            raise self.problem
-        assert "safe to switch" in self.lines[-1]
-
-    def end(self) -> None:
-        self.thread.join(60.0)
-        assert not self.thread.is_alive()
-
-
-@contextmanager
-def copying(source: int, target: int, **options: object) -> Iterator[Running]:
-    running = Running(source, target, **options)
-    try:
-        wait_until(
-            lambda: running.problem is not None or any("follows" in line for line in running.lines), 60
-        )
-        yield running
-    finally:
-        running.stop.set()
-        running.end()
 
 
 @pytest.mark.peers
@@ -135,18 +82,6 @@ def test_a_server_becomes_a_cluster_and_a_cluster_a_server() -> None:
 def pair():
     with ServerProcess(REDIS, AT_ONCE) as source, ServerProcess(REDIS) as target:
         yield source, target
-
-
-def converges(sources, targets):
-    """The copy becomes equal by itself, without the repairs of a switch."""
-
-    def is_equal():
-        with suppress(AssertionError):  # a key was deleted while it was read
-            return {name: value for name, value in data(*targets).items() if name[1] != MARKER} == data(
-                *sources
-            )
-
-    wait_until(is_equal, 60, pause_s=0.1)
 
 
 @pytest.mark.peers

@@ -6,11 +6,11 @@ import pytest
 
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.router import Interrupted, Request, SystemRouter
-from ops.backup.test_follow import archived_until, bring, following, now_ms
-from ops.backup.test_live_copy import copying
 from support.servers import wait_until
 from support.systems.quorum import QUORUM, Servers, Writer, await_group, promote, restart
+from support.tools.archiving import archived_until, bring, following, now_ms
 from support.tools.data_path import at, data, do, fails, succeeds
+from support.tools.live_copies import copying
 
 
 @pytest.fixture

@@ -2,16 +2,15 @@
 
 import json
 from datetime import UTC, datetime
-from pathlib import Path
 
 import pytest
 
 from gossamer.cli.main import main
+from ops.backup.released import STORES
 from support.servers import ServerProcess
 
 pytest.importorskip("zstandard", reason="zstandard is not installed")
 
-STORES = Path(__file__).resolve().parents[2] / "data" / "released" / "stores"
 KEY = ["--key-file", str(STORES / "key.hex")]
 
 

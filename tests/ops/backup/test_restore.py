@@ -16,6 +16,7 @@ from gossamer.ops.data import writer as writer_module
 from gossamer.ops.data.dataset import MARKER
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.rdb.writer import Writer
+from ops.backup.interruptions import REDIS, after_first_batch
 from support.samples.data_set import fill
 from support.servers import PACKAGE_ROOT, ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
@@ -23,7 +24,6 @@ from support.tools.data_path import AT_ONCE, at, data, do, fails, library, move_
 
 pytestmark = pytest.mark.peers
 MODULES = Path(__file__).resolve().parents[2] / "data" / "modules"
-REDIS = "redis-server-7.4"
 LATER_MS = 4_000_000_000_000
 
 
@@ -37,17 +37,6 @@ def source():
 def target():
     with ServerProcess(REDIS, AT_ONCE) as server:
         yield server
-
-
-def after_first_batch(monkeypatch, event):
-    submit, events = KeyWriter.submit, [event]
-
-    def submit_then_event(writer, entries):
-        submit(writer, entries)
-        if events:
-            events.pop()()
-
-    monkeypatch.setattr(KeyWriter, "submit", submit_then_event)
 
 
 @pytest.mark.parametrize("origin", ["redis-server-8.8", "valkey-server-9"])

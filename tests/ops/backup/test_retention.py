@@ -18,10 +18,10 @@ from gossamer.ops.backup.records import (
 )
 from gossamer.ops.backup.retention import leftovers, parse_keep, reasons_to_keep
 from gossamer.ops.stores.stores import Store, StoreError, open_location
-from ops.backup.test_follow import AT_ONCE
-from ops.backup.test_released_stores import STORES
+from ops.backup.released import STORES
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
+from support.tools.archiving import AT_ONCE
 
 NOW = datetime(2026, 12, 17, 3, tzinfo=UTC)
 

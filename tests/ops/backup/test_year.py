@@ -9,9 +9,9 @@ import pytest
 
 from gossamer.ops.backup import create, jobs, retention
 from gossamer.ops.data.server_clock import ServerClock
-from ops.backup.test_better_copy import UNATTENDED, names, run
-from ops.backup.test_follow import AT_ONCE
+from ops.backup.pairs import UNATTENDED, names, run
 from support.servers import ServerProcess
+from support.tools.archiving import AT_ONCE
 from support.tools.data_path import do
 
 pytestmark = pytest.mark.peers

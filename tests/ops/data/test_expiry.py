@@ -9,10 +9,10 @@ import gossamer
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.key_copy import copy_keys
-from ops.backup.test_follow import archived_until, following, now_ms
-from ops.backup.test_live_copy import copying
 from support.servers import ServerProcess
+from support.tools.archiving import archived_until, following, now_ms
 from support.tools.data_path import AT_ONCE, data, do, fails, succeeds
+from support.tools.live_copies import copying
 
 TTL_S, SKEW_S = 900, 1200
 KEPT = pytest.approx(TTL_S, abs=120)

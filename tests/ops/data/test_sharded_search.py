@@ -12,13 +12,13 @@ from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.replica_feed import Gap
 from gossamer.rdb.transfer.entries import EntryReader
-from ops.backup.test_follow import archived_until, bring, following, settle
-from ops.backup.test_live_copy import copying
 from support.servers import start_gossamer, wait_until
 from support.stack import StackProcess
 from support.systems.clusters import ClusterOfProcesses
 from support.systems.replicas import pairs
+from support.tools.archiving import archived_until, bring, following, settle
 from support.tools.data_path import AT_ONCE, add_empty_primary, at, do, fails, succeeds
+from support.tools.live_copies import copying
 from support.web.browse import ApiError, Browse
 
 OPTIONS = [*AT_ONCE, "--cluster-node-timeout", "60000"]  # a node pauses once, to import the search module

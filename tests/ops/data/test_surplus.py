@@ -3,7 +3,7 @@
 import pytest
 
 from gossamer.ops.backup.restore import ServerRestore
-from ops.backup.test_restore import REDIS, after_first_batch
+from ops.backup.interruptions import REDIS, after_first_batch
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.tools.data_path import AT_ONCE, at, data, do, fails, library, move_slot, succeeds

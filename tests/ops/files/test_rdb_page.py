@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from gossamer.cli.main import main
-from rdb.test_reader import frame, text
+from rdb.framing import frame, text
 from support.web.browser import Browser, BrowserAbsent
 
 pytestmark = pytest.mark.peers

@@ -10,10 +10,10 @@ import pytest
 from gossamer.cli.main import main
 from gossamer.ops.files import rdb_summary
 from gossamer.rdb.analysis.summary import character_classes, prefix_above, prefix_of
-from ops.files.test_rdb_text import hostile, run  # noqa: F401
+from ops.files.rdb_runs import run
 from rdb.content import DATA
+from rdb.measuring import measured
 from rdb.old_files import old_file
-from rdb.test_sizes import measured
 
 FILE = DATA / "redis-7.0.rdb"
 
@@ -129,7 +129,7 @@ def test_a_diff_has_the_groups_of_the_report():
     }
 
 
-def test_the_page_is_one_file_whose_data_cannot_escape_its_element(hostile, tmp_path, capfd):  # noqa: F811
+def test_the_page_is_one_file_whose_data_cannot_escape_its_element(hostile, tmp_path, capfd):
     page = tmp_path / "page.html"
     run(capfd, "--html", page, hostile)
     text = page.read_text()

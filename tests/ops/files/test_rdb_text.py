@@ -6,42 +6,17 @@ import io
 import json
 import random
 import re
-from pathlib import Path
 
 import pytest
 
 from gossamer.cli.main import main
 from gossamer.rdb.analysis.escapes import ESCAPES, pieces_of, spelled
+from ops.files.rdb_runs import HOSTILE, run
 from rdb import old_files
 from rdb.content import DATA, DUMPS
 from rdb.old_files import old_file
-from rdb.test_reader import frame, text
 
 HEADER = "database,type,key,size_in_bytes,encoding,num_elements,len_largest_element,expiry\n"
-HOSTILE = [
-    b"=cmd()",
-    b"@SUM(1)",
-    b"<script>alert(1)</script>",
-    b"a,b",
-    b'say "x"',
-    b"two\nlines",
-    b"\x1b]0;x\x07",
-    b"",
-]
-
-
-def run(capfd: pytest.CaptureFixture[str], *words: object) -> str:
-    status = main(["rdb", *map(str, words)])
-    out, error = capfd.readouterr()
-    assert (status, error) == (0, "")
-    return out
-
-
-@pytest.fixture
-def hostile(tmp_path: Path) -> Path:
-    path = tmp_path / "hostile.rdb"
-    path.write_bytes(frame(b"".join(b"\x00" + text(name) + b"\x02xy" for name in HOSTILE)))
-    return path
 
 
 def test_memory_is_csv_with_the_header_that_scripts_expect(capfd, tmp_path):

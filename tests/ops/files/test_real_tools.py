@@ -19,7 +19,7 @@ from gossamer.ops.files.aof_findings import AofScan
 from gossamer.ops.files.rdb_findings import scan_rdb
 from gossamer.rdb.crc64 import crc64
 from persistence.aof_content import Recording, some_command, timestamp
-from rdb.test_damage import small_file
+from rdb.every_type import small_file
 
 pytestmark = pytest.mark.peers
 

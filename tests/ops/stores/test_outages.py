@@ -16,10 +16,10 @@ import pytest
 from gossamer.ops.common.whole_file import INCOMPLETE
 from gossamer.ops.data.replica_snapshot import PAUSE_S, ReplicaSnapshot
 from gossamer.ops.stores.stores import PART_BYTES, StoreError, open_location
-from ops.backup.test_follow import following
 from support.network.links import Link
 from support.network.service_proxies import FaultyS3
 from support.servers import ServerProcess, free_port, wait_until
+from support.tools.archiving import following
 from support.tools.manager import run_tool
 from support.tools.object_store import seaweedfs_server, use_s3
 from support.tools.ssh import ssh_server

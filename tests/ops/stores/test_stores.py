@@ -17,7 +17,7 @@ from gossamer.ops.data.sources import SourceError, sources_of
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter, read_key
 from gossamer.ops.stores.object_store import open_store
 from gossamer.ops.stores.stores import PART_BYTES, Absent, Store, StoreError, open_location
-from ops.backup.test_released_stores import STORES
+from ops.backup.released import STORES
 from support.network.links import Link
 from support.servers import free_port, wait_until
 from support.tools.object_store import s3_server, seaweedfs_server, use_s3

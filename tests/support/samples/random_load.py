@@ -17,8 +17,8 @@ from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
 
 from conformance.arguments import Group, Snippet, Step
+from conformance.catalog import load
 from conformance.propagation_groups import DATA_GROUPS
-from conformance.test_differential import load
 from support.wire import Argument, WireClient, encode
 
 ANSWER_WITHIN_S = 0.25

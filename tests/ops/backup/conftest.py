@@ -1,0 +1,18 @@
+"""A source and a target server."""
+
+import pytest
+
+from support.servers import ServerProcess
+from support.tools.archiving import AT_ONCE
+
+
+@pytest.fixture
+def source():
+    with ServerProcess("redis-server", AT_ONCE) as server:
+        yield server
+
+
+@pytest.fixture
+def target():
+    with ServerProcess("redis-server") as server:
+        yield server
