@@ -117,6 +117,7 @@ test: $(if $(filter interpreted,$(MODE)),$(STAMPS)/libraries,$(STAMPS)/installed
 check: $(STAMPS)/libraries $(STAMPS)/test-tools ## lint, formatting, strict types, layering, mypyc pitfalls, C warnings
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+	$(BIN)/clang-format --dry-run --Werror $$(find src tests tools -name '*.[ch]')
 	$(call biome,check --error-on-warnings)
 	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache src/gossamer buildtools
 	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache-darwin --platform darwin src/gossamer
@@ -124,9 +125,10 @@ check: $(STAMPS)/libraries $(STAMPS)/test-tools ## lint, formatting, strict type
 	$(BIN)/python -m buildtools.check_c
 	PYTHONPATH=$(CURDIR)/src $(BIN)/python -m pytest -q tests/test_layers.py tests/test_dialect.py tests/check_narrowing.py
 
-format: $(STAMPS)/test-tools ## format the Python and the JavaScript, and apply safe lint fixes
+format: $(STAMPS)/test-tools ## format the Python, the C and the JavaScript, and apply safe lint fixes
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
+	$(BIN)/clang-format -i $$(find src tests tools -name '*.[ch]')
 	$(call biome,check --write)
 
 docs: $(STAMPS)/test-tools ## build the manual as a searchable site in build/site

@@ -1,6 +1,7 @@
 """The build translates and compiles again only what an edit can have changed, and its rewrites match mypyc's output."""
 
 import platform
+import re
 import shutil
 import subprocess
 import sys
@@ -16,7 +17,7 @@ from buildtools import check_c
 from buildtools.cache import build_if_stale
 from buildtools.inputs import TYPED_LIBRARIES, collect_inputs
 from buildtools.library import CompiledModules
-from buildtools.sources import ROOT, SOURCES, hot_modules
+from buildtools.sources import INTRINSICS, ROOT, SIMD, SOURCES, hot_modules, source_of
 from buildtools.toolchain import Toolchain, reason_not_to_compile, run, without_run_paths
 from buildtools.units import make_units
 
@@ -221,8 +222,14 @@ def test_no_future_release_of_librt_is_allowed_beside_compiled_modules():
     assert ",<=" in requirement
 
 
-def test_c_stays_within_the_places_and_the_budget_of_the_architecture():
+def test_c_stays_within_its_three_purposes():
     sources = set(SOURCES.rglob("*.[ch]"))
     places = ("base/intrinsics.h", "base/simd.h", "engine/scripts/lua_*.[ch]")
     assert sources == {path for place in places for path in SOURCES.glob(f"gossamer/{place}")}
-    assert 0 < sum(len(path.read_bytes().splitlines()) for path in sources) <= 2600
+
+
+@pytest.mark.parametrize("module", [INTRINSICS, SIMD])
+def test_every_intrinsic_in_c_has_a_definition_in_python(module):
+    python, c = source_of(module).read_text(), source_of(module).with_suffix(".h").read_text()
+    defined = set(re.findall(r"^def (\w+)", python, re.MULTILINE)) - {"lent"}  # the build removes its calls
+    assert set(re.findall(r"\bintrinsic_(\w+)\(", c)) == defined

@@ -5,13 +5,15 @@
  */
 #include <Python.h>
 
-const char *__asan_default_options(void) {
-    return "detect_leaks=0" /* CPython does not free everything at its exit */
+const char *__asan_default_options(void)
+{
+    return "detect_leaks=0"            /* CPython does not free everything at its exit */
            ":verify_asan_link_order=0" /* tests preload a library that sets the clock */
            ":allocator_may_return_null=1:malloc_context_size=5:log_path='" REPORTS "'";
 }
 
-int main(int argc, char **argv) {
+int main(int argc, char **argv)
+{
     PyPreConfig config;
     PyPreConfig_InitPythonConfig(&config);
     config.allocator = PYMEM_ALLOCATOR_MALLOC; /* every object gets its own red zones */

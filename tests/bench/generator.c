@@ -1,6 +1,7 @@
 /* A closed-loop load generator; generator.py builds and drives it. It is C so that the server is the bottleneck.
  *
- * usage: generator PORT CLIENTS PIPELINE KEYS MILLISECONDS REQUESTS RUN TLS SUBSCRIBERS PID GREETING RECONNECT < requests
+ * usage: generator PORT CLIENTS PIPELINE KEYS MILLISECONDS REQUESTS RUN TLS SUBSCRIBERS PID GREETING RECONNECT <
+ * requests
  *
  * Standard input has RESP requests, which each connection sends in turn, again and again. A placeholder of twelve
  * bytes, "@@...___", becomes twelve digits (see fill). A connection begins with the inline request GREETING; with
@@ -18,7 +19,13 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { BUFFER = 32 << 20, TEMPLATES = 8192, MARKS = 1 << 18, SLOWEST_US = 1000000, PATIENCE_MS = 60000 };
+enum {
+    BUFFER = 32 << 20,
+    TEMPLATES = 8192,
+    MARKS = 1 << 18,
+    SLOWEST_US = 1000000,
+    PATIENCE_MS = 60000
+};
 
 typedef struct {
     int socket, listens, line_size;
@@ -31,17 +38,22 @@ static char input[BUFFER], buffer[BUFFER];
 static long starts[TEMPLATES + 1], first_mark[TEMPLATES + 1], marks[MARKS], latencies[SLOWEST_US + 1];
 static long templates, keys, sent, client_count;
 
-static void require(int condition, const char *problem) {
-    if (!condition) fprintf(stderr, "%s\n", problem), exit(1);
+static void require(int condition, const char *problem)
+{
+    if (!condition) {
+        fprintf(stderr, "%s\n", problem), exit(1);
+    }
 }
 
-static long now_us(void) {
+static long now_us(void)
+{
     struct timespec now;
     clock_gettime(CLOCK_MONOTONIC, &now);
     return now.tv_sec * 1000000 + now.tv_nsec / 1000;
 }
 
-static double cpu_seconds(pid_t pid) {
+static double cpu_seconds(pid_t pid)
+{
     clockid_t clock;
     struct timespec used;
     usleep(500); /* the kernel updates the figure when the process goes to sleep */
@@ -49,7 +61,8 @@ static double cpu_seconds(pid_t pid) {
     return used.tv_sec + used.tv_nsec / 1e9;
 }
 
-static void read_templates(void) {
+static void read_templates(void)
+{
     char *at = input, *end = input + fread(input, 1, BUFFER - 1, stdin);
     for (long count = 0; at < end; first_mark[templates] = count) {
         char *start = at;
@@ -60,7 +73,9 @@ static void read_templates(void) {
         at += 2;
         require(at <= end && templates < TEMPLATES, "too many requests");
         for (char *mark = start; (mark = memmem(mark, at - mark, "@@", 2)); mark++) {
-            if (at - mark < 12 || memcmp(mark + 9, "___", 3)) continue;
+            if (at - mark < 12 || memcmp(mark + 9, "___", 3)) {
+                continue;
+            }
             require(count < MARKS, "too many placeholders");
             marks[count++] = mark - start;
         }
@@ -68,69 +83,107 @@ static void read_templates(void) {
     }
 }
 
-static void fill(char *mark, Client *client) {
+static void fill(char *mark, Client *client)
+{
     long value = client->key; /* 'a': the last key again */
     switch (mark[2]) {
-    case 'u': value = client->key = lrand48() % keys; break;
-    case 'z': value = client->key = (long)pow(keys, drand48()) * 2654435761 % keys; break; /* Zipf, scattered */
-    case 's': value = client->key = sent % keys; break;
+    case 'u':
+        value = client->key = lrand48() % keys;
+        break;
+    case 'z':
+        value = client->key = (long)pow(keys, drand48()) * 2654435761 % keys;
+        break; /* Zipf, scattered */
+    case 's':
+        value = client->key = sent % keys;
+        break;
     case 'o':
         value = client->key = lrand48() % (keys / client_count) * client_count + client->number;
         client->id++;
         break;
-    case 'i': value = client->id; break;
-    case 'p': value = sent / templates % keys; break;
-    case 'n': value = sent; break;
-    case 'c': value = client->number; break;
-    case 'r': value = client->round; break;
+    case 'i':
+        value = client->id;
+        break;
+    case 'p':
+        value = sent / templates % keys;
+        break;
+    case 'n':
+        value = sent;
+        break;
+    case 'c':
+        value = client->number;
+        break;
+    case 'r':
+        value = client->round;
+        break;
     }
-    for (int digit = 11; digit >= 0; digit--, value /= 10) mark[digit] = '0' + value % 10;
+    for (int digit = 11; digit >= 0; digit--, value /= 10) {
+        mark[digit] = '0' + value % 10;
+    }
 }
 
-static void transmit(Client *client, const char *data, long size) {
+static void transmit(Client *client, const char *data, long size)
+{
     long taken = client->tls ? SSL_write(client->tls, data, size) : write(client->socket, data, size);
     require(taken == size, "connection lost");
 }
 
-static void send_batch(Client *client, long count) {
+static void send_batch(Client *client, long count)
+{
     char *at = buffer;
     for (client->elements = count; count > 0; count--, sent++) {
         long i = client->next, size = starts[i + 1] - starts[i];
         require(at + size <= buffer + BUFFER, "batch too large");
         memcpy(at, input + starts[i], size);
-        for (long mark = first_mark[i]; mark < first_mark[i + 1]; mark++) fill(at + marks[mark], client);
+        for (long mark = first_mark[i]; mark < first_mark[i + 1]; mark++) {
+            fill(at + marks[mark], client);
+        }
         at += size;
-        if (++client->next == templates) client->next = 0, client->round++;
+        if (++client->next == templates) {
+            client->next = 0, client->round++;
+        }
     }
     client->sent_us = now_us();
     transmit(client, buffer, at - buffer);
 }
 
 /* Whether the replies to the batch are complete. */
-static int receive(Client *client) {
+static int receive(Client *client)
+{
     long size = client->tls ? SSL_read(client->tls, buffer, BUFFER) : read(client->socket, buffer, 1 << 18);
     require(size > 0, "connection lost");
-    if (client->listens) return 0;
+    if (client->listens) {
+        return 0;
+    }
     long at = client->skip;
     while (at < size) {
         char byte = buffer[at++], *line = client->line;
-        if (client->line_size < 127) line[client->line_size++] = byte;
-        if (byte != '\n') continue;
+        if (client->line_size < 127) {
+            line[client->line_size++] = byte;
+        }
+        if (byte != '\n') {
+            continue;
+        }
         line[client->line_size] = 0;
         client->line_size = 0;
         client->elements--;
         require(line[0] != '-', line);
         long length = 0;
-        for (char *digit = line + 1; line[0] != ':' && *digit >= '0' && *digit <= '9'; digit++)
+        for (char *digit = line + 1; line[0] != ':' && *digit >= '0' && *digit <= '9'; digit++) {
             length = length * 10 + *digit - '0';
-        if (line[0] == '$' && line[1] != '-') at += length + 2;
-        if (line[0] == '*') client->elements += length;
+        }
+        if (line[0] == '$' && line[1] != '-') {
+            at += length + 2;
+        }
+        if (line[0] == '*') {
+            client->elements += length;
+        }
     }
     client->skip = at - size;
     return client->elements == 0 && client->skip == 0;
 }
 
-static void open_client(Client *client, int port, SSL_CTX *context, int poller) {
+static void open_client(Client *client, int port, SSL_CTX *context, int poller)
+{
     struct sockaddr_in address = {AF_INET, htons(port), {htonl(INADDR_LOOPBACK)}};
     client->socket = socket(AF_INET, SOCK_STREAM, 0);
     require(connect(client->socket, (struct sockaddr *)&address, sizeof address) == 0, "cannot connect");
@@ -142,13 +195,17 @@ static void open_client(Client *client, int port, SSL_CTX *context, int poller) 
     epoll_ctl(poller, EPOLL_CTL_ADD, client->socket, &(struct epoll_event){EPOLLIN, {client}});
 }
 
-static void greet(Client *client, const char *greeting, int listens) {
+static void greet(Client *client, const char *greeting, int listens)
+{
     transmit(client, buffer, sprintf(buffer, "%s\r\n", listens ? "SUBSCRIBE events" : greeting));
-    for (client->elements = 1; !receive(client);) continue;
+    for (client->elements = 1; !receive(client);) {
+        continue;
+    }
     client->listens = listens;
 }
 
-int main(int argc, char **argv) {
+int main(int argc, char **argv)
+{
     require(argc == 13, "see generator.c for the arguments");
     long count = atol(argv[2]), pipeline = atol(argv[3]), most = atol(argv[6]), run = atol(argv[7]);
     long all = count + atol(argv[9]), busy = 0, batches = 0, p99 = 0;
@@ -167,26 +224,34 @@ int main(int argc, char **argv) {
     }
     double cpu_before = cpu_seconds(atoi(argv[10]));
     long started = now_us(), until = started + 1000 * atol(argv[5]);
-    for (; busy < count && sent < most; busy++) send_batch(&clients[busy], fmin(pipeline, most - sent));
+    for (; busy < count && sent < most; busy++) {
+        send_batch(&clients[busy], fmin(pipeline, most - sent));
+    }
     while (busy > 0) {
         struct epoll_event events[256];
         int ready = epoll_wait(poller, events, 256, PATIENCE_MS);
         require(ready != 0, "no reply");
         for (int i = 0; i < ready; i++) {
             Client *client = events[i].data.ptr;
-            if (!receive(client)) continue;
+            if (!receive(client)) {
+                continue;
+            }
             long now = now_us();
             latencies[(long)fmin(now - client->sent_us, SLOWEST_US)]++, batches++;
             if (now >= until || sent >= most) {
                 busy--;
                 continue;
             }
-            if (atoi(argv[12])) close(client->socket), open_client(client, atoi(argv[1]), context, poller);
+            if (atoi(argv[12])) {
+                close(client->socket), open_client(client, atoi(argv[1]), context, poller);
+            }
             send_batch(client, fmin(pipeline, most - sent));
         }
     }
     double seconds = (now_us() - started) / 1e6, cpu = cpu_seconds(atoi(argv[10])) - cpu_before;
-    for (long seen = latencies[0]; seen * 100 < batches * 99;) seen += latencies[++p99];
+    for (long seen = latencies[0]; seen * 100 < batches * 99;) {
+        seen += latencies[++p99];
+    }
     printf("%ld %f %ld %.9f\n", sent, seconds, p99, cpu);
     return 0;
 }

@@ -18,7 +18,7 @@
 #endif
 #define COPIED_MAX_BYTES 65536
 #define SHORT_BYTES 32
-#define PIECES_MAX 1024 /* IOV_MAX */
+#define PIECES_MAX 1024        /* IOV_MAX */
 #define SMALL_OBJECT_BYTES 512 /* CPython leaves larger ones to malloc */
 
 /* CPython's trashcan defers freeing deeply nested objects by linking their garbage collector headers. mypyc uses it for
@@ -26,19 +26,32 @@
 #undef CPy_TRASHCAN_BEGIN
 #define CPy_TRASHCAN_BEGIN(op, dealloc) Py_TRASHCAN_BEGIN(op, (PyType_IS_GC(Py_TYPE(op)) ? (destructor)dealloc : NULL))
 
-typedef struct { char *at; int64_t size; } ByteView;
+typedef struct {
+    char *at;
+    int64_t size;
+} ByteView;
 
 /* An object of another type has the size -1, so no range is within it. */
-INTRINSIC ByteView view_of(PyObject *o) {
-    if (likely(PyBytes_Check(o))) return (ByteView){PyBytes_AS_STRING(o), Py_SIZE(o)};
-    if (PyByteArray_CheckExact(o)) return (ByteView){PyByteArray_AS_STRING(o), Py_SIZE(o)};
-    if (CPyBytesWriter_Check(o)) return (ByteView){((BytesWriterObject *)o)->buf, ((BytesWriterObject *)o)->len};
+INTRINSIC ByteView view_of(PyObject *o)
+{
+    if (likely(PyBytes_Check(o))) {
+        return (ByteView){PyBytes_AS_STRING(o), Py_SIZE(o)};
+    }
+    if (PyByteArray_CheckExact(o)) {
+        return (ByteView){PyByteArray_AS_STRING(o), Py_SIZE(o)};
+    }
+    if (CPyBytesWriter_Check(o)) {
+        return (ByteView){((BytesWriterObject *)o)->buf, ((BytesWriterObject *)o)->len};
+    }
     return (ByteView){NULL, -1};
 }
 
 /* Raises IndexError unless `length` bytes at `at` are within `size`. */
-INTRINSIC int is_outside(int64_t size, int64_t at, int64_t length) {
-    if (likely((at | length) >= 0 && length <= size - at)) return 0;
+INTRINSIC int is_outside(int64_t size, int64_t at, int64_t length)
+{
+    if (likely((at | length) >= 0 && length <= size - at)) {
+        return 0;
+    }
     PyErr_SetString(PyExc_IndexError, "range out of bounds");
     return 1;
 }
@@ -46,180 +59,291 @@ INTRINSIC int is_outside(int64_t size, int64_t at, int64_t length) {
 /* A bytes object's cached hash, -1 until it is computed. CPython deprecates the field but has no other access to it. */
 #pragma GCC diagnostic push
 #pragma GCC diagnostic ignored "-Wdeprecated-declarations"
-INTRINSIC Py_hash_t *cached_hash(PyObject *data) { return &((PyBytesObject *)data)->ob_shash; }
+INTRINSIC Py_hash_t *cached_hash(PyObject *data)
+{
+    return &((PyBytesObject *)data)->ob_shash;
+}
 #pragma GCC diagnostic pop
 
-INTRINSIC void put_number(char *to, int64_t width, uint64_t value) {
-    if (PY_LITTLE_ENDIAN && __builtin_constant_p(width)) memcpy(to, &value, width);
-    else for (; width > 0; width--, value >>= 8) *to++ = (char)value;
+INTRINSIC void put_number(char *to, int64_t width, uint64_t value)
+{
+    if (PY_LITTLE_ENDIAN && __builtin_constant_p(width)) {
+        memcpy(to, &value, width);
+    } else {
+        for (; width > 0; width--, value >>= 8) {
+            *to++ = (char)value;
+        }
+    }
 }
 
-INTRINSIC PyObject *intrinsic_detached(PyObject *data) {
-    if (Py_SIZE(data) > COPIED_MAX_BYTES) return Py_NewRef(data);
+INTRINSIC PyObject *intrinsic_detached(PyObject *data)
+{
+    if (Py_SIZE(data) > COPIED_MAX_BYTES) {
+        return Py_NewRef(data);
+    }
     return PyBytes_FromStringAndSize(PyBytes_AS_STRING(data), Py_SIZE(data));
 }
 
-INTRINSIC int64_t intrinsic_load(PyObject *data, int64_t at, int64_t width) {
+INTRINSIC int64_t intrinsic_load(PyObject *data, int64_t at, int64_t width)
+{
     ByteView v = view_of(data);
     uint64_t value = 0;
-    if (is_outside(8, 0, width) || is_outside(v.size, at, width)) return CPY_LL_INT_ERROR;
+    if (is_outside(8, 0, width) || is_outside(v.size, at, width)) {
+        return CPY_LL_INT_ERROR;
+    }
     if (PY_LITTLE_ENDIAN && likely(width > 0 && at + 8 <= v.size)) {
         memcpy(&value, v.at + at, 8);
         return value & (UINT64_MAX >> (64 - 8 * width));
     }
-    while (width-- > 0) value = value << 8 | (unsigned char)v.at[at + width];
+    while (width-- > 0) {
+        value = value << 8 | (unsigned char)v.at[at + width];
+    }
     return value;
 }
 
-INTRINSIC PyObject *intrinsic_cut(PyObject *data, int64_t start, int64_t end) {
+INTRINSIC PyObject *intrinsic_cut(PyObject *data, int64_t start, int64_t end)
+{
     ByteView v = view_of(data);
     return is_outside(v.size, start, end - start) ? NULL : PyBytes_FromStringAndSize(v.at + start, end - start);
 }
 
-INTRINSIC char intrinsic_is_interpreted(void) { return 0; }
+INTRINSIC char intrinsic_is_interpreted(void)
+{
+    return 0;
+}
 
-INTRINSIC char intrinsic_same_bytes(PyObject *data, int64_t at, PyObject *other, int64_t other_at, int64_t length) {
-    if (is_outside(Py_SIZE(data), at, length) || is_outside(Py_SIZE(other), other_at, length)) return 2;
+INTRINSIC char intrinsic_same_bytes(PyObject *data, int64_t at, PyObject *other, int64_t other_at, int64_t length)
+{
+    if (is_outside(Py_SIZE(data), at, length) || is_outside(Py_SIZE(other), other_at, length)) {
+        return 2;
+    }
     const char *a = PyBytes_AS_STRING(data) + at, *b = PyBytes_AS_STRING(other) + other_at;
     return length == 0 || (a[length - 1] == b[length - 1] && memcmp(a, b, length) == 0);
 }
 
-INTRINSIC int64_t intrinsic_compare_spans(PyObject *data, int64_t at, PyObject *other, int64_t other_at, int64_t length) {
-    if (is_outside(Py_SIZE(data), at, length) || is_outside(Py_SIZE(other), other_at, length)) return CPY_LL_INT_ERROR;
+INTRINSIC int64_t intrinsic_compare_spans(PyObject *data, int64_t at, PyObject *other, int64_t other_at, int64_t length)
+{
+    if (is_outside(Py_SIZE(data), at, length) || is_outside(Py_SIZE(other), other_at, length)) {
+        return CPY_LL_INT_ERROR;
+    }
     int order = memcmp(PyBytes_AS_STRING(data) + at, PyBytes_AS_STRING(other) + other_at, length);
     return (order > 0) - (order < 0);
 }
 
-INTRINSIC int64_t intrinsic_common_length(PyObject *data, int64_t at, int64_t other_at, int64_t most) {
-    if (is_outside(Py_SIZE(data), at, most) || is_outside(Py_SIZE(data), other_at, most)) return CPY_LL_INT_ERROR;
+INTRINSIC int64_t intrinsic_common_length(PyObject *data, int64_t at, int64_t other_at, int64_t most)
+{
+    if (is_outside(Py_SIZE(data), at, most) || is_outside(Py_SIZE(data), other_at, most)) {
+        return CPY_LL_INT_ERROR;
+    }
     const char *a = PyBytes_AS_STRING(data) + at, *b = PyBytes_AS_STRING(data) + other_at;
     int64_t length = 0;
     for (uint64_t x, y; PY_LITTLE_ENDIAN && length + 8 <= most; length += 8) {
         memcpy(&x, a + length, 8), memcpy(&y, b + length, 8);
-        if (x != y) return length + __builtin_ctzll(x ^ y) / 8;
+        if (x != y) {
+            return length + __builtin_ctzll(x ^ y) / 8;
+        }
     }
-    while (length < most && a[length] == b[length]) length++;
+    while (length < most && a[length] == b[length]) {
+        length++;
+    }
     return length;
 }
 
 /* The operators and methods of bytes that buildtools/intrinsics.py replaces, with intrinsic_upper. */
-static inline int64_t bytes_order(PyObject *a, PyObject *b) {
+static inline int64_t bytes_order(PyObject *a, PyObject *b)
+{
     int order = memcmp(PyBytes_AS_STRING(a), PyBytes_AS_STRING(b), Py_MIN(Py_SIZE(a), Py_SIZE(b)));
     return order != 0 ? order : Py_SIZE(a) - Py_SIZE(b);
 }
 
-INTRINSIC char bytes_below(PyObject *a, PyObject *b) { return bytes_order(a, b) < 0; }
-INTRINSIC char bytes_at_most(PyObject *a, PyObject *b) { return bytes_order(a, b) <= 0; }
-INTRINSIC char bytes_above(PyObject *a, PyObject *b) { return bytes_order(a, b) > 0; }
-INTRINSIC char bytes_at_least(PyObject *a, PyObject *b) { return bytes_order(a, b) >= 0; }
+INTRINSIC char bytes_below(PyObject *a, PyObject *b)
+{
+    return bytes_order(a, b) < 0;
+}
+INTRINSIC char bytes_at_most(PyObject *a, PyObject *b)
+{
+    return bytes_order(a, b) <= 0;
+}
+INTRINSIC char bytes_above(PyObject *a, PyObject *b)
+{
+    return bytes_order(a, b) > 0;
+}
+INTRINSIC char bytes_at_least(PyObject *a, PyObject *b)
+{
+    return bytes_order(a, b) >= 0;
+}
 
-static inline PyObject *bytes_lower(PyObject *word) {
+static inline PyObject *bytes_lower(PyObject *word)
+{
     const char *text = PyBytes_AS_STRING(word);
     Py_ssize_t at = 0, size = Py_SIZE(word);
-    while (at < size && !Py_ISUPPER(text[at])) at++;
-    if (at == size) return Py_NewRef(word);
+    while (at < size && !Py_ISUPPER(text[at])) {
+        at++;
+    }
+    if (at == size) {
+        return Py_NewRef(word);
+    }
     PyObject *result = PyBytes_FromStringAndSize(NULL, size);
-    for (at = 0; result != NULL && at < size; at++) PyBytes_AS_STRING(result)[at] = Py_TOLOWER(text[at]);
+    for (at = 0; result != NULL && at < size; at++) {
+        PyBytes_AS_STRING(result)[at] = Py_TOLOWER(text[at]);
+    }
     return result;
 }
 
-INTRINSIC int64_t intrinsic_find_byte(PyObject *data, int64_t byte) {
+INTRINSIC int64_t intrinsic_find_byte(PyObject *data, int64_t byte)
+{
     const char *found = memchr(PyBytes_AS_STRING(data), (int)byte, Py_SIZE(data));
     return found == NULL ? -1 : found - PyBytes_AS_STRING(data);
 }
 
-INTRINSIC int64_t intrinsic_hash_of(PyObject *data) {
+INTRINSIC int64_t intrinsic_hash_of(PyObject *data)
+{
     Py_hash_t known = *cached_hash(data);
     return known != -1 ? known : PyBytes_Type.tp_hash(data);
 }
 
-static inline PyObject *intrinsic_upper(PyObject *word) {
+static inline PyObject *intrinsic_upper(PyObject *word)
+{
     const char *text = PyBytes_AS_STRING(word);
     Py_ssize_t at = 0, size = Py_SIZE(word);
-    while (at < size && !Py_ISLOWER(text[at])) at++;
-    if (at == size) return Py_NewRef(word);
+    while (at < size && !Py_ISLOWER(text[at])) {
+        at++;
+    }
+    if (at == size) {
+        return Py_NewRef(word);
+    }
     PyObject *result = PyBytes_FromStringAndSize(NULL, size);
-    for (at = 0; result != NULL && at < size; at++) PyBytes_AS_STRING(result)[at] = Py_TOUPPER(text[at]);
+    for (at = 0; result != NULL && at < size; at++) {
+        PyBytes_AS_STRING(result)[at] = Py_TOUPPER(text[at]);
+    }
     return result;
 }
 
-INTRINSIC char intrinsic_write_span(PyObject *out, PyObject *data, int64_t start, int64_t end) {
+INTRINSIC char intrinsic_write_span(PyObject *out, PyObject *data, int64_t start, int64_t end)
+{
     BytesWriterObject *w = (BytesWriterObject *)out;
     ByteView v = view_of(data);
-    if (is_outside(v.size, start, end - start) || !CPyBytesWriter_EnsureSize(w, end - start)) return 2;
+    if (is_outside(v.size, start, end - start) || !CPyBytesWriter_EnsureSize(w, end - start)) {
+        return 2;
+    }
     /* A copy of a fixed size needs no call. The excess lands in the writer's unused capacity. */
-    if (end - start <= SHORT_BYTES && v.size - start >= SHORT_BYTES && w->capacity - w->len >= SHORT_BYTES)
+    if (end - start <= SHORT_BYTES && v.size - start >= SHORT_BYTES && w->capacity - w->len >= SHORT_BYTES) {
         memcpy(w->buf + w->len, v.at + start, SHORT_BYTES);
-    else memcpy(w->buf + w->len, v.at + start, end - start);
+    } else {
+        memcpy(w->buf + w->len, v.at + start, end - start);
+    }
     w->len += end - start;
     return 1;
 }
 
-INTRINSIC char intrinsic_repeat_span(PyObject *out, int64_t distance, int64_t length) {
+INTRINSIC char intrinsic_repeat_span(PyObject *out, int64_t distance, int64_t length)
+{
     BytesWriterObject *w = (BytesWriterObject *)out;
-    if (is_outside(w->len, distance - 1, 1) || is_outside(INT32_MAX, 0, length)) return 2;
-    if (!CPyBytesWriter_EnsureSize(w, length + 16)) return 2;
+    if (is_outside(w->len, distance - 1, 1) || is_outside(INT32_MAX, 0, length)) {
+        return 2;
+    }
+    if (!CPyBytesWriter_EnsureSize(w, length + 16)) {
+        return 2;
+    }
     char *to = w->buf + w->len;
     w->len += length;
-    if (distance >= 16) for (int64_t i = 0; i < length; i += 16) memcpy(to + i, to + i - distance, 16);
-    else for (int64_t i = 0; i < length; i++) to[i] = to[i - distance];
+    if (distance >= 16) {
+        for (int64_t i = 0; i < length; i += 16) {
+            memcpy(to + i, to + i - distance, 16);
+        }
+    } else {
+        for (int64_t i = 0; i < length; i++) {
+            to[i] = to[i - distance];
+        }
+    }
     return 1;
 }
 
-INTRINSIC PyObject *intrinsic_big_endian_pair(int64_t first, int64_t second) {
+INTRINSIC PyObject *intrinsic_big_endian_pair(int64_t first, int64_t second)
+{
     uint64_t words[2] = {first, second};
-    if (PY_LITTLE_ENDIAN) words[0] = __builtin_bswap64(first), words[1] = __builtin_bswap64(second);
+    if (PY_LITTLE_ENDIAN) {
+        words[0] = __builtin_bswap64(first), words[1] = __builtin_bswap64(second);
+    }
     return PyBytes_FromStringAndSize((char *)words, sizeof words);
 }
 
-INTRINSIC char intrinsic_write_number(PyObject *out, int64_t width, int64_t value) {
+INTRINSIC char intrinsic_write_number(PyObject *out, int64_t width, int64_t value)
+{
     BytesWriterObject *w = (BytesWriterObject *)out;
-    if (is_outside(8, 0, width) || !CPyBytesWriter_EnsureSize(w, 8)) return 2;
+    if (is_outside(8, 0, width) || !CPyBytesWriter_EnsureSize(w, 8)) {
+        return 2;
+    }
     put_number(w->buf + w->len, 8, value);
     w->len += width;
     return 1;
 }
 
-INTRINSIC char intrinsic_store(PyObject *target, int64_t at, int64_t width, int64_t value) {
-    if (is_outside(8, 0, width) || is_outside(Py_SIZE(target), at, width)) return 2;
+INTRINSIC char intrinsic_store(PyObject *target, int64_t at, int64_t width, int64_t value)
+{
+    if (is_outside(8, 0, width) || is_outside(Py_SIZE(target), at, width)) {
+        return 2;
+    }
     put_number(PyByteArray_AS_STRING(target) + at, width, value);
     return 1;
 }
 
-INTRINSIC char intrinsic_copy_span(PyObject *target, int64_t at, PyObject *data, int64_t start, int64_t end) {
+INTRINSIC char intrinsic_copy_span(PyObject *target, int64_t at, PyObject *data, int64_t start, int64_t end)
+{
     ByteView v = view_of(data);
-    if (is_outside(v.size, start, end - start) || is_outside(Py_SIZE(target), at, end - start)) return 2;
+    if (is_outside(v.size, start, end - start) || is_outside(Py_SIZE(target), at, end - start)) {
+        return 2;
+    }
     memmove(PyByteArray_AS_STRING(target) + at, v.at + start, end - start);
     return 1;
 }
 
 /* Allocate uninitialized bytes with malloc. Short ones use a subclass that differs only in how it is freed. */
-static inline PyObject *new_in_heap(Py_ssize_t size) {
-    static PyTypeObject type = {PyVarObject_HEAD_INIT(NULL, 0).tp_name = "gossamer.heap_bytes", .tp_free = PyMem_RawFree,
-                                .tp_base = &PyBytes_Type, .tp_flags = Py_TPFLAGS_DISALLOW_INSTANTIATION};
+static inline PyObject *new_in_heap(Py_ssize_t size)
+{
+    static PyTypeObject type = {PyVarObject_HEAD_INIT(NULL, 0).tp_name = "gossamer.heap_bytes",
+                                .tp_free = PyMem_RawFree, .tp_base = &PyBytes_Type,
+                                .tp_flags = Py_TPFLAGS_DISALLOW_INSTANTIATION};
     Py_ssize_t whole = offsetof(PyBytesObject, ob_sval) + size + 1;
-    if (size == 0 || whole > SMALL_OBJECT_BYTES) return PyBytes_FromStringAndSize(NULL, size);
-    if (unlikely(!(type.tp_flags & Py_TPFLAGS_READY)) && PyType_Ready(&type) < 0) return NULL;
+    if (size == 0 || whole > SMALL_OBJECT_BYTES) {
+        return PyBytes_FromStringAndSize(NULL, size);
+    }
+    if (unlikely(!(type.tp_flags & Py_TPFLAGS_READY)) && PyType_Ready(&type) < 0) {
+        return NULL;
+    }
     PyBytesObject *result = PyMem_RawMalloc(whole);
-    if (result == NULL) return PyErr_NoMemory();
+    if (result == NULL) {
+        return PyErr_NoMemory();
+    }
     *cached_hash((PyObject *)result) = -1;
     result->ob_sval[size] = 0;
     return (PyObject *)PyObject_InitVar((PyVarObject *)result, &type, size);
 }
 
-INTRINSIC PyObject *intrinsic_heap_copy(PyObject *data) {
+INTRINSIC PyObject *intrinsic_heap_copy(PyObject *data)
+{
     PyObject *result = new_in_heap(Py_SIZE(data));
-    if (result != NULL) memcpy(PyBytes_AS_STRING(result), PyBytes_AS_STRING(data), Py_SIZE(data));
+    if (result != NULL) {
+        memcpy(PyBytes_AS_STRING(result), PyBytes_AS_STRING(data), Py_SIZE(data));
+    }
     return result;
 }
 
-INTRINSIC int64_t intrinsic_address_of(PyObject *data) { return (intptr_t)view_of(data).at; }
+INTRINSIC int64_t intrinsic_address_of(PyObject *data)
+{
+    return (intptr_t)view_of(data).at;
+}
 
-static inline PyObject *join_around(ByteView v, int64_t start, int64_t end, ByteView piece, int in_heap) {
-    if (is_outside(v.size, start, end - start) || is_outside(piece.size, 0, 0)) return NULL;
+static inline PyObject *join_around(ByteView v, int64_t start, int64_t end, ByteView piece, int in_heap)
+{
+    if (is_outside(v.size, start, end - start) || is_outside(piece.size, 0, 0)) {
+        return NULL;
+    }
     Py_ssize_t size = v.size - (end - start) + piece.size;
     PyObject *result = in_heap ? new_in_heap(size) : PyBytes_FromStringAndSize(NULL, size);
-    if (result == NULL) return NULL;
+    if (result == NULL) {
+        return NULL;
+    }
     memcpy(PyBytes_AS_STRING(result), v.at, start);
     memcpy(PyBytes_AS_STRING(result) + start, piece.at, piece.size);
     memcpy(PyBytes_AS_STRING(result) + start + piece.size, v.at + end, v.size - end);
@@ -227,18 +351,28 @@ static inline PyObject *join_around(ByteView v, int64_t start, int64_t end, Byte
 }
 
 INTRINSIC PyObject *intrinsic_spliced(PyObject *data, int64_t start, int64_t end, PyObject *piece, int64_t width,
-                                      int64_t head) {
-    if (is_outside(Py_MIN(start, 8), 0, width)) return NULL;
+                                      int64_t head)
+{
+    if (is_outside(Py_MIN(start, 8), 0, width)) {
+        return NULL;
+    }
     PyObject *result = join_around(view_of(data), start, end, view_of(piece), 0);
-    if (result != NULL) put_number(PyBytes_AS_STRING(result), width, head);
+    if (result != NULL) {
+        put_number(PyBytes_AS_STRING(result), width, head);
+    }
     return result;
 }
 
-INTRINSIC char splice_view(PyObject *items, int64_t index, int64_t start, int64_t end, ByteView piece) {
-    if (is_outside(Py_SIZE(items), index, 1)) return 2;
+INTRINSIC char splice_view(PyObject *items, int64_t index, int64_t start, int64_t end, ByteView piece)
+{
+    if (is_outside(Py_SIZE(items), index, 1)) {
+        return 2;
+    }
     PyObject *item = PyList_GET_ITEM(items, index);
     if (piece.size == end - start && Py_REFCNT(item) == 1 && PyBytes_Check(item)) {
-        if (is_outside(Py_SIZE(item), start, piece.size)) return 2;
+        if (is_outside(Py_SIZE(item), start, piece.size)) {
+            return 2;
+        }
         memmove(PyBytes_AS_STRING(item) + start, piece.at, piece.size);
         *cached_hash(item) = -1;
         return 1;
@@ -247,85 +381,122 @@ INTRINSIC char splice_view(PyObject *items, int64_t index, int64_t start, int64_
     return item == NULL || PyList_SetItem(items, index, item) < 0 ? 2 : 1;
 }
 
-INTRINSIC char intrinsic_splice_item(PyObject *items, int64_t index, int64_t start, int64_t end, PyObject *piece) {
+INTRINSIC char intrinsic_splice_item(PyObject *items, int64_t index, int64_t start, int64_t end, PyObject *piece)
+{
     return splice_view(items, index, start, end, view_of(piece));
 }
 
-INTRINSIC char intrinsic_store_in_item(PyObject *items, int64_t index, int64_t at, int64_t width, int64_t value) {
+INTRINSIC char intrinsic_store_in_item(PyObject *items, int64_t index, int64_t at, int64_t width, int64_t value)
+{
     char number[8];
     put_number(number, 8, value);
     return is_outside(8, 0, width) ? 2 : splice_view(items, index, at, at + width, (ByteView){number, width});
 }
 
-INTRINSIC PyObject *intrinsic_list_with_room(int64_t count) {
+INTRINSIC PyObject *intrinsic_list_with_room(int64_t count)
+{
     PyObject *list = PyList_New(count);
-    if (list != NULL) Py_SET_SIZE(list, 0);
+    if (list != NULL) {
+        Py_SET_SIZE(list, 0);
+    }
     return list;
 }
 
-INTRINSIC char intrinsic_push(PyObject *items, PyObject *item) {
+INTRINSIC char intrinsic_push(PyObject *items, PyObject *item)
+{
     Py_ssize_t size = Py_SIZE(items);
-    if (unlikely(size >= ((PyListObject *)items)->allocated)) return PyList_Append(items, item) < 0 ? 2 : 1;
+    if (unlikely(size >= ((PyListObject *)items)->allocated)) {
+        return PyList_Append(items, item) < 0 ? 2 : 1;
+    }
     Py_SET_SIZE(items, size + 1);
     PyList_SET_ITEM(items, size, Py_NewRef(item));
     return 1;
 }
 
-INTRINSIC int64_t intrinsic_truncated(double value) {
-    if (likely(value >= -0x1p63 && value < 0x1p63)) return (int64_t)value;
+INTRINSIC int64_t intrinsic_truncated(double value)
+{
+    if (likely(value >= -0x1p63 && value < 0x1p63)) {
+        return (int64_t)value;
+    }
     PyErr_SetString(PyExc_OverflowError, "float out of the range of i64");
     return CPY_LL_INT_ERROR;
 }
 
-INTRINSIC double intrinsic_arcsine(double value) { return asin(value); }
+INTRINSIC double intrinsic_arcsine(double value)
+{
+    return asin(value);
+}
 
-typedef union { double value; int64_t bits; } DoubleBits;
+typedef union {
+    double value;
+    int64_t bits;
+} DoubleBits;
 
-INTRINSIC int64_t intrinsic_double_bits(double value) { return (DoubleBits){.value = value}.bits; }
+INTRINSIC int64_t intrinsic_double_bits(double value)
+{
+    return (DoubleBits){.value = value}.bits;
+}
 
-INTRINSIC double intrinsic_double_of_bits(int64_t bits) { return (DoubleBits){.bits = bits}.value; }
+INTRINSIC double intrinsic_double_of_bits(int64_t bits)
+{
+    return (DoubleBits){.bits = bits}.value;
+}
 
 /* A prefetch never faults, whatever its address. */
-INTRINSIC void prefetch_lines(uintptr_t at, int64_t size) {
+INTRINSIC void prefetch_lines(uintptr_t at, int64_t size)
+{
     for (uintptr_t line = at & ~(uintptr_t)63; line < at + size; line += 64) {
         __builtin_prefetch((void *)line);
         __asm__ volatile(""); /* or the compiler may drop the loop as having no effect */
     }
 }
 
-INTRINSIC char intrinsic_prefetch_object(PyObject *held, int64_t size) {
+INTRINSIC char intrinsic_prefetch_object(PyObject *held, int64_t size)
+{
     prefetch_lines((uintptr_t)held, size);
     return 1;
 }
 
-INTRINSIC char intrinsic_prefetch_slot(PyObject *items, int64_t index) {
+INTRINSIC char intrinsic_prefetch_slot(PyObject *items, int64_t index)
+{
     prefetch_lines((uintptr_t)((PyListObject *)items)->ob_item + index * sizeof(PyObject *), 1);
     return 1;
 }
 
-INTRINSIC char intrinsic_prefetch_item(PyObject *items, int64_t index, int64_t size) {
-    if (index >= 0 && index < Py_SIZE(items)) prefetch_lines((uintptr_t)PyList_GET_ITEM(items, index), size);
+INTRINSIC char intrinsic_prefetch_item(PyObject *items, int64_t index, int64_t size)
+{
+    if (index >= 0 && index < Py_SIZE(items)) {
+        prefetch_lines((uintptr_t)PyList_GET_ITEM(items, index), size);
+    }
     return 1;
 }
 
-INTRINSIC char intrinsic_prefetch_span(PyObject *data, int64_t start, int64_t end) {
+INTRINSIC char intrinsic_prefetch_span(PyObject *data, int64_t start, int64_t end)
+{
     ByteView v = view_of(data);
-    if (start >= 0 && start < end) prefetch_lines((uintptr_t)v.at + start, Py_MIN(end, v.size) - start);
+    if (start >= 0 && start < end) {
+        prefetch_lines((uintptr_t)v.at + start, Py_MIN(end, v.size) - start);
+    }
     return 1;
 }
 
 /* The socket is non-blocking, so the GIL stays held. */
-static inline PyObject *intrinsic_receive(PyObject *sock, int64_t descriptor, int64_t size) {
+static inline PyObject *intrinsic_receive(PyObject *sock, int64_t descriptor, int64_t size)
+{
     static CPyThreadLocal char buffer[COPIED_MAX_BYTES];
-    if (descriptor < 0 || size < 0 || size > COPIED_MAX_BYTES)
+    if (descriptor < 0 || size < 0 || size > COPIED_MAX_BYTES) {
         return PyObject_CallMethod(sock, "recv", "L", (long long)size);
+    }
     ssize_t received = recv(descriptor, buffer, size, 0);
     return received < 0 ? PyErr_SetFromErrno(PyExc_OSError) : PyBytes_FromStringAndSize(buffer, received);
 }
 
-static inline int64_t intrinsic_transmit(PyObject *sock, int64_t descriptor, PyObject *data) {
+static inline int64_t intrinsic_transmit(PyObject *sock, int64_t descriptor, PyObject *data)
+{
     ByteView v = view_of(data);
-    if (is_outside(v.size, 0, 0)) return CPY_LL_INT_ERROR;
+    if (is_outside(v.size, 0, 0)) {
+        return CPY_LL_INT_ERROR;
+    }
     if (descriptor < 0) {
         PyObject *result = PyObject_CallMethod(sock, "send", "N", PyBytes_FromStringAndSize(v.at, v.size));
         int64_t taken = result == NULL ? -1 : PyLong_AsLongLong(result);
@@ -333,31 +504,41 @@ static inline int64_t intrinsic_transmit(PyObject *sock, int64_t descriptor, PyO
         return taken < 0 ? CPY_LL_INT_ERROR : taken;
     }
     ssize_t sent = send(descriptor, v.at, Py_MIN(v.size, INT_MAX), 0);
-    if (sent < 0) PyErr_SetFromErrno(PyExc_OSError);
+    if (sent < 0) {
+        PyErr_SetFromErrno(PyExc_OSError);
+    }
     return sent < 0 ? CPY_LL_INT_ERROR : sent;
 }
 
-static inline int64_t intrinsic_transmit_pieces(PyObject *sock, int64_t descriptor, PyObject *pieces) {
+static inline int64_t intrinsic_transmit_pieces(PyObject *sock, int64_t descriptor, PyObject *pieces)
+{
     struct iovec spans[PIECES_MAX];
     int count = (int)Py_MIN(Py_SIZE(pieces), PIECES_MAX);
     for (int i = 0; i < count; i++) {
         ByteView v = view_of(PyList_GET_ITEM(pieces, i));
-        if (is_outside(v.size, 0, 0)) return CPY_LL_INT_ERROR;
+        if (is_outside(v.size, 0, 0)) {
+            return CPY_LL_INT_ERROR;
+        }
         spans[i] = (struct iovec){.iov_base = v.at, .iov_len = v.size};
     }
     ssize_t sent = sendmsg(descriptor, &(struct msghdr){.msg_iov = spans, .msg_iovlen = count}, 0);
-    if (sent < 0) PyErr_SetFromErrno(PyExc_OSError);
+    if (sent < 0) {
+        PyErr_SetFromErrno(PyExc_OSError);
+    }
     return sent < 0 ? CPY_LL_INT_ERROR : sent;
 }
 
-static inline char intrinsic_echo(PyObject *sock, int64_t descriptor) {
+static inline char intrinsic_echo(PyObject *sock, int64_t descriptor)
+{
     char buffer[64];
     ssize_t size;
     (void)sock;
     Py_BEGIN_ALLOW_THREADS
     do {
         size = recv(descriptor, buffer, sizeof buffer, 0);
-        if (size > 0) size = send(descriptor, buffer, size, 0);
+        if (size > 0) {
+            size = send(descriptor, buffer, size, 0);
+        }
     } while (size > 0 || (size < 0 && errno == EINTR));
     Py_END_ALLOW_THREADS
     return 1;

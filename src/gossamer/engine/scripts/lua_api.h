@@ -10,9 +10,24 @@ typedef int (*lua_CFunction)(lua_State *L);
 typedef void *(*lua_Alloc)(void *owner, void *block, size_t old_size, size_t new_size);
 typedef void (*lua_Hook)(lua_State *L, void *record);
 
-enum { REGISTRY = -10000, FIRST_UPVALUE = -10003, SECOND_UPVALUE = -10004 };
-enum { TYPE_NIL = 0, TYPE_BOOLEAN = 1, TYPE_NUMBER = 3, TYPE_STRING = 4, TYPE_TABLE = 5 };
-enum { GC_COLLECT = 2, GC_COUNT = 3, HOOK_COUNT = 8, ALL_RESULTS = -1 };
+enum {
+    REGISTRY = -10000,
+    FIRST_UPVALUE = -10003,
+    SECOND_UPVALUE = -10004
+};
+enum {
+    TYPE_NIL = 0,
+    TYPE_BOOLEAN = 1,
+    TYPE_NUMBER = 3,
+    TYPE_STRING = 4,
+    TYPE_TABLE = 5
+};
+enum {
+    GC_COLLECT = 2,
+    GC_COUNT = 3,
+    HOOK_COUNT = 8,
+    ALL_RESULTS = -1
+};
 
 /* Lua 5.1's C API, which LuaJIT also provides. */
 #define LUA_FUNCTIONS(API) \

@@ -9,11 +9,18 @@
 #include "lua_api.h"
 
 #ifdef __SANITIZE_ADDRESS__
-enum { ROW_BYTES = 4096 }; /* the sanitizer sees only the blocks that do not fit */
+enum {
+    ROW_BYTES = 4096
+}; /* the sanitizer sees only the blocks that do not fit */
 #else
-enum { ROW_BYTES = 384 << 10 };
+enum {
+    ROW_BYTES = 384 << 10
+};
 #endif
-enum { ROWS = 12, STEP = 16 }; /* row n holds blocks of (n + 1) * STEP bytes */
+enum {
+    ROWS = 12,
+    STEP = 16
+}; /* row n holds blocks of (n + 1) * STEP bytes */
 
 typedef struct {
     lua_Alloc allocate;
@@ -30,21 +37,25 @@ static void *allocate_block(void *argument, void *old, size_t old_size, size_t s
     void **block = NULL;
     if (old != NULL && (uintptr_t)old - (uintptr_t)blocks->rows >= sizeof blocks->rows) {
         block = blocks->allocate(blocks->owner, old, old_size, size);
-        if (old == blocks->state)
+        if (old == blocks->state) {
             free(blocks);
+        }
         return block;
     }
-    if (row < ROWS && (block = blocks->freed[row]) != NULL)
+    if (row < ROWS && (block = blocks->freed[row]) != NULL) {
         blocks->freed[row] = *block;
-    else if (row < ROWS && blocks->filled[row] + (row + 1) * STEP <= ROW_BYTES)
+    } else if (row < ROWS && blocks->filled[row] + (row + 1) * STEP <= ROW_BYTES) {
         block = (void **)&blocks->rows[row][blocks->filled[row]], blocks->filled[row] += (row + 1) * STEP;
-    if (block != NULL)
+    }
+    if (block != NULL) {
         blocks->bytes += size;
-    else if (size > 0 && (block = blocks->allocate(blocks->owner, NULL, 0, size)) == NULL)
+    } else if (size > 0 && (block = blocks->allocate(blocks->owner, NULL, 0, size)) == NULL) {
         return NULL;
+    }
     if (old != NULL) {
-        if (size > 0)
+        if (size > 0) {
             memcpy(block, old, size < old_size ? size : old_size);
+        }
         *(void **)old = blocks->freed[(old_size - 1) / STEP];
         blocks->freed[(old_size - 1) / STEP] = old;
         blocks->bytes -= old_size;

@@ -21,7 +21,14 @@
 #include "lua_struct.h"
 #include "lua_watch.h"
 
-enum { FIRST_WORD = 3, NESTED_MAX = 50, KNOWN = 64, WORD_MAX = 40, WORDS_KEPT = 16, SLOTS = 10 };
+enum {
+    FIRST_WORD = 3,
+    NESTED_MAX = 50,
+    KNOWN = 64,
+    WORD_MAX = 40,
+    WORDS_KEPT = 16,
+    SLOTS = 10
+};
 
 typedef struct {
     PyObject *words; /* the request; keys and arguments start at index 3 */
@@ -60,8 +67,9 @@ static Bridge *latest;  /* the last to run a script: usually the caller of a com
 
 static void make_room(lua_State *L, int most_kb)
 {
-    if (lua.gc(L, GC_COUNT, 0) <= most_kb)
+    if (lua.gc(L, GC_COUNT, 0) <= most_kb) {
         return;
+    }
     lua.gc(L, GC_COLLECT, 0);
     if (lua.gc(L, GC_COUNT, 0) > most_kb) {
         lua.pushlstring(L, "not enough memory", 17);
@@ -72,14 +80,16 @@ static void make_room(lua_State *L, int most_kb)
 /* Intern a command name or key, so that repeated calls reuse one object and its cached hash. */
 static PyObject *word_of(Bridge *bridge, const char *text, size_t size)
 {
-    if (size == 0 || size > WORD_MAX)
+    if (size == 0 || size > WORD_MAX) {
         return PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
+    }
     PyObject **place = &bridge->known[(size * 5 + (unsigned char)text[0] * 3 + (unsigned char)text[size - 1]) % KNOWN];
     PyObject *word = *place;
     if (word == NULL || (size_t)PyBytes_GET_SIZE(word) != size || memcmp(PyBytes_AS_STRING(word), text, size) != 0) {
         word = PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
-        if (word == NULL)
+        if (word == NULL) {
             return NULL;
+        }
         Py_XSETREF(*place, word);
     }
     return Py_NewRef(word);
@@ -101,8 +111,9 @@ static PyObject *value_at(lua_State *L, int place)
     }
     case TYPE_NUMBER: {
         double number = lua.tonumber(L, place);
-        if (number >= -9223372036854775808.0 && number < 9223372036854775808.0 && number == floor(number))
+        if (number >= -9223372036854775808.0 && number < 9223372036854775808.0 && number == floor(number)) {
             return PyLong_FromLongLong((long long)number);
+        }
         return PyFloat_FromDouble(number);
     }
     case TYPE_BOOLEAN:
@@ -116,10 +127,11 @@ static PyObject *values_from(lua_State *L, int first, int count)
     PyObject *values = PyTuple_New(count);
     for (int i = 0; values != NULL && i < count; i++) {
         PyObject *value = value_at(L, first + i);
-        if (value == NULL)
+        if (value == NULL) {
             Py_CLEAR(values);
-        else
+        } else {
             PyTuple_SET_ITEM(values, i, value);
+        }
     }
     return values;
 }
@@ -133,8 +145,9 @@ static PyObject *word_at(lua_State *L, Bridge *bridge, int place, int type)
         return place <= 2 ? word_of(bridge, text, size) : PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
     }
     double number = lua.tonumber(L, place);
-    if (!is_whole(number))
+    if (!is_whole(number)) {
         return PyObject_CallFunction(bridge->double_text, "d", number);
+    }
     char buffer[DIGITS_MAX], *digits = digits_of((long long)number, buffer);
     return PyBytes_FromStringAndSize(digits, buffer + DIGITS_MAX - digits);
 }
@@ -143,13 +156,16 @@ static PyObject *word_at(lua_State *L, Bridge *bridge, int place, int type)
 static PyObject *ask(lua_State *L, Bridge *bridge, int count)
 {
     PyObject *words = bridge->words, *reply = NULL, *word, *values;
-    if (words != NULL && count <= WORDS_KEPT)
+    if (words != NULL && count <= WORDS_KEPT) {
         bridge->words = NULL;
-    else if ((words = PyList_New(Py_MAX(count, WORDS_KEPT))) == NULL)
+    } else if ((words = PyList_New(Py_MAX(count, WORDS_KEPT))) == NULL) {
         return NULL;
+    }
     int i = 0, type;
-    while (i < count && ((type = lua.type(L, i + 1)) == TYPE_STRING || type == TYPE_NUMBER) && (word = word_at(L, bridge, i + 1, type)))
+    while (i < count && ((type = lua.type(L, i + 1)) == TYPE_STRING || type == TYPE_NUMBER) &&
+           (word = word_at(L, bridge, i + 1, type))) {
         ((PyListObject *)words)->ob_item[i++] = word;
+    }
     Py_SET_SIZE(words, i);
     if (i == count && count > 0) {
         reply = PyObject_CallOneArg(bridge->command, words);
@@ -161,8 +177,9 @@ static PyObject *ask(lua_State *L, Bridge *bridge, int count)
         Py_DECREF(words);
         return reply;
     }
-    for (; Py_SIZE(words) > 0; Py_SET_SIZE(words, Py_SIZE(words) - 1))
+    for (; Py_SIZE(words) > 0; Py_SET_SIZE(words, Py_SIZE(words) - 1)) {
         Py_DECREF(PyList_GET_ITEM(words, Py_SIZE(words) - 1));
+    }
     Py_XSETREF(bridge->words, words);
     return reply;
 }
@@ -173,8 +190,9 @@ static long long number_at(const char **at)
     const char *text = *at;
     int is_negative = *text == '-';
     unsigned long long number = 0;
-    for (text += is_negative; *text != '\r'; text++)
+    for (text += is_negative; *text != '\r'; text++) {
         number = number * 10 + (unsigned long long)(*text - '0');
+    }
     *at = text + 2;
     return (long long)(is_negative ? 0ULL - number : number);
 }
@@ -197,20 +215,23 @@ static const char *push_value(lua_State *L, const char *at, int depth)
         lua.pushnumber(L, (double)number_at(&at));
         return at;
     }
-    if (mark != '*' || depth > NESTED_MAX || !lua.checkstack(L, SLOTS))
+    if (mark != '*' || depth > NESTED_MAX || !lua.checkstack(L, SLOTS)) {
         return NULL;
+    }
     long long count = number_at(&at);
     if (count < 0) {
         lua.pushboolean(L, 0);
         return at;
     }
-    if (count > INT_MAX - 1)
+    if (count > INT_MAX - 1) {
         return NULL;
+    }
     lua.createtable(L, (int)count, 0);
     for (int i = 1; i <= (int)count; i++) {
         at = push_value(L, at, depth + 1);
-        if (at == NULL)
+        if (at == NULL) {
             return NULL;
+        }
         lua.rawseti(L, -2, i);
     }
     return at;
@@ -241,25 +262,30 @@ static int command(lua_State *L, int raises)
 {
     static const char bug[] = "-ERR internal error in a command called from script\r\n";
     Bridge *bridge = latest;
-    if (bridge == NULL || bridge->state != L || bridge->running == 0) /* another engine's state, or a coroutine */
+    if (bridge == NULL || bridge->state != L || bridge->running == 0) { /* another engine's state, or a coroutine */
         bridge = *(Bridge **)lua.touserdata(L, FIRST_UPVALUE);
-    if (bridge == NULL)
+    }
+    if (bridge == NULL) {
         return 0;
+    }
     make_room(L, bridge->most_kb);
     int has_gil = bridge->running > 0;
     PyGILState_STATE gil = has_gil ? PyGILState_LOCKED : PyGILState_Ensure();
     PyObject *reply = ask(L, bridge, lua.gettop(L));
-    if (reply == NULL)
+    if (reply == NULL) {
         PyErr_WriteUnraisable(bridge->command);
-    else if (!PyBytes_Check(reply) || PyBytes_GET_SIZE(reply) < 3)
+    } else if (!PyBytes_Check(reply) || PyBytes_GET_SIZE(reply) < 3) {
         Py_CLEAR(reply);
+    }
     Py_XSETREF(bridge->reply, reply);
-    if (!has_gil)
+    if (!has_gil) {
         PyGILState_Release(gil);
+    }
     const char *text = reply == NULL ? bug : PyBytes_AS_STRING(reply);
     push_reply(L, text, reply == NULL ? sizeof bug - 1 : (size_t)PyBytes_GET_SIZE(reply));
-    if (raises && *text == '-')
+    if (raises && *text == '-') {
         lua.error(L);
+    }
     return 1;
 }
 
@@ -275,7 +301,9 @@ static int redis_pcall(lua_State *L)
 
 /* -- the result of a script --------------------------------------------------------------------------------------- */
 
-enum { LINE_MAX_BYTES = DIGITS_MAX + 3 };
+enum {
+    LINE_MAX_BYTES = DIGITS_MAX + 3
+};
 
 static int add_line(Bridge *bridge, char mark, long long number)
 {
@@ -291,21 +319,26 @@ static int add_string(Bridge *bridge, lua_State *L, int place)
 {
     size_t size;
     const char *text = lua.tolstring(L, place, &size);
-    return add_line(bridge, '$', (long long)size) && add(&bridge->buffer, text, size) && add(&bridge->buffer, "\r\n", 2);
+    return add_line(bridge, '$', (long long)size) && add(&bridge->buffer, text, size) &&
+           add(&bridge->buffer, "\r\n", 2);
 }
 
 /* Append a status reply for a single-field table, whose key and value are on top of the stack. */
 static int add_status(Bridge *bridge, lua_State *L)
 {
     size_t size;
-    if (lua.type(L, -2) != TYPE_STRING || lua.type(L, -1) != TYPE_STRING)
+    if (lua.type(L, -2) != TYPE_STRING || lua.type(L, -1) != TYPE_STRING) {
         return 0;
+    }
     const char *name = lua.tolstring(L, -2, &size);
-    if (size != 2 || memcmp(name, "ok", 2) != 0)
+    if (size != 2 || memcmp(name, "ok", 2) != 0) {
         return 0;
+    }
     const char *text = lua.tolstring(L, -1, &size);
-    if (strcspn(text, "\r\n") != size || !add(&bridge->buffer, "+", 1) || !add(&bridge->buffer, text, size) || !add(&bridge->buffer, "\r\n", 2))
+    if (strcspn(text, "\r\n") != size || !add(&bridge->buffer, "+", 1) || !add(&bridge->buffer, text, size) ||
+        !add(&bridge->buffer, "\r\n", 2)) {
         return 0;
+    }
     lua.settop(L, -2);
     return !lua.next(L, -2);
 }
@@ -322,23 +355,28 @@ static int add_value(Bridge *bridge, lua_State *L, int depth)
         return number > -1e15 && number < 1e15 && add_line(bridge, ':', (long long)number);
     }
     case TYPE_BOOLEAN:
-        return lua.toboolean(L, -1) ? add(&bridge->buffer, ":1\r\n", 4) : add(&bridge->buffer, bridge->null, strlen(bridge->null));
+        return lua.toboolean(L, -1) ? add(&bridge->buffer, ":1\r\n", 4)
+                                    : add(&bridge->buffer, bridge->null, strlen(bridge->null));
     case TYPE_TABLE:
         break;
     default:
         return 0;
     }
-    if (depth > NESTED_MAX || !lua.checkstack(L, SLOTS))
+    if (depth > NESTED_MAX || !lua.checkstack(L, SLOTS)) {
         return 0;
+    }
     size_t count = lua.objlen(L, -1), i = 0;
     lua.pushnil(L);
-    if (count == 0 && lua.next(L, -2))
+    if (count == 0 && lua.next(L, -2)) {
         return add_status(bridge, L);
-    if (!add_line(bridge, '*', (long long)count))
+    }
+    if (!add_line(bridge, '*', (long long)count)) {
         return 0;
+    }
     while (count > 0 && lua.next(L, -2)) {
-        if (lua.type(L, -2) != TYPE_NUMBER || lua.tonumber(L, -2) != (double)++i || !add_value(bridge, L, depth + 1))
+        if (lua.type(L, -2) != TYPE_NUMBER || lua.tonumber(L, -2) != (double)++i || !add_value(bridge, L, depth + 1)) {
             return 0;
+        }
         lua.settop(L, -2);
     }
     return i == count;
@@ -348,8 +386,9 @@ static int add_value(Bridge *bridge, lua_State *L, int depth)
 static int encode(lua_State *L)
 {
     Bridge *bridge = *(Bridge **)lua.touserdata(L, FIRST_UPVALUE);
-    if (bridge == NULL)
+    if (bridge == NULL) {
         return 0;
+    }
     bridge->null = lua.tonumber(L, 2) == 3 ? "_\r\n" : "$-1\r\n";
     bridge->buffer.size = 0;
     lua.settop(L, 1);
@@ -373,8 +412,9 @@ static int run_job(lua_State *L)
 {
     Job *job = latest->job;
     Py_ssize_t count = PyList_GET_SIZE(job->words), wanted = 0;
-    for (Py_ssize_t i = FIRST_WORD; i < count; i++)
+    for (Py_ssize_t i = FIRST_WORD; i < count; i++) {
         wanted += PyBytes_GET_SIZE(PyList_GET_ITEM(job->words, i)) + 64;
+    }
     make_room(L, latest->most_kb - (int)(wanted / 1024));
     lua.rawgeti(L, SECOND_UPVALUE, FUNCTIONS);
     lua.rawgeti(L, SECOND_UPVALUE, job->runner);
@@ -400,8 +440,9 @@ static PyObject *bridge_run(Bridge *bridge, PyObject *const *arguments, Py_ssize
     job.function = (int)PyLong_AsLong(arguments[1]);
     job.protocol = (int)PyLong_AsLong(arguments[2]);
     job.keys_count = PyLong_AsSsize_t(arguments[3]);
-    if (PyErr_Occurred())
+    if (PyErr_Occurred()) {
         return NULL;
+    }
     if (bridge->state == NULL || job.keys_count < 0 || job.keys_count > PyList_GET_SIZE(job.words) - FIRST_WORD) {
         PyErr_SetString(PyExc_ValueError, "the bridge is closed, or there are fewer keys than that");
         return NULL;
@@ -420,8 +461,9 @@ static PyObject *bridge_run(Bridge *bridge, PyObject *const *arguments, Py_ssize
         size_t size = 0;
         const char *text = lua.type(L, -1) == TYPE_STRING ? lua.tolstring(L, -1, &size) : "";
         PyObject *message = PyUnicode_DecodeUTF8(text, (Py_ssize_t)size, "replace");
-        if (message != NULL)
+        if (message != NULL) {
             PyErr_SetObject(bridge->error_type, message);
+        }
         Py_XDECREF(message);
         Py_CLEAR(job.result);
     }
@@ -459,8 +501,9 @@ static const struct {
 static int run_codec(lua_State *L)
 {
     Bridge *bridge = *(Bridge **)lua.touserdata(L, FIRST_UPVALUE);
-    if (bridge == NULL)
+    if (bridge == NULL) {
         return 0;
+    }
     bridge->buffer.size = 0;
     return codecs[(int)lua.tonumber(L, SECOND_UPVALUE)].run(L, &bridge->buffer);
 }
@@ -482,8 +525,9 @@ static void push_codecs(lua_State *L)
 __attribute__((visibility("default"))) int gossamer_lua_bridge(lua_State *L)
 {
     Bridge *bridge = opening;
-    if (bridge == NULL || bridge->state != NULL)
+    if (bridge == NULL || bridge->state != NULL) {
         return 0;
+    }
     lua.settop(L, 0);
     lua.createtable(L, BOX, 0);
     void **box = lua.newuserdata(L, sizeof(void *));
@@ -527,23 +571,28 @@ static PyObject *bridge_new(PyTypeObject *type, PyObject *arguments, PyObject *n
 {
     Bridge *bridge = (Bridge *)type->tp_alloc(type, 0);
     PyObject *runtime;
-    if (bridge == NULL)
+    if (bridge == NULL) {
         return NULL;
+    }
     bridge->arguments = Py_NewRef(arguments);
     if (!PyArg_ParseTuple(arguments, "OOOOOip", &runtime, &bridge->command, &bridge->other, &bridge->double_text,
-                          &bridge->error_type, &bridge->most_kb, &bridge->may_signal))
+                          &bridge->error_type, &bridge->most_kb, &bridge->may_signal)) {
         Py_CLEAR(bridge);
+    }
     return (PyObject *)bridge;
 }
 
 static void bridge_dealloc(Bridge *bridge)
 {
-    if (bridge->box != NULL)
+    if (bridge->box != NULL) {
         *bridge->box = NULL;
-    if (latest == bridge)
+    }
+    if (latest == bridge) {
         latest = NULL;
-    for (int i = 0; i < KNOWN; i++)
+    }
+    for (int i = 0; i < KNOWN; i++) {
         Py_CLEAR(bridge->known[i]);
+    }
     Py_CLEAR(bridge->reply);
     Py_CLEAR(bridge->words);
     free(bridge->buffer.text);
@@ -559,8 +608,7 @@ static PyMethodDef bridge_methods[] = {
 };
 
 static PyTypeObject bridge_type = {
-    PyVarObject_HEAD_INIT(NULL, 0)
-    .tp_name = "gossamer.engine.scripts.lua_bridge.Bridge",
+    PyVarObject_HEAD_INIT(NULL, 0).tp_name = "gossamer.engine.scripts.lua_bridge.Bridge",
     .tp_basicsize = sizeof(Bridge),
     .tp_flags = Py_TPFLAGS_DEFAULT,
     .tp_new = bridge_new,
@@ -572,18 +620,21 @@ static PyTypeObject bridge_type = {
 static PyObject *find_api(PyObject *module, PyObject *path)
 {
     PyObject *encoded;
-    if (!PyUnicode_FSConverter(path, &encoded))
+    if (!PyUnicode_FSConverter(path, &encoded)) {
         return NULL;
+    }
     void *library = dlopen(PyBytes_AS_STRING(encoded), RTLD_NOW | RTLD_NOLOAD);
     Py_DECREF(encoded);
-    if (library == NULL)
+    if (library == NULL) {
         Py_RETURN_FALSE;
+    }
 #define FOUND(result, name, arguments) \
     if ((lua.name = (result(*) arguments)dlsym(library, "lua_" #name)) == NULL) \
         Py_RETURN_FALSE;
     LUA_FUNCTIONS(FOUND)
-    if ((lua.ref = (int (*)(lua_State *, int))dlsym(library, "luaL_ref")) == NULL)
+    if ((lua.ref = (int (*)(lua_State *, int))dlsym(library, "luaL_ref")) == NULL) {
         Py_RETURN_FALSE;
+    }
     Py_RETURN_TRUE;
 }
 
@@ -602,12 +653,15 @@ static struct PyModuleDef definition = {
 
 PyMODINIT_FUNC PyInit_lua_bridge(void)
 {
-    if (PyType_Ready(&bridge_type) < 0)
+    if (PyType_Ready(&bridge_type) < 0) {
         return NULL;
-    if (!prepare_watch())
+    }
+    if (!prepare_watch()) {
         return PyErr_SetFromErrno(PyExc_OSError);
+    }
     PyObject *module = PyModule_Create(&definition);
-    if (module != NULL && PyModule_AddObjectRef(module, "Bridge", (PyObject *)&bridge_type) < 0)
+    if (module != NULL && PyModule_AddObjectRef(module, "Bridge", (PyObject *)&bridge_type) < 0) {
         Py_CLEAR(module);
+    }
     return module;
 }

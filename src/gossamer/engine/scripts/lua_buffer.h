@@ -7,7 +7,9 @@
 
 #include "lua_api.h"
 
-enum { TEXT_KEPT = 65536 };
+enum {
+    TEXT_KEPT = 65536
+};
 
 typedef struct {
     char *text;
@@ -18,8 +20,9 @@ static int grow(Buffer *out, size_t more)
 {
     size_t room = (out->size + more) * 2 + 256;
     char *larger = realloc(out->text, room);
-    if (larger == NULL)
+    if (larger == NULL) {
         return 0;
+    }
     out->text = larger;
     out->room = room;
     return 1;
@@ -28,8 +31,9 @@ static int grow(Buffer *out, size_t more)
 /* Append bytes; returns 0 if there is no memory. */
 static inline int add(Buffer *out, const void *text, size_t size)
 {
-    if (out->room - out->size <= size && !grow(out, size))
+    if (out->room - out->size <= size && !grow(out, size)) {
         return 0;
+    }
     memcpy(out->text + out->size, text, size);
     out->size += size;
     return 1;
@@ -44,8 +48,9 @@ static inline int add_byte(Buffer *out, int code)
 /* End the use of the buffer, and push its content if it is complete. Returns the number of values pushed. */
 static int finish(lua_State *L, Buffer *out, int is_complete)
 {
-    if (is_complete)
+    if (is_complete) {
         lua.pushlstring(L, out->size > 0 ? out->text : "", out->size);
+    }
     if (out->room > TEXT_KEPT) {
         free(out->text);
         *out = (Buffer){0};
@@ -53,7 +58,9 @@ static int finish(lua_State *L, Buffer *out, int is_complete)
     return is_complete;
 }
 
-enum { DIGITS_MAX = 24 };
+enum {
+    DIGITS_MAX = 24
+};
 
 /* Format an integer at the end of a buffer of DIGITS_MAX bytes; returns its first character. */
 static char *digits_of(long long whole, char *buffer)
@@ -64,8 +71,9 @@ static char *digits_of(long long whole, char *buffer)
         *--at = (char)('0' + rest % 10);
         rest /= 10;
     } while (rest != 0);
-    if (whole < 0)
+    if (whole < 0) {
         *--at = '-';
+    }
     return at;
 }
 

@@ -6,7 +6,10 @@
 
 #include "lua_tables.h"
 
-enum { JSON_NULL = 2, JSON_DEPTH = 3 }; /* stack indexes of the arguments */
+enum {
+    JSON_NULL = 2,
+    JSON_DEPTH = 3
+}; /* stack indexes of the arguments */
 
 static int json_depth(lua_State *L)
 {
@@ -18,8 +21,9 @@ static int json_depth(lua_State *L)
 
 static const char *skip_spaces(const char *at)
 {
-    while (*at == ' ' || *at == '\n' || *at == '\t' || *at == '\r')
+    while (*at == ' ' || *at == '\n' || *at == '\t' || *at == '\r') {
         at++;
+    }
     return at;
 }
 
@@ -32,12 +36,14 @@ static int is_digit(char letter)
 static int code_unit(const char *at)
 {
     int code = 0;
-    if (at[0] != '\\' || at[1] != 'u')
+    if (at[0] != '\\' || at[1] != 'u') {
         return -1;
+    }
     for (int i = 2; i < 6; i++) {
         int lower = at[i] | 32;
-        if (!is_digit(at[i]) && (lower < 'a' || lower > 'f'))
+        if (!is_digit(at[i]) && (lower < 'a' || lower > 'f')) {
             return -1;
+        }
         code = code * 16 + (is_digit(at[i]) ? at[i] - '0' : lower - 'a' + 10);
     }
     return code;
@@ -48,24 +54,28 @@ static const char *unescape(Buffer *out, const char *at)
 {
     static const char letters[] = "\"\\/bfnrt", meanings[] = "\"\\/\b\f\n\r\t";
     const char *letter = memchr(letters, at[1], sizeof letters - 1);
-    if (letter != NULL)
+    if (letter != NULL) {
         return add_byte(out, meanings[letter - letters]) ? at + 2 : NULL;
+    }
     int code = code_unit(at);
-    if (code < 0)
+    if (code < 0) {
         return NULL;
+    }
     at += 6;
     if (code >= 0xD800 && code < 0xE000) {
         int low = code_unit(at);
-        if (code >= 0xDC00 || low < 0xDC00 || low > 0xDFFF)
+        if (code >= 0xDC00 || low < 0xDC00 || low > 0xDFFF) {
             return NULL;
+        }
         code = (code - 0xD800) * 1024 + (low - 0xDC00) + 0x10000;
         at += 6;
     }
     static const unsigned char leads[] = {0, 0xC0, 0xE0, 0xF0};
     int more = (code >= 0x80) + (code >= 0x800) + (code >= 0x10000);
     int is_added = add_byte(out, leads[more] | code >> 6 * more);
-    while (is_added && more-- > 0)
+    while (is_added && more-- > 0) {
         is_added = add_byte(out, 0x80 | (code >> 6 * more & 63));
+    }
     return is_added ? at : NULL;
 }
 
@@ -79,12 +89,15 @@ static const char *read_json_string(lua_State *L, Buffer *out, const char *at)
     }
     out->size = 0;
     for (;; size = strcspn(at, "\"\\")) {
-        if (at[size] == '\0' || !add(out, at, size))
+        if (at[size] == '\0' || !add(out, at, size)) {
             return NULL;
-        if (at[size] == '"')
+        }
+        if (at[size] == '"') {
             break;
-        if ((at = unescape(out, at + size)) == NULL)
+        }
+        if ((at = unescape(out, at + size)) == NULL) {
             return NULL;
+        }
     }
     lua.pushlstring(L, out->text, out->size);
     return at + size + 1;
@@ -93,31 +106,38 @@ static const char *read_json_string(lua_State *L, Buffer *out, const char *at)
 static const char *read_json_number(lua_State *L, const char *start)
 {
     const char *at = start + (*start == '-');
-    if (!is_digit(at[0]) || (at[0] == '0' && is_digit(at[1])))
+    if (!is_digit(at[0]) || (at[0] == '0' && is_digit(at[1]))) {
         return NULL;
+    }
     double number = 0, scale = 1;
     int digits = 0;
-    for (; is_digit(*at); at++, digits++)
+    for (; is_digit(*at); at++, digits++) {
         number = number * 10 + (*at - '0');
+    }
     if (*at == '.') {
-        if (!is_digit(*++at))
+        if (!is_digit(*++at)) {
             return NULL;
-        for (; is_digit(*at); at++, digits++, scale *= 10)
+        }
+        for (; is_digit(*at); at++, digits++, scale *= 10) {
             number = number * 10 + (*at - '0');
+        }
     }
     if (*at == 'e' || *at == 'E') {
         at += at[1] == '+' || at[1] == '-' ? 2 : 1;
         const char *exponent = at;
-        while (is_digit(*at))
+        while (is_digit(*at)) {
             at++;
-        if (at == exponent || at - exponent > 3)
+        }
+        if (at == exponent || at - exponent > 3) {
             return NULL;
+        }
     } else if (digits <= 15) { /* both operands are exact, so the quotient is correctly rounded */
         lua.pushnumber(L, (*start == '-' ? -number : number) / scale);
         return at;
     }
-    if (digits > 100)
+    if (digits > 100) {
         return NULL;
+    }
     lua.pushlstring(L, start, (size_t)(at - start));
     number = lua.tonumber(L, -1);
     lua.settop(L, -2);
@@ -132,8 +152,9 @@ static const char *read_json_table(lua_State *L, Buffer *out, const char *at, in
 {
     int is_object = *at == '{';
     char closing = is_object ? '}' : ']';
-    if (depth_left <= 0 || !lua.checkstack(L, CODEC_SLOTS))
+    if (depth_left <= 0 || !lua.checkstack(L, CODEC_SLOTS)) {
         return NULL;
+    }
     at = skip_spaces(at + 1);
     if (*at == closing) {
         lua.createtable(L, 0, 0);
@@ -142,19 +163,23 @@ static const char *read_json_table(lua_State *L, Buffer *out, const char *at, in
     lua.createtable(L, is_object ? 0 : 4, is_object ? 8 : 0);
     for (int count = 1;; count++) {
         if (is_object) {
-            if (*at != '"' || (at = read_json_string(L, out, at + 1)) == NULL || *(at = skip_spaces(at)) != ':')
+            if (*at != '"' || (at = read_json_string(L, out, at + 1)) == NULL || *(at = skip_spaces(at)) != ':') {
                 return NULL;
+            }
             at = skip_spaces(at + 1);
         }
-        if ((at = read_json(L, out, at, depth_left - 1)) == NULL)
+        if ((at = read_json(L, out, at, depth_left - 1)) == NULL) {
             return NULL;
-        if (is_object)
+        }
+        if (is_object) {
             lua.rawset(L, -3);
-        else
+        } else {
             lua.rawseti(L, -2, count);
+        }
         at = skip_spaces(at);
-        if (*at != ',')
+        if (*at != ',') {
             return *at == closing ? at + 1 : NULL;
+        }
         at = skip_spaces(at + 1);
     }
 }
@@ -196,20 +221,23 @@ static int add_json_string(Buffer *out, const char *text, size_t size)
 {
     /* By byte: the letter after the backslash, or 0 for a byte that stands for itself. */
     static const char escapes[256] = {
-        'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'b', 't', 'n', 'u', 'f', 'r', 'u', 'u',
-        'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u',
-        ['"'] = '"', ['/'] = '/', ['\\'] = '\\', [127] = 'u',
+        'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'b',         't',         'n',           'u',
+        'f', 'r', 'u', 'u', 'u', 'u', 'u', 'u', 'u',         'u',         'u',           'u',
+        'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', ['"'] = '"', ['/'] = '/', ['\\'] = '\\', [127] = 'u',
     };
-    if (out->size + size > CODEC_BYTES_MAX || !add_byte(out, '"'))
+    if (out->size + size > CODEC_BYTES_MAX || !add_byte(out, '"')) {
         return 0;
+    }
     size_t copied = 0;
     for (size_t i = 0; i < size; i++) {
         unsigned char code = (unsigned char)text[i];
-        if (escapes[code] == 0)
+        if (escapes[code] == 0) {
             continue;
+        }
         char escape[] = {'\\', escapes[code], '0', '0', (char)('0' + (code >> 4)), "0123456789abcdef"[code & 15]};
-        if (!add(out, text + copied, i - copied) || !add(out, escape, escapes[code] == 'u' ? 6 : 2))
+        if (!add(out, text + copied, i - copied) || !add(out, escape, escapes[code] == 'u' ? 6 : 2)) {
             return 0;
+        }
         copied = i + 1;
     }
     return add(out, text + copied, size - copied) && add_byte(out, '"');
@@ -217,8 +245,9 @@ static int add_json_string(Buffer *out, const char *text, size_t size)
 
 static int add_json_number(lua_State *L, Buffer *out, double number)
 {
-    if (!isfinite(number))
+    if (!isfinite(number)) {
         return 0;
+    }
     if (fabs(number) < 1e14 && number == (double)(long long)number && (number != 0 || !signbit(number))) {
         char buffer[DIGITS_MAX], *digits = digits_of((long long)number, buffer);
         return add(out, digits, (size_t)(buffer + DIGITS_MAX - digits));
@@ -238,22 +267,28 @@ static int add_json_table(lua_State *L, Buffer *out, int table, int depth_left)
     Shape shape;
     int top = lua.gettop(L);
     /* A metatable may mark the table as an array. */
-    if (depth_left <= 0 || lua.getmetatable(L, table) || !shape_of(L, table, &shape))
+    if (depth_left <= 0 || lua.getmetatable(L, table) || !shape_of(L, table, &shape)) {
         return 0;
+    }
     int is_array = shape.fields == NULL && shape.count > 0;
-    if (!add_byte(out, is_array ? '[' : '{'))
+    if (!add_byte(out, is_array ? '[' : '{')) {
         return 0;
+    }
     for (int i = 0; i < shape.count; i++) {
-        if (out->size > CODEC_BYTES_MAX || (i > 0 && !add_byte(out, ',')))
+        if (out->size > CODEC_BYTES_MAX || (i > 0 && !add_byte(out, ','))) {
             return 0;
-        if (is_array)
+        }
+        if (is_array) {
             lua.rawgeti(L, table, i + 1);
-        else if (!add_json_string(out, shape.fields[i].name, shape.fields[i].size) || !add_byte(out, ':'))
+        } else if (!add_json_string(out, shape.fields[i].name, shape.fields[i].size) || !add_byte(out, ':')) {
             return 0;
-        if (!add_json(L, out, is_array ? top + 1 : shape.fields[i].value, depth_left - 1))
+        }
+        if (!add_json(L, out, is_array ? top + 1 : shape.fields[i].value, depth_left - 1)) {
             return 0;
-        if (is_array)
+        }
+        if (is_array) {
             lua.settop(L, top);
+        }
     }
     lua.settop(L, top);
     return add_byte(out, is_array ? ']' : '}');

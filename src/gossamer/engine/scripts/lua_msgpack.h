@@ -7,7 +7,10 @@
 
 #include "lua_tables.h"
 
-enum { MSGPACK_NESTED_MAX = 16, MSGPACK_ROOM_MAX = 64 }; /* NESTED_MAX and ROOM_MAX of the Lua source */
+enum {
+    MSGPACK_NESTED_MAX = 16,
+    MSGPACK_ROOM_MAX = 64
+}; /* NESTED_MAX and ROOM_MAX of the Lua source */
 
 /* -- packing: each function returns 0 for what it leaves to the Lua source. */
 
@@ -18,15 +21,17 @@ static int add_marked(Buffer *out, int mark, uint64_t bits, int size)
 
 static int pack_number(Buffer *out, double number)
 {
-    if (isnan(number))
+    if (isnan(number)) {
         return 0;
+    }
     if (!(number >= -0x1p63 && number < 0x1p63 && number == (double)(int64_t)number)) {
         int size = isinf(number) || (fabs(number) <= FLT_MAX && (float)number == number) ? 4 : 8;
         return add_marked(out, size == 4 ? 0xCA : 0xCB, bits_of_float(number, size), size);
     }
     int64_t whole = (int64_t)number;
-    if (whole >= -32 && whole <= 127)
+    if (whole >= -32 && whole <= 127) {
         return add_byte(out, (int)whole);
+    }
     int power = whole > 0 ? (whole > UINT8_MAX) + (whole > UINT16_MAX) + (whole > UINT32_MAX)
                           : (whole < INT8_MIN) + (whole < INT16_MIN) + (whole < INT32_MIN);
     return add_marked(out, (whole > 0 ? 0xCC : 0xD0) + power, (uint64_t)whole, 1 << power);
@@ -35,8 +40,9 @@ static int pack_number(Buffer *out, double number)
 static int pack_string(Buffer *out, const char *text, size_t size)
 {
     int power = (size > UINT8_MAX) + (size > UINT16_MAX);
-    if (out->size + size > CODEC_BYTES_MAX)
+    if (out->size + size > CODEC_BYTES_MAX) {
         return 0;
+    }
     return (size < 32 ? add_byte(out, 0xA0 + (int)size) : add_marked(out, 0xD9 + power, size, 1 << power)) &&
            add(out, text, size);
 }
@@ -47,21 +53,27 @@ static int pack_table(lua_State *L, Buffer *out, int table, int depth)
 {
     Shape shape;
     int top = lua.gettop(L);
-    if (!shape_of(L, table, &shape))
+    if (!shape_of(L, table, &shape)) {
         return 0;
+    }
     int is_array = shape.fields == NULL, is_long = shape.count > UINT16_MAX;
-    if (!(shape.count <= 15 ? add_byte(out, (is_array ? 0x90 : 0x80) + shape.count)
-                            : add_marked(out, (is_array ? 0xDC : 0xDE) + is_long, (uint64_t)shape.count, 2 << is_long)))
+    if (!(shape.count <= 15
+              ? add_byte(out, (is_array ? 0x90 : 0x80) + shape.count)
+              : add_marked(out, (is_array ? 0xDC : 0xDE) + is_long, (uint64_t)shape.count, 2 << is_long))) {
         return 0;
+    }
     for (int i = 0; i < shape.count; i++) {
-        if (is_array)
+        if (is_array) {
             lua.rawgeti(L, table, i + 1);
-        else if (!pack_string(out, shape.fields[i].name, shape.fields[i].size))
+        } else if (!pack_string(out, shape.fields[i].name, shape.fields[i].size)) {
             return 0;
-        if (out->size > CODEC_BYTES_MAX || !pack_value(L, out, is_array ? top + 1 : shape.fields[i].value, depth + 1))
+        }
+        if (out->size > CODEC_BYTES_MAX || !pack_value(L, out, is_array ? top + 1 : shape.fields[i].value, depth + 1)) {
             return 0;
-        if (is_array)
+        }
+        if (is_array) {
             lua.settop(L, top);
+        }
     }
     lua.settop(L, top);
     return 1;
@@ -80,8 +92,9 @@ static int pack_value(lua_State *L, Buffer *out, int place, int depth)
     case TYPE_BOOLEAN:
         return add_byte(out, lua.toboolean(L, place) ? 0xC3 : 0xC2);
     case TYPE_TABLE:
-        if (depth < MSGPACK_NESTED_MAX)
+        if (depth < MSGPACK_NESTED_MAX) {
             return pack_table(L, out, place, depth);
+        }
     }
     return add_byte(out, 0xC0);
 }
@@ -90,8 +103,9 @@ static int pack_value(lua_State *L, Buffer *out, int place, int depth)
 static int msgpack_pack(lua_State *L, Buffer *out)
 {
     int count = lua.gettop(L), is_complete = 1;
-    for (int place = 1; is_complete && place <= count; place++)
+    for (int place = 1; is_complete && place <= count; place++) {
         is_complete = pack_value(L, out, place, 0);
+    }
     return finish(L, out, is_complete);
 }
 
@@ -103,27 +117,32 @@ static Position unpack_value(lua_State *L, Position at, Position end, int depth)
 
 static Position unpack_string(lua_State *L, Position at, Position end, double size)
 {
-    if (size > (double)(end - at))
+    if (size > (double)(end - at)) {
         return NULL;
+    }
     lua.pushlstring(L, (const char *)at, (size_t)size);
     return at + (size_t)size;
 }
 
 static Position unpack_table(lua_State *L, Position at, Position end, double count, int is_map, int depth)
 {
-    if (count > (double)(end - at) || depth >= CODEC_DEPTH_MAX || !lua.checkstack(L, CODEC_SLOTS))
+    if (count > (double)(end - at) || depth >= CODEC_DEPTH_MAX || !lua.checkstack(L, CODEC_SLOTS)) {
         return NULL;
+    }
     int room = count < MSGPACK_ROOM_MAX ? (int)count : MSGPACK_ROOM_MAX; /* with nils, it decides the length */
     lua.createtable(L, is_map ? 0 : room, is_map ? room : 0);
     for (int i = 1; i <= (int)count; i++) {
-        if (is_map && ((at = unpack_value(L, at, end, depth + 1)) == NULL || lua.type(L, -1) == TYPE_NIL))
+        if (is_map && ((at = unpack_value(L, at, end, depth + 1)) == NULL || lua.type(L, -1) == TYPE_NIL)) {
             return NULL;
-        if ((at = unpack_value(L, at, end, depth + 1)) == NULL)
+        }
+        if ((at = unpack_value(L, at, end, depth + 1)) == NULL) {
             return NULL;
-        if (is_map)
+        }
+        if (is_map) {
             lua.rawset(L, -3);
-        else
+        } else {
             lua.rawseti(L, -2, i);
+        }
     }
     return at;
 }
@@ -132,17 +151,20 @@ static Position unpack_value(lua_State *L, Position at, Position end, int depth)
 {
     /* The size of the number that follows each of the marks 0xCA to 0xDF; 0: an extension type. */
     static const unsigned char sizes[] = {4, 8, 1, 2, 4, 8, 1, 2, 4, 8, 0, 0, 0, 0, 0, 1, 2, 4, 2, 4, 2, 4};
-    if (at == end)
+    if (at == end) {
         return NULL;
+    }
     int mark = *at++;
     if (mark <= 0x7F || mark >= 0xE0) {
         lua.pushnumber(L, mark <= 0x7F ? mark : mark - 256);
         return at;
     }
-    if (mark <= 0x9F)
+    if (mark <= 0x9F) {
         return unpack_table(L, at, end, mark & 15, mark <= 0x8F, depth);
-    if (mark <= 0xBF)
+    }
+    if (mark <= 0xBF) {
         return unpack_string(L, at, end, mark & 31);
+    }
     if (mark == 0xC0) {
         lua.pushnil(L);
         return at;
@@ -152,14 +174,17 @@ static Position unpack_value(lua_State *L, Position at, Position end, int depth)
         return at;
     }
     int size = mark < 0xCA ? 0 : sizes[mark - 0xCA];
-    if (size == 0 || size > end - at)
+    if (size == 0 || size > end - at) {
         return NULL;
+    }
     double number = mark <= 0xCB ? read_float(at, size, 0) : read_integer(at, size, 0, mark >= 0xCF && mark <= 0xD3);
     at += size;
-    if (mark >= 0xDC)
+    if (mark >= 0xDC) {
         return unpack_table(L, at, end, number, mark >= 0xDE, depth);
-    if (mark >= 0xD9)
+    }
+    if (mark >= 0xD9) {
         return unpack_string(L, at, end, number);
+    }
     lua.pushnumber(L, number);
     return isnan(number) ? NULL : at;
 }

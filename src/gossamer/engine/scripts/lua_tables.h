@@ -10,7 +10,13 @@
 
 #include "lua_buffer.h"
 
-enum { CODEC_BYTES_MAX = 32 << 20, CODEC_ITEMS_MAX = 4 << 20, CODEC_DEPTH_MAX = 50, CODEC_SLOTS = 8, FEW_FIELDS = 24 };
+enum {
+    CODEC_BYTES_MAX = 32 << 20,
+    CODEC_ITEMS_MAX = 4 << 20,
+    CODEC_DEPTH_MAX = 50,
+    CODEC_SLOTS = 8,
+    FEW_FIELDS = 24
+};
 
 typedef struct {
     const char *name;
@@ -28,8 +34,9 @@ typedef struct {
 static int compare_fields(const void *left, const void *right)
 {
     const Field *a = left, *b = right;
-    if (a->size > 0 && b->size > 0 && *a->name != *b->name)
+    if (a->size > 0 && b->size > 0 && *a->name != *b->name) {
         return (unsigned char)*a->name - (unsigned char)*b->name;
+    }
     int order = memcmp(a->name, b->name, a->size < b->size ? a->size : b->size);
     return order != 0 ? order : (a->size > b->size) - (a->size < b->size);
 }
@@ -43,8 +50,9 @@ static void sort_fields(Field *fields, int count)
     for (int i = 1; i < count; i++) {
         Field field = fields[i];
         int at = i;
-        for (; at > 0 && compare_fields(&fields[at - 1], &field) > 0; at--)
+        for (; at > 0 && compare_fields(&fields[at - 1], &field) > 0; at--) {
             fields[at] = fields[at - 1];
+        }
         fields[at] = field;
     }
 }
@@ -56,17 +64,20 @@ static int shape_of(lua_State *L, int table, Shape *shape)
     int first = lua.gettop(L) + 1, count = 0;
     shape->fields = NULL;
     shape->count = 0;
-    if (!lua.checkstack(L, CODEC_SLOTS))
+    if (!lua.checkstack(L, CODEC_SLOTS)) {
         return 0;
+    }
     lua.pushnil(L);
-    if (!lua.next(L, table))
+    if (!lua.next(L, table)) {
         return 1;
+    }
     if (lua.type(L, -2) == TYPE_NUMBER) {
         double highest = 0;
         do {
             double key = lua.type(L, -2) == TYPE_NUMBER ? lua.tonumber(L, -2) : 0;
-            if (!(key >= 1 && key <= CODEC_ITEMS_MAX) || key != (int)key)
+            if (!(key >= 1 && key <= CODEC_ITEMS_MAX) || key != (int)key) {
                 return 0;
+            }
             highest = key > highest ? key : highest;
             count++;
             lua.settop(L, -2);
@@ -75,8 +86,9 @@ static int shape_of(lua_State *L, int table, Shape *shape)
         return highest == count;
     }
     do {
-        if (lua.type(L, -2) != TYPE_STRING || !lua.checkstack(L, CODEC_SLOTS))
+        if (lua.type(L, -2) != TYPE_STRING || !lua.checkstack(L, CODEC_SLOTS)) {
             return 0;
+        }
         count++;
         lua.pushvalue(L, -2);
     } while (lua.next(L, table));
@@ -102,27 +114,42 @@ static const char *short_string(lua_State *L, int place, size_t *size)
 static int add_bits(Buffer *out, uint64_t bits, int size, int is_little)
 {
     unsigned char bytes[8];
-    for (int i = 0; i < size; i++)
+    for (int i = 0; i < size; i++) {
         bytes[is_little ? i : size - 1 - i] = (unsigned char)(bits >> 8 * i);
+    }
     return add(out, bytes, (size_t)size);
 }
 
 /* The IEEE 754 form of a number in 4 or 8 bytes; it must be within that form's range. */
 static uint64_t bits_of_float(double number, int size)
 {
-    union { double number; uint64_t bits; } wide = {number};
-    if (size == 8)
+    union {
+        double number;
+        uint64_t bits;
+    } wide = {number};
+    if (size == 8) {
         return wide.bits;
-    union { float number; uint32_t bits; } narrow = {(float)number};
+    }
+    union {
+        float number;
+        uint32_t bits;
+    } narrow = {(float)number};
     return narrow.bits;
 }
 
 static double read_float(const unsigned char *at, int size, int is_little)
 {
-    union { uint64_t bits; double number; } wide = {0};
-    for (int i = 0; i < size; i++)
+    union {
+        uint64_t bits;
+        double number;
+    } wide = {0};
+    for (int i = 0; i < size; i++) {
         wide.bits = wide.bits << 8 | at[is_little ? size - 1 - i : i];
-    union { uint32_t bits; float number; } narrow = {(uint32_t)wide.bits};
+    }
+    union {
+        uint32_t bits;
+        float number;
+    } narrow = {(uint32_t)wide.bits};
     return size == 8 ? wide.number : narrow.number;
 }
 

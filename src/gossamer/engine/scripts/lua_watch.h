@@ -20,9 +20,20 @@
 #include "lua_api.h"
 
 /* Indexes into the bridge's table: the values provided by sandbox.lua, and the pointer back to the bridge. */
-enum { RUN_SCRIPT = 1, RUN_FUNCTION, FUNCTIONS, DECODE, LOOK, BOX };
+enum {
+    RUN_SCRIPT = 1,
+    RUN_FUNCTION,
+    FUNCTIONS,
+    DECODE,
+    LOOK,
+    BOX
+};
 
-enum { LOOK_EVERY_NS = 5000000, IDLE_MAX = 20, INSTRUCTIONS = 20000 };
+enum {
+    LOOK_EVERY_NS = 5000000,
+    IDLE_MAX = 20,
+    INSTRUCTIONS = 20000
+};
 
 typedef struct {
     lua_State *state; /* NULL while nothing runs */
@@ -47,10 +58,12 @@ static pthread_key_t at_thread_end;
 
 static void look(lua_State *L, void *record)
 {
-    if (watch.is_ticking || watch.running.state == NULL)
+    if (watch.is_ticking || watch.running.state == NULL) {
         lua.sethook(L, NULL, 0, 0);
-    if (watch.running.state == NULL) /* the script ended just after the signal */
+    }
+    if (watch.running.state == NULL) { /* the script ended just after the signal */
         return;
+    }
     lua.rawgeti(L, REGISTRY, watch.running.table);
     lua.rawgeti(L, -1, LOOK);
     lua.call(L, 0, 0);
@@ -75,8 +88,9 @@ static void on_signal(int number)
         watch.idle = 0;
     } else if (watch.running.state != NULL) {
         /* Set the hook even if it is already set: the script may have been removing it when the signal arrived. */
-        if (lua.gethookmask(watch.running.state) == 0 || lua.gethook(watch.running.state) == look)
+        if (lua.gethookmask(watch.running.state) == 0 || lua.gethook(watch.running.state) == look) {
             lua.sethook(watch.running.state, look, HOOK_COUNT, 1);
+        }
     } else if (++watch.idle > IDLE_MAX && watch.is_ticking) {
         watch.is_ticking = 0;
         tick_every(0);
@@ -85,8 +99,9 @@ static void on_signal(int number)
 
 static void end_timer(void *unused)
 {
-    if (watch.has_timer && watch.forks == forks)
+    if (watch.has_timer && watch.forks == forks) {
         timer_delete(watch.timer);
+    }
     watch.has_timer = watch.is_ticking = 0;
 }
 
@@ -95,17 +110,21 @@ static int make_timer(void)
 {
     struct sigaction present, wanted = {.sa_handler = on_signal, .sa_flags = SA_RESTART};
     struct sigevent event = {.sigev_notify = SIGEV_THREAD_ID, .sigev_signo = SIGURG};
-    if (sigaction(SIGURG, NULL, &present) != 0)
+    if (sigaction(SIGURG, NULL, &present) != 0) {
         return 0;
+    }
     if (present.sa_handler != on_signal) {
-        if (present.sa_handler != SIG_DFL && present.sa_handler != SIG_IGN)
+        if (present.sa_handler != SIG_DFL && present.sa_handler != SIG_IGN) {
             return 0;
-        if (sigaction(SIGURG, &wanted, NULL) != 0)
+        }
+        if (sigaction(SIGURG, &wanted, NULL) != 0) {
             return 0;
+        }
     }
     event.sigev_notify_thread_id = (pid_t)syscall(SYS_gettid);
-    if (timer_create(CLOCK_THREAD_CPUTIME_ID, &event, &watch.timer) != 0)
+    if (timer_create(CLOCK_THREAD_CPUTIME_ID, &event, &watch.timer) != 0) {
         return 0;
+    }
     pthread_setspecific(at_thread_end, &watch);
     return 1;
 }
@@ -142,10 +161,12 @@ static Running begin_watch(lua_State *L, int table, int may_signal)
     watch.runs++; /* before checking the timer, so that no signal stops it from now on */
     watch.running.table = table;
     atomic_signal_fence(memory_order_seq_cst);
-    if (!watch.is_ticking && may_signal)
+    if (!watch.is_ticking && may_signal) {
         watch.is_ticking = start_ticking();
-    if (!watch.is_ticking && lua.gethookmask(L) == 0)
+    }
+    if (!watch.is_ticking && lua.gethookmask(L) == 0) {
         lua.sethook(L, look, HOOK_COUNT, INSTRUCTIONS);
+    }
     watch.running.state = L;
     atomic_signal_fence(memory_order_seq_cst);
     return outer;
