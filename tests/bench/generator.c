@@ -41,7 +41,8 @@ static long templates, keys, sent, client_count;
 static void require(int condition, const char *problem)
 {
     if (!condition) {
-        fprintf(stderr, "%s\n", problem), exit(1);
+        fprintf(stderr, "%s\n", problem);
+        exit(1);
     }
 }
 
@@ -63,8 +64,10 @@ static double cpu_seconds(pid_t pid)
 
 static void read_templates(void)
 {
-    char *at = input, *end = input + fread(input, 1, BUFFER - 1, stdin);
-    for (long count = 0; at < end; first_mark[templates] = count) {
+    char *at = input;
+    char *end = input + fread(input, 1, BUFFER - 1, stdin);
+    long count = 0;
+    while (at < end) {
         char *start = at;
         for (long arguments = strtol(at + 1, &at, 10); arguments > 0; arguments--) {
             long size = strtol(at + 3, &at, 10);
@@ -72,14 +75,20 @@ static void read_templates(void)
         }
         at += 2;
         require(at <= end && templates < TEMPLATES, "too many requests");
-        for (char *mark = start; (mark = memmem(mark, at - mark, "@@", 2)); mark++) {
+        for (char *mark = start;; mark++) {
+            mark = memmem(mark, at - mark, "@@", 2);
+            if (mark == NULL) {
+                break;
+            }
             if (at - mark < 12 || memcmp(mark + 9, "___", 3)) {
                 continue;
             }
             require(count < MARKS, "too many placeholders");
             marks[count++] = mark - start;
         }
-        starts[++templates] = at - input;
+        templates++;
+        starts[templates] = at - input;
+        first_mark[templates] = count;
     }
 }
 
@@ -88,16 +97,20 @@ static void fill(char *mark, Client *client)
     long value = client->key; /* 'a': the last key again */
     switch (mark[2]) {
     case 'u':
-        value = client->key = lrand48() % keys;
+        client->key = lrand48() % keys;
+        value = client->key;
         break;
     case 'z':
-        value = client->key = (long)pow(keys, drand48()) * 2654435761 % keys;
-        break; /* Zipf, scattered */
+        client->key = (long)pow(keys, drand48()) * 2654435761 % keys; /* Zipf, scattered */
+        value = client->key;
+        break;
     case 's':
-        value = client->key = sent % keys;
+        client->key = sent % keys;
+        value = client->key;
         break;
     case 'o':
-        value = client->key = lrand48() % (keys / client_count) * client_count + client->number;
+        client->key = lrand48() % (keys / client_count) * client_count + client->number;
+        value = client->key;
         client->id++;
         break;
     case 'i':
@@ -116,8 +129,9 @@ static void fill(char *mark, Client *client)
         value = client->round;
         break;
     }
-    for (int digit = 11; digit >= 0; digit--, value /= 10) {
+    for (int digit = 11; digit >= 0; digit--) {
         mark[digit] = '0' + value % 10;
+        value /= 10;
     }
 }
 
@@ -130,17 +144,22 @@ static void transmit(Client *client, const char *data, long size)
 static void send_batch(Client *client, long count)
 {
     char *at = buffer;
-    for (client->elements = count; count > 0; count--, sent++) {
-        long i = client->next, size = starts[i + 1] - starts[i];
+    client->elements = count;
+    for (; count > 0; count--) {
+        long i = client->next;
+        long size = starts[i + 1] - starts[i];
         require(at + size <= buffer + BUFFER, "batch too large");
         memcpy(at, input + starts[i], size);
         for (long mark = first_mark[i]; mark < first_mark[i + 1]; mark++) {
             fill(at + marks[mark], client);
         }
         at += size;
-        if (++client->next == templates) {
-            client->next = 0, client->round++;
+        client->next++;
+        if (client->next == templates) {
+            client->next = 0;
+            client->round++;
         }
+        sent++;
     }
     client->sent_us = now_us();
     transmit(client, buffer, at - buffer);
@@ -156,7 +175,8 @@ static int receive(Client *client)
     }
     long at = client->skip;
     while (at < size) {
-        char byte = buffer[at++], *line = client->line;
+        char byte = buffer[at++];
+        char *line = client->line;
         if (client->line_size < 127) {
             line[client->line_size++] = byte;
         }
@@ -189,7 +209,8 @@ static void open_client(Client *client, int port, SSL_CTX *context, int poller)
     require(connect(client->socket, (struct sockaddr *)&address, sizeof address) == 0, "cannot connect");
     setsockopt(client->socket, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
     if (context) {
-        SSL_set_fd(client->tls = SSL_new(context), client->socket);
+        client->tls = SSL_new(context);
+        SSL_set_fd(client->tls, client->socket);
         require(SSL_connect(client->tls) == 1, "TLS handshake failed");
     }
     epoll_ctl(poller, EPOLL_CTL_ADD, client->socket, &(struct epoll_event){EPOLLIN, {client}});
@@ -197,8 +218,10 @@ static void open_client(Client *client, int port, SSL_CTX *context, int poller)
 
 static void greet(Client *client, const char *greeting, int listens)
 {
-    transmit(client, buffer, sprintf(buffer, "%s\r\n", listens ? "SUBSCRIBE events" : greeting));
-    for (client->elements = 1; !receive(client);) {
+    long size = sprintf(buffer, "%s\r\n", listens ? "SUBSCRIBE events" : greeting);
+    transmit(client, buffer, size);
+    client->elements = 1;
+    while (!receive(client)) {
         continue;
     }
     client->listens = listens;
@@ -207,25 +230,39 @@ static void greet(Client *client, const char *greeting, int listens)
 int main(int argc, char **argv)
 {
     require(argc == 13, "see generator.c for the arguments");
-    long count = atol(argv[2]), pipeline = atol(argv[3]), most = atol(argv[6]), run = atol(argv[7]);
-    long all = count + atol(argv[9]), busy = 0, batches = 0, p99 = 0;
-    SSL_CTX *context = atoi(argv[8]) ? SSL_CTX_new(TLS_client_method()) : NULL;
+    int port = atoi(argv[1]);
+    long count = atol(argv[2]);
+    long pipeline = atol(argv[3]);
+    keys = atol(argv[4]);
+    long duration_ms = atol(argv[5]);
+    long requests_max = atol(argv[6]);
+    long run = atol(argv[7]);
+    int uses_tls = atoi(argv[8]);
+    long all = count + atol(argv[9]); /* with the subscribers */
+    pid_t server = atoi(argv[10]);
+    const char *greeting = argv[11];
+    int reconnects = atoi(argv[12]);
+
+    long busy = 0;
+    long batches = 0;
+    SSL_CTX *context = uses_tls ? SSL_CTX_new(TLS_client_method()) : NULL;
     Client *clients = calloc(all, sizeof(Client));
     int poller = epoll_create1(0);
-    keys = atol(argv[4]), client_count = count;
+    client_count = count;
     srand48(run);
     read_templates();
     for (long i = 0; i < all; i++) {
         /* Sequences of up to six requests begin at their start. */
         clients[i] = (Client){.number = i, .next = i * 60 % templates, .round = (run + 1) * 10000000};
         clients[i].id = 100000000000 + clients[i].round; /* no leading zero */
-        open_client(&clients[i], atoi(argv[1]), context, poller);
-        greet(&clients[i], argv[11], i >= count);
+        open_client(&clients[i], port, context, poller);
+        greet(&clients[i], greeting, i >= count);
     }
-    double cpu_before = cpu_seconds(atoi(argv[10]));
-    long started = now_us(), until = started + 1000 * atol(argv[5]);
-    for (; busy < count && sent < most; busy++) {
-        send_batch(&clients[busy], fmin(pipeline, most - sent));
+    double cpu_before = cpu_seconds(server);
+    long started = now_us();
+    long until = started + 1000 * duration_ms;
+    for (; busy < count && sent < requests_max; busy++) {
+        send_batch(&clients[busy], fmin(pipeline, requests_max - sent));
     }
     while (busy > 0) {
         struct epoll_event events[256];
@@ -237,20 +274,26 @@ int main(int argc, char **argv)
                 continue;
             }
             long now = now_us();
-            latencies[(long)fmin(now - client->sent_us, SLOWEST_US)]++, batches++;
-            if (now >= until || sent >= most) {
+            latencies[(long)fmin(now - client->sent_us, SLOWEST_US)]++;
+            batches++;
+            if (now >= until || sent >= requests_max) {
                 busy--;
                 continue;
             }
-            if (atoi(argv[12])) {
-                close(client->socket), open_client(client, atoi(argv[1]), context, poller);
+            if (reconnects) {
+                close(client->socket);
+                open_client(client, port, context, poller);
             }
-            send_batch(client, fmin(pipeline, most - sent));
+            send_batch(client, fmin(pipeline, requests_max - sent));
         }
     }
-    double seconds = (now_us() - started) / 1e6, cpu = cpu_seconds(atoi(argv[10])) - cpu_before;
-    for (long seen = latencies[0]; seen * 100 < batches * 99;) {
-        seen += latencies[++p99];
+    double seconds = (now_us() - started) / 1e6;
+    double cpu = cpu_seconds(server) - cpu_before;
+    long p99 = 0;
+    long seen = latencies[0];
+    while (seen * 100 < batches * 99) {
+        p99++;
+        seen += latencies[p99];
     }
     printf("%ld %f %ld %.9f\n", sent, seconds, p99, cpu);
     return 0;

@@ -1,6 +1,7 @@
 /* The compiled forms of the functions in intrinsics.py, which defines what they do. C99, POSIX, GCC or Clang.
  *
- * Arguments are borrowed. Errors follow mypyc: NULL for an object, 2 for None and bool, CPY_LL_INT_ERROR for i64.
+ * Arguments are borrowed. After setting an exception, a function returns what mypyc expects for its result's type:
+ * NULL for an object, CPY_NONE_ERROR for None, BOOL_RESULT_ERROR for bool, CPY_LL_INT_ERROR for i64.
  */
 #ifndef GOSSAMER_INTRINSICS_H
 #define GOSSAMER_INTRINSICS_H
@@ -16,6 +17,7 @@
 #else
 #define INTRINSIC static inline
 #endif
+#define BOOL_RESULT_ERROR 2
 #define COPIED_MAX_BYTES 65536
 #define SHORT_BYTES 32
 #define PIECES_MAX 1024        /* IOV_MAX */
@@ -32,16 +34,16 @@ typedef struct {
 } ByteView;
 
 /* An object of another type has the size -1, so no range is within it. */
-INTRINSIC ByteView view_of(PyObject *o)
+INTRINSIC ByteView view_of(PyObject *object)
 {
-    if (likely(PyBytes_Check(o))) {
-        return (ByteView){PyBytes_AS_STRING(o), Py_SIZE(o)};
+    if (likely(PyBytes_Check(object))) {
+        return (ByteView){PyBytes_AS_STRING(object), Py_SIZE(object)};
     }
-    if (PyByteArray_CheckExact(o)) {
-        return (ByteView){PyByteArray_AS_STRING(o), Py_SIZE(o)};
+    if (PyByteArray_CheckExact(object)) {
+        return (ByteView){PyByteArray_AS_STRING(object), Py_SIZE(object)};
     }
-    if (CPyBytesWriter_Check(o)) {
-        return (ByteView){((BytesWriterObject *)o)->buf, ((BytesWriterObject *)o)->len};
+    if (CPyBytesWriter_Check(object)) {
+        return (ByteView){((BytesWriterObject *)object)->buf, ((BytesWriterObject *)object)->len};
     }
     return (ByteView){NULL, -1};
 }
@@ -49,7 +51,7 @@ INTRINSIC ByteView view_of(PyObject *o)
 /* Raises IndexError unless `length` bytes at `at` are within `size`. */
 INTRINSIC int is_outside(int64_t size, int64_t at, int64_t length)
 {
-    if (likely((at | length) >= 0 && length <= size - at)) {
+    if (likely((at | length) >= 0 && length <= size - at)) { /* the OR is negative if either number is */
         return 0;
     }
     PyErr_SetString(PyExc_IndexError, "range out of bounds");
@@ -65,13 +67,15 @@ INTRINSIC Py_hash_t *cached_hash(PyObject *data)
 }
 #pragma GCC diagnostic pop
 
+/* Store the lowest `width` bytes of `value`, little-endian. */
 INTRINSIC void put_number(char *to, int64_t width, uint64_t value)
 {
     if (PY_LITTLE_ENDIAN && __builtin_constant_p(width)) {
         memcpy(to, &value, width);
     } else {
-        for (; width > 0; width--, value >>= 8) {
+        for (; width > 0; width--) {
             *to++ = (char)value;
+            value >>= 8;
         }
     }
 }
@@ -86,25 +90,28 @@ INTRINSIC PyObject *intrinsic_detached(PyObject *data)
 
 INTRINSIC int64_t intrinsic_load(PyObject *data, int64_t at, int64_t width)
 {
-    ByteView v = view_of(data);
+    ByteView view = view_of(data);
     uint64_t value = 0;
-    if (is_outside(8, 0, width) || is_outside(v.size, at, width)) {
+    if (is_outside(8, 0, width) || is_outside(view.size, at, width)) {
         return CPY_LL_INT_ERROR;
     }
-    if (PY_LITTLE_ENDIAN && likely(width > 0 && at + 8 <= v.size)) {
-        memcpy(&value, v.at + at, 8);
+    if (PY_LITTLE_ENDIAN && likely(width > 0 && at + 8 <= view.size)) {
+        memcpy(&value, view.at + at, 8);
         return value & (UINT64_MAX >> (64 - 8 * width));
     }
-    while (width-- > 0) {
-        value = value << 8 | (unsigned char)v.at[at + width];
+    for (int64_t i = width - 1; i >= 0; i--) {
+        value = (value << 8) | (unsigned char)view.at[at + i];
     }
     return value;
 }
 
 INTRINSIC PyObject *intrinsic_cut(PyObject *data, int64_t start, int64_t end)
 {
-    ByteView v = view_of(data);
-    return is_outside(v.size, start, end - start) ? NULL : PyBytes_FromStringAndSize(v.at + start, end - start);
+    ByteView view = view_of(data);
+    if (is_outside(view.size, start, end - start)) {
+        return NULL;
+    }
+    return PyBytes_FromStringAndSize(view.at + start, end - start);
 }
 
 INTRINSIC char intrinsic_is_interpreted(void)
@@ -115,10 +122,11 @@ INTRINSIC char intrinsic_is_interpreted(void)
 INTRINSIC char intrinsic_same_bytes(PyObject *data, int64_t at, PyObject *other, int64_t other_at, int64_t length)
 {
     if (is_outside(Py_SIZE(data), at, length) || is_outside(Py_SIZE(other), other_at, length)) {
-        return 2;
+        return BOOL_RESULT_ERROR;
     }
-    const char *a = PyBytes_AS_STRING(data) + at, *b = PyBytes_AS_STRING(other) + other_at;
-    return length == 0 || (a[length - 1] == b[length - 1] && memcmp(a, b, length) == 0);
+    const char *left = PyBytes_AS_STRING(data) + at;
+    const char *right = PyBytes_AS_STRING(other) + other_at;
+    return length == 0 || (left[length - 1] == right[length - 1] && memcmp(left, right, length) == 0);
 }
 
 INTRINSIC int64_t intrinsic_compare_spans(PyObject *data, int64_t at, PyObject *other, int64_t other_at, int64_t length)
@@ -135,48 +143,52 @@ INTRINSIC int64_t intrinsic_common_length(PyObject *data, int64_t at, int64_t ot
     if (is_outside(Py_SIZE(data), at, most) || is_outside(Py_SIZE(data), other_at, most)) {
         return CPY_LL_INT_ERROR;
     }
-    const char *a = PyBytes_AS_STRING(data) + at, *b = PyBytes_AS_STRING(data) + other_at;
+    const char *left = PyBytes_AS_STRING(data) + at;
+    const char *right = PyBytes_AS_STRING(data) + other_at;
     int64_t length = 0;
-    for (uint64_t x, y; PY_LITTLE_ENDIAN && length + 8 <= most; length += 8) {
-        memcpy(&x, a + length, 8), memcpy(&y, b + length, 8);
-        if (x != y) {
-            return length + __builtin_ctzll(x ^ y) / 8;
+    for (; PY_LITTLE_ENDIAN && length + 8 <= most; length += 8) {
+        uint64_t left_word, right_word;
+        memcpy(&left_word, left + length, 8);
+        memcpy(&right_word, right + length, 8);
+        if (left_word != right_word) {
+            return length + __builtin_ctzll(left_word ^ right_word) / 8;
         }
     }
-    while (length < most && a[length] == b[length]) {
+    while (length < most && left[length] == right[length]) {
         length++;
     }
     return length;
 }
 
 /* The operators and methods of bytes that buildtools/intrinsics.py replaces, with intrinsic_upper. */
-static inline int64_t bytes_order(PyObject *a, PyObject *b)
+static inline int64_t bytes_order(PyObject *left, PyObject *right)
 {
-    int order = memcmp(PyBytes_AS_STRING(a), PyBytes_AS_STRING(b), Py_MIN(Py_SIZE(a), Py_SIZE(b)));
-    return order != 0 ? order : Py_SIZE(a) - Py_SIZE(b);
+    int order = memcmp(PyBytes_AS_STRING(left), PyBytes_AS_STRING(right), Py_MIN(Py_SIZE(left), Py_SIZE(right)));
+    return order != 0 ? order : Py_SIZE(left) - Py_SIZE(right);
 }
 
-INTRINSIC char bytes_below(PyObject *a, PyObject *b)
+INTRINSIC char bytes_below(PyObject *left, PyObject *right)
 {
-    return bytes_order(a, b) < 0;
+    return bytes_order(left, right) < 0;
 }
-INTRINSIC char bytes_at_most(PyObject *a, PyObject *b)
+INTRINSIC char bytes_at_most(PyObject *left, PyObject *right)
 {
-    return bytes_order(a, b) <= 0;
+    return bytes_order(left, right) <= 0;
 }
-INTRINSIC char bytes_above(PyObject *a, PyObject *b)
+INTRINSIC char bytes_above(PyObject *left, PyObject *right)
 {
-    return bytes_order(a, b) > 0;
+    return bytes_order(left, right) > 0;
 }
-INTRINSIC char bytes_at_least(PyObject *a, PyObject *b)
+INTRINSIC char bytes_at_least(PyObject *left, PyObject *right)
 {
-    return bytes_order(a, b) >= 0;
+    return bytes_order(left, right) >= 0;
 }
 
 static inline PyObject *bytes_lower(PyObject *word)
 {
     const char *text = PyBytes_AS_STRING(word);
-    Py_ssize_t at = 0, size = Py_SIZE(word);
+    Py_ssize_t at = 0;
+    Py_ssize_t size = Py_SIZE(word);
     while (at < size && !Py_ISUPPER(text[at])) {
         at++;
     }
@@ -184,7 +196,10 @@ static inline PyObject *bytes_lower(PyObject *word)
         return Py_NewRef(word);
     }
     PyObject *result = PyBytes_FromStringAndSize(NULL, size);
-    for (at = 0; result != NULL && at < size; at++) {
+    if (result == NULL) {
+        return NULL;
+    }
+    for (at = 0; at < size; at++) {
         PyBytes_AS_STRING(result)[at] = Py_TOLOWER(text[at]);
     }
     return result;
@@ -205,7 +220,8 @@ INTRINSIC int64_t intrinsic_hash_of(PyObject *data)
 static inline PyObject *intrinsic_upper(PyObject *word)
 {
     const char *text = PyBytes_AS_STRING(word);
-    Py_ssize_t at = 0, size = Py_SIZE(word);
+    Py_ssize_t at = 0;
+    Py_ssize_t size = Py_SIZE(word);
     while (at < size && !Py_ISLOWER(text[at])) {
         at++;
     }
@@ -213,7 +229,10 @@ static inline PyObject *intrinsic_upper(PyObject *word)
         return Py_NewRef(word);
     }
     PyObject *result = PyBytes_FromStringAndSize(NULL, size);
-    for (at = 0; result != NULL && at < size; at++) {
+    if (result == NULL) {
+        return NULL;
+    }
+    for (at = 0; at < size; at++) {
         PyBytes_AS_STRING(result)[at] = Py_TOUPPER(text[at]);
     }
     return result;
@@ -221,33 +240,35 @@ static inline PyObject *intrinsic_upper(PyObject *word)
 
 INTRINSIC char intrinsic_write_span(PyObject *out, PyObject *data, int64_t start, int64_t end)
 {
-    BytesWriterObject *w = (BytesWriterObject *)out;
-    ByteView v = view_of(data);
-    if (is_outside(v.size, start, end - start) || !CPyBytesWriter_EnsureSize(w, end - start)) {
-        return 2;
+    BytesWriterObject *writer = (BytesWriterObject *)out;
+    ByteView view = view_of(data);
+    if (is_outside(view.size, start, end - start) || !CPyBytesWriter_EnsureSize(writer, end - start)) {
+        return CPY_NONE_ERROR;
     }
     /* A copy of a fixed size needs no call. The excess lands in the writer's unused capacity. */
-    if (end - start <= SHORT_BYTES && v.size - start >= SHORT_BYTES && w->capacity - w->len >= SHORT_BYTES) {
-        memcpy(w->buf + w->len, v.at + start, SHORT_BYTES);
+    if (end - start <= SHORT_BYTES && view.size - start >= SHORT_BYTES &&
+        writer->capacity - writer->len >= SHORT_BYTES) {
+        memcpy(writer->buf + writer->len, view.at + start, SHORT_BYTES);
     } else {
-        memcpy(w->buf + w->len, v.at + start, end - start);
+        memcpy(writer->buf + writer->len, view.at + start, end - start);
     }
-    w->len += end - start;
-    return 1;
+    writer->len += end - start;
+    return CPY_NONE;
 }
 
 INTRINSIC char intrinsic_repeat_span(PyObject *out, int64_t distance, int64_t length)
 {
-    BytesWriterObject *w = (BytesWriterObject *)out;
-    if (is_outside(w->len, distance - 1, 1) || is_outside(INT32_MAX, 0, length)) {
-        return 2;
+    BytesWriterObject *writer = (BytesWriterObject *)out;
+    if (is_outside(writer->len, distance - 1, 1) || is_outside(INT32_MAX, 0, length)) {
+        return CPY_NONE_ERROR;
     }
-    if (!CPyBytesWriter_EnsureSize(w, length + 16)) {
-        return 2;
+    if (!CPyBytesWriter_EnsureSize(writer, length + 16)) {
+        return CPY_NONE_ERROR;
     }
-    char *to = w->buf + w->len;
-    w->len += length;
+    char *to = writer->buf + writer->len;
+    writer->len += length;
     if (distance >= 16) {
+        /* No copy overlaps its source. The excess of the last one lands in the writer's unused capacity. */
         for (int64_t i = 0; i < length; i += 16) {
             memcpy(to + i, to + i - distance, 16);
         }
@@ -256,62 +277,67 @@ INTRINSIC char intrinsic_repeat_span(PyObject *out, int64_t distance, int64_t le
             to[i] = to[i - distance];
         }
     }
-    return 1;
+    return CPY_NONE;
 }
 
 INTRINSIC PyObject *intrinsic_big_endian_pair(int64_t first, int64_t second)
 {
     uint64_t words[2] = {first, second};
     if (PY_LITTLE_ENDIAN) {
-        words[0] = __builtin_bswap64(first), words[1] = __builtin_bswap64(second);
+        words[0] = __builtin_bswap64(first);
+        words[1] = __builtin_bswap64(second);
     }
     return PyBytes_FromStringAndSize((char *)words, sizeof words);
 }
 
 INTRINSIC char intrinsic_write_number(PyObject *out, int64_t width, int64_t value)
 {
-    BytesWriterObject *w = (BytesWriterObject *)out;
-    if (is_outside(8, 0, width) || !CPyBytesWriter_EnsureSize(w, 8)) {
-        return 2;
+    BytesWriterObject *writer = (BytesWriterObject *)out;
+    if (is_outside(8, 0, width) || !CPyBytesWriter_EnsureSize(writer, 8)) {
+        return CPY_NONE_ERROR;
     }
-    put_number(w->buf + w->len, 8, value);
-    w->len += width;
-    return 1;
+    put_number(writer->buf + writer->len, 8, value);
+    writer->len += width;
+    return CPY_NONE;
 }
 
 INTRINSIC char intrinsic_store(PyObject *target, int64_t at, int64_t width, int64_t value)
 {
     if (is_outside(8, 0, width) || is_outside(Py_SIZE(target), at, width)) {
-        return 2;
+        return CPY_NONE_ERROR;
     }
     put_number(PyByteArray_AS_STRING(target) + at, width, value);
-    return 1;
+    return CPY_NONE;
 }
 
 INTRINSIC char intrinsic_copy_span(PyObject *target, int64_t at, PyObject *data, int64_t start, int64_t end)
 {
-    ByteView v = view_of(data);
-    if (is_outside(v.size, start, end - start) || is_outside(Py_SIZE(target), at, end - start)) {
-        return 2;
+    ByteView view = view_of(data);
+    if (is_outside(view.size, start, end - start) || is_outside(Py_SIZE(target), at, end - start)) {
+        return CPY_NONE_ERROR;
     }
-    memmove(PyByteArray_AS_STRING(target) + at, v.at + start, end - start);
-    return 1;
+    memmove(PyByteArray_AS_STRING(target) + at, view.at + start, end - start);
+    return CPY_NONE;
 }
 
 /* Allocate uninitialized bytes with malloc. Short ones use a subclass that differs only in how it is freed. */
 static inline PyObject *new_in_heap(Py_ssize_t size)
 {
-    static PyTypeObject type = {PyVarObject_HEAD_INIT(NULL, 0).tp_name = "gossamer.heap_bytes",
-                                .tp_free = PyMem_RawFree, .tp_base = &PyBytes_Type,
-                                .tp_flags = Py_TPFLAGS_DISALLOW_INSTANTIATION};
-    Py_ssize_t whole = offsetof(PyBytesObject, ob_sval) + size + 1;
-    if (size == 0 || whole > SMALL_OBJECT_BYTES) {
+    static PyTypeObject type = {
+        .ob_base = {PyObject_HEAD_INIT(NULL) 0},
+        .tp_name = "gossamer.heap_bytes",
+        .tp_free = PyMem_RawFree,
+        .tp_base = &PyBytes_Type,
+        .tp_flags = Py_TPFLAGS_DISALLOW_INSTANTIATION,
+    };
+    Py_ssize_t object_bytes = offsetof(PyBytesObject, ob_sval) + size + 1;
+    if (size == 0 || object_bytes > SMALL_OBJECT_BYTES) {
         return PyBytes_FromStringAndSize(NULL, size);
     }
     if (unlikely(!(type.tp_flags & Py_TPFLAGS_READY)) && PyType_Ready(&type) < 0) {
         return NULL;
     }
-    PyBytesObject *result = PyMem_RawMalloc(whole);
+    PyBytesObject *result = PyMem_RawMalloc(object_bytes);
     if (result == NULL) {
         return PyErr_NoMemory();
     }
@@ -334,19 +360,20 @@ INTRINSIC int64_t intrinsic_address_of(PyObject *data)
     return (intptr_t)view_of(data).at;
 }
 
-static inline PyObject *join_around(ByteView v, int64_t start, int64_t end, ByteView piece, int in_heap)
+/* New bytes in which `piece` replaces the range from `start` to `end`. */
+static inline PyObject *join_around(ByteView view, int64_t start, int64_t end, ByteView piece, int in_heap)
 {
-    if (is_outside(v.size, start, end - start) || is_outside(piece.size, 0, 0)) {
+    if (is_outside(view.size, start, end - start) || is_outside(piece.size, 0, 0)) {
         return NULL;
     }
-    Py_ssize_t size = v.size - (end - start) + piece.size;
+    Py_ssize_t size = view.size - (end - start) + piece.size;
     PyObject *result = in_heap ? new_in_heap(size) : PyBytes_FromStringAndSize(NULL, size);
     if (result == NULL) {
         return NULL;
     }
-    memcpy(PyBytes_AS_STRING(result), v.at, start);
+    memcpy(PyBytes_AS_STRING(result), view.at, start);
     memcpy(PyBytes_AS_STRING(result) + start, piece.at, piece.size);
-    memcpy(PyBytes_AS_STRING(result) + start + piece.size, v.at + end, v.size - end);
+    memcpy(PyBytes_AS_STRING(result) + start + piece.size, view.at + end, view.size - end);
     return result;
 }
 
@@ -366,19 +393,22 @@ INTRINSIC PyObject *intrinsic_spliced(PyObject *data, int64_t start, int64_t end
 INTRINSIC char splice_view(PyObject *items, int64_t index, int64_t start, int64_t end, ByteView piece)
 {
     if (is_outside(Py_SIZE(items), index, 1)) {
-        return 2;
+        return CPY_NONE_ERROR;
     }
     PyObject *item = PyList_GET_ITEM(items, index);
     if (piece.size == end - start && Py_REFCNT(item) == 1 && PyBytes_Check(item)) {
         if (is_outside(Py_SIZE(item), start, piece.size)) {
-            return 2;
+            return CPY_NONE_ERROR;
         }
         memmove(PyBytes_AS_STRING(item) + start, piece.at, piece.size);
         *cached_hash(item) = -1;
-        return 1;
+        return CPY_NONE;
     }
-    item = join_around(view_of(item), start, end, piece, 1);
-    return item == NULL || PyList_SetItem(items, index, item) < 0 ? 2 : 1;
+    PyObject *spliced = join_around(view_of(item), start, end, piece, 1);
+    if (spliced == NULL || PyList_SetItem(items, index, spliced) < 0) {
+        return CPY_NONE_ERROR;
+    }
+    return CPY_NONE;
 }
 
 INTRINSIC char intrinsic_splice_item(PyObject *items, int64_t index, int64_t start, int64_t end, PyObject *piece)
@@ -390,7 +420,10 @@ INTRINSIC char intrinsic_store_in_item(PyObject *items, int64_t index, int64_t a
 {
     char number[8];
     put_number(number, 8, value);
-    return is_outside(8, 0, width) ? 2 : splice_view(items, index, at, at + width, (ByteView){number, width});
+    if (is_outside(8, 0, width)) {
+        return CPY_NONE_ERROR;
+    }
+    return splice_view(items, index, at, at + width, (ByteView){number, width});
 }
 
 INTRINSIC PyObject *intrinsic_list_with_room(int64_t count)
@@ -406,11 +439,11 @@ INTRINSIC char intrinsic_push(PyObject *items, PyObject *item)
 {
     Py_ssize_t size = Py_SIZE(items);
     if (unlikely(size >= ((PyListObject *)items)->allocated)) {
-        return PyList_Append(items, item) < 0 ? 2 : 1;
+        return PyList_Append(items, item) < 0 ? CPY_NONE_ERROR : CPY_NONE;
     }
     Py_SET_SIZE(items, size + 1);
     PyList_SET_ITEM(items, size, Py_NewRef(item));
-    return 1;
+    return CPY_NONE;
 }
 
 INTRINSIC int64_t intrinsic_truncated(double value)
@@ -454,13 +487,13 @@ INTRINSIC void prefetch_lines(uintptr_t at, int64_t size)
 INTRINSIC char intrinsic_prefetch_object(PyObject *held, int64_t size)
 {
     prefetch_lines((uintptr_t)held, size);
-    return 1;
+    return CPY_NONE;
 }
 
 INTRINSIC char intrinsic_prefetch_slot(PyObject *items, int64_t index)
 {
     prefetch_lines((uintptr_t)((PyListObject *)items)->ob_item + index * sizeof(PyObject *), 1);
-    return 1;
+    return CPY_NONE;
 }
 
 INTRINSIC char intrinsic_prefetch_item(PyObject *items, int64_t index, int64_t size)
@@ -468,16 +501,16 @@ INTRINSIC char intrinsic_prefetch_item(PyObject *items, int64_t index, int64_t s
     if (index >= 0 && index < Py_SIZE(items)) {
         prefetch_lines((uintptr_t)PyList_GET_ITEM(items, index), size);
     }
-    return 1;
+    return CPY_NONE;
 }
 
 INTRINSIC char intrinsic_prefetch_span(PyObject *data, int64_t start, int64_t end)
 {
-    ByteView v = view_of(data);
+    ByteView view = view_of(data);
     if (start >= 0 && start < end) {
-        prefetch_lines((uintptr_t)v.at + start, Py_MIN(end, v.size) - start);
+        prefetch_lines((uintptr_t)view.at + start, Py_MIN(end, view.size) - start);
     }
-    return 1;
+    return CPY_NONE;
 }
 
 /* The socket is non-blocking, so the GIL stays held. */
@@ -493,21 +526,22 @@ static inline PyObject *intrinsic_receive(PyObject *sock, int64_t descriptor, in
 
 static inline int64_t intrinsic_transmit(PyObject *sock, int64_t descriptor, PyObject *data)
 {
-    ByteView v = view_of(data);
-    if (is_outside(v.size, 0, 0)) {
+    ByteView view = view_of(data);
+    if (is_outside(view.size, 0, 0)) {
         return CPY_LL_INT_ERROR;
     }
     if (descriptor < 0) {
-        PyObject *result = PyObject_CallMethod(sock, "send", "N", PyBytes_FromStringAndSize(v.at, v.size));
+        PyObject *result = PyObject_CallMethod(sock, "send", "N", PyBytes_FromStringAndSize(view.at, view.size));
         int64_t taken = result == NULL ? -1 : PyLong_AsLongLong(result);
         Py_XDECREF(result);
         return taken < 0 ? CPY_LL_INT_ERROR : taken;
     }
-    ssize_t sent = send(descriptor, v.at, Py_MIN(v.size, INT_MAX), 0);
+    ssize_t sent = send(descriptor, view.at, Py_MIN(view.size, INT_MAX), 0);
     if (sent < 0) {
         PyErr_SetFromErrno(PyExc_OSError);
+        return CPY_LL_INT_ERROR;
     }
-    return sent < 0 ? CPY_LL_INT_ERROR : sent;
+    return sent;
 }
 
 static inline int64_t intrinsic_transmit_pieces(PyObject *sock, int64_t descriptor, PyObject *pieces)
@@ -515,17 +549,19 @@ static inline int64_t intrinsic_transmit_pieces(PyObject *sock, int64_t descript
     struct iovec spans[PIECES_MAX];
     int count = (int)Py_MIN(Py_SIZE(pieces), PIECES_MAX);
     for (int i = 0; i < count; i++) {
-        ByteView v = view_of(PyList_GET_ITEM(pieces, i));
-        if (is_outside(v.size, 0, 0)) {
+        ByteView view = view_of(PyList_GET_ITEM(pieces, i));
+        if (is_outside(view.size, 0, 0)) {
             return CPY_LL_INT_ERROR;
         }
-        spans[i] = (struct iovec){.iov_base = v.at, .iov_len = v.size};
+        spans[i] = (struct iovec){.iov_base = view.at, .iov_len = view.size};
     }
-    ssize_t sent = sendmsg(descriptor, &(struct msghdr){.msg_iov = spans, .msg_iovlen = count}, 0);
+    struct msghdr message = {.msg_iov = spans, .msg_iovlen = count};
+    ssize_t sent = sendmsg(descriptor, &message, 0);
     if (sent < 0) {
         PyErr_SetFromErrno(PyExc_OSError);
+        return CPY_LL_INT_ERROR;
     }
-    return sent < 0 ? CPY_LL_INT_ERROR : sent;
+    return sent;
 }
 
 static inline char intrinsic_echo(PyObject *sock, int64_t descriptor)
@@ -541,7 +577,7 @@ static inline char intrinsic_echo(PyObject *sock, int64_t descriptor)
         }
     } while (size > 0 || (size < 0 && errno == EINTR));
     Py_END_ALLOW_THREADS
-    return 1;
+    return CPY_NONE;
 }
 
 #endif

@@ -22,16 +22,16 @@
 #include "lua_watch.h"
 
 enum {
-    FIRST_WORD = 3,
-    NESTED_MAX = 50,
-    KNOWN = 64,
-    WORD_MAX = 40,
-    WORDS_KEPT = 16,
-    SLOTS = 10
+    FIRST_KEY = 3,   /* its index in an EVAL or FCALL request */
+    NESTED_MAX = 50, /* deeper replies and results are converted in Lua */
+    INTERNED_WORDS = 64,
+    INTERNED_BYTES_MAX = 40,
+    WORDS_KEPT = 16,  /* the capacity of the list that is reused for commands */
+    STACK_SLOTS = 10, /* reserved on Lua's stack for each level of nesting */
 };
 
 typedef struct {
-    PyObject *words; /* the request; keys and arguments start at index 3 */
+    PyObject *words; /* the request; keys and arguments start at FIRST_KEY */
     PyObject *result;
     Py_ssize_t keys_count;
     int runner, function, protocol;
@@ -39,58 +39,60 @@ typedef struct {
 
 typedef struct {
     PyObject_HEAD
-    PyObject *arguments;    /* the constructor's: they keep `state` and the next four objects alive */
-    PyObject *command;      /* callback: list of bytes -> RESP */
-    PyObject *other;        /* callback: tuple of any values -> RESP */
-    PyObject *double_text;  /* callback: float -> bytes */
-    PyObject *error_type;   /* raised for non-script errors (out of memory) */
-    PyObject *reply;        /* the reply being passed to a script */
-    PyObject *words;        /* an empty list with room for WORDS_KEPT words, or NULL */
-    Job *job;               /* the argument of run_job() */
-    Blocks *blocks;         /* they belong to `state` */
-    Buffer buffer;          /* for a script's result, and for the libraries */
-    const char *null;       /* null reply in the caller's protocol */
-    PyObject *known[KNOWN]; /* cache of recent command names and keys */
-    lua_State *state;       /* NULL until the bridge is open */
-    void **box;             /* redis.call's pointer to this bridge; cleared when it is freed */
-    int table;              /* registry reference to the table filled by sandbox.lua */
-    int run_job;            /* and to run_job() as a Lua function */
-    int may_signal;         /* the watchdog may install its signal handler */
-    int most_kb;            /* Lua's memory limit */
-    int running;            /* nesting depth of its scripts; the GIL is held if > 0 */
+    PyObject *arguments;                /* the constructor's: they keep `state` and the next four objects alive */
+    PyObject *command;                  /* callback: list of bytes -> RESP */
+    PyObject *other_command;            /* callback: tuple of any values -> RESP */
+    PyObject *double_text;              /* callback: float -> bytes */
+    PyObject *error_type;               /* raised for non-script errors (out of memory) */
+    PyObject *reply;                    /* the reply being passed to a script */
+    PyObject *words;                    /* an empty list with room for WORDS_KEPT words, or NULL */
+    Job *job;                           /* the argument of run_job() */
+    Blocks *blocks;                     /* they belong to `state` */
+    Buffer buffer;                      /* for a script's result, and for the libraries */
+    const char *null;                   /* null reply in the caller's protocol */
+    PyObject *interned[INTERNED_WORDS]; /* cache of recent command names and keys */
+    lua_State *state;                   /* NULL until the bridge is open */
+    void **box;                         /* redis.call's pointer to this bridge; cleared when it is freed */
+    int table;                          /* registry reference to the table filled by sandbox.lua */
+    int run_job;                        /* and to run_job() as a Lua function */
+    int may_signal;                     /* the watchdog may install its signal handler */
+    int limit_kb;                       /* Lua's memory limit */
+    int running;                        /* nesting depth of its scripts; the GIL is held if > 0 */
 } Bridge;
 
-static Bridge *opening; /* while open_bridge() runs */
+static Bridge *opening; /* while bridge_open() runs */
 static Bridge *latest;  /* the last to run a script: usually the caller of a command */
 
 /* -- from Lua to the engine ------------------------------------------------------------------------------------- */
 
-static void make_room(lua_State *L, int most_kb)
+/* Raise a Lua error if Lua uses more than `limit_kb` even after a garbage collection. */
+static void enforce_memory_limit(lua_State *L, int limit_kb)
 {
-    if (lua.gc(L, GC_COUNT, 0) <= most_kb) {
+    if (lua.gc(L, GC_COUNT, 0) <= limit_kb) {
         return;
     }
     lua.gc(L, GC_COLLECT, 0);
-    if (lua.gc(L, GC_COUNT, 0) > most_kb) {
+    if (lua.gc(L, GC_COUNT, 0) > limit_kb) {
         lua.pushlstring(L, "not enough memory", 17);
         lua.error(L);
     }
 }
 
 /* Intern a command name or key, so that repeated calls reuse one object and its cached hash. */
-static PyObject *word_of(Bridge *bridge, const char *text, size_t size)
+static PyObject *interned_word(Bridge *bridge, const char *text, size_t size)
 {
-    if (size == 0 || size > WORD_MAX) {
+    if (size == 0 || size > INTERNED_BYTES_MAX) {
         return PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
     }
-    PyObject **place = &bridge->known[(size * 5 + (unsigned char)text[0] * 3 + (unsigned char)text[size - 1]) % KNOWN];
-    PyObject *word = *place;
+    size_t hash = size * 5 + (unsigned char)text[0] * 3 + (unsigned char)text[size - 1];
+    PyObject **slot = &bridge->interned[hash % INTERNED_WORDS];
+    PyObject *word = *slot;
     if (word == NULL || (size_t)PyBytes_GET_SIZE(word) != size || memcmp(PyBytes_AS_STRING(word), text, size) != 0) {
         word = PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
         if (word == NULL) {
             return NULL;
         }
-        Py_XSETREF(*place, word);
+        Py_XSETREF(*slot, word);
     }
     return Py_NewRef(word);
 }
@@ -101,23 +103,23 @@ static int is_whole(double number)
 }
 
 /* Convert the value at a stack index to Python; None for unsupported types. */
-static PyObject *value_at(lua_State *L, int place)
+static PyObject *value_at(lua_State *L, int index)
 {
-    switch (lua.type(L, place)) {
+    switch (lua.type(L, index)) {
     case TYPE_STRING: {
         size_t size;
-        const char *text = lua.tolstring(L, place, &size);
+        const char *text = lua.tolstring(L, index, &size);
         return PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
     }
     case TYPE_NUMBER: {
-        double number = lua.tonumber(L, place);
-        if (number >= -9223372036854775808.0 && number < 9223372036854775808.0 && number == floor(number)) {
+        double number = lua.tonumber(L, index);
+        if (number >= -0x1p63 && number < 0x1p63 && number == floor(number)) {
             return PyLong_FromLongLong((long long)number);
         }
         return PyFloat_FromDouble(number);
     }
     case TYPE_BOOLEAN:
-        return PyBool_FromLong(lua.toboolean(L, place));
+        return PyBool_FromLong(lua.toboolean(L, index));
     }
     return Py_NewRef(Py_None);
 }
@@ -137,55 +139,92 @@ static PyObject *values_from(lua_State *L, int first, int count)
 }
 
 /* The string or number at a stack index as a word of a command. */
-static PyObject *word_at(lua_State *L, Bridge *bridge, int place, int type)
+static PyObject *word_at(lua_State *L, Bridge *bridge, int index, int type)
 {
     if (type == TYPE_STRING) {
         size_t size;
-        const char *text = lua.tolstring(L, place, &size);
-        return place <= 2 ? word_of(bridge, text, size) : PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
+        const char *text = lua.tolstring(L, index, &size);
+        return index <= 2 ? interned_word(bridge, text, size) : PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
     }
-    double number = lua.tonumber(L, place);
+    double number = lua.tonumber(L, index);
     if (!is_whole(number)) {
         return PyObject_CallFunction(bridge->double_text, "d", number);
     }
-    char buffer[DIGITS_MAX], *digits = digits_of((long long)number, buffer);
+    char buffer[DIGITS_MAX];
+    char *digits = digits_of((long long)number, buffer);
     return PyBytes_FromStringAndSize(digits, buffer + DIGITS_MAX - digits);
 }
 
-/* Run the command given by the `count` values on the stack, and return its reply. */
-static PyObject *ask(lua_State *L, Bridge *bridge, int count)
+/* A list with room for `count` words: the bridge's spare one if possible. Its size is yet to be set. */
+static PyObject *take_word_list(Bridge *bridge, int count)
 {
-    PyObject *words = bridge->words, *reply = NULL, *word, *values;
-    if (words != NULL && count <= WORDS_KEPT) {
-        bridge->words = NULL;
-    } else if ((words = PyList_New(Py_MAX(count, WORDS_KEPT))) == NULL) {
-        return NULL;
+    PyObject *words = bridge->words;
+    if (words == NULL || count > WORDS_KEPT) {
+        return PyList_New(Py_MAX(count, WORDS_KEPT));
     }
-    int i = 0, type;
-    while (i < count && ((type = lua.type(L, i + 1)) == TYPE_STRING || type == TYPE_NUMBER) &&
-           (word = word_at(L, bridge, i + 1, type))) {
-        ((PyListObject *)words)->ob_item[i++] = word;
-    }
-    Py_SET_SIZE(words, i);
-    if (i == count && count > 0) {
-        reply = PyObject_CallOneArg(bridge->command, words);
-    } else if (!PyErr_Occurred() && (values = values_from(L, 1, count)) != NULL) {
-        reply = PyObject_CallOneArg(bridge->other, values);
-        Py_DECREF(values);
-    }
+    bridge->words = NULL;
+    return words;
+}
+
+/* Empty the list and keep it for the next command, unless the engine still refers to it or its capacity differs. */
+static void release_word_list(Bridge *bridge, PyObject *words)
+{
     if (Py_REFCNT(words) > 1 || ((PyListObject *)words)->allocated != WORDS_KEPT) {
         Py_DECREF(words);
-        return reply;
+        return;
     }
-    for (; Py_SIZE(words) > 0; Py_SET_SIZE(words, Py_SIZE(words) - 1)) {
+    while (Py_SIZE(words) > 0) {
         Py_DECREF(PyList_GET_ITEM(words, Py_SIZE(words) - 1));
+        Py_SET_SIZE(words, Py_SIZE(words) - 1);
     }
     Py_XSETREF(bridge->words, words);
+}
+
+/* Fill the list from the stack, and return its size. It stops at an exception, and at a value that is neither a
+ * string nor a number. */
+static int fill_word_list(lua_State *L, Bridge *bridge, PyObject *words, int count)
+{
+    int filled = 0;
+    while (filled < count) {
+        int type = lua.type(L, filled + 1);
+        if (type != TYPE_STRING && type != TYPE_NUMBER) {
+            break;
+        }
+        PyObject *word = word_at(L, bridge, filled + 1, type);
+        if (word == NULL) {
+            break;
+        }
+        ((PyListObject *)words)->ob_item[filled] = word;
+        filled++;
+    }
+    Py_SET_SIZE(words, filled);
+    return filled;
+}
+
+/* Run the command given by the `count` values on the stack, and return its reply. */
+static PyObject *run_command(lua_State *L, Bridge *bridge, int count)
+{
+    PyObject *words = take_word_list(bridge, count);
+    if (words == NULL) {
+        return NULL;
+    }
+    PyObject *reply = NULL;
+    int filled = fill_word_list(L, bridge, words, count);
+    if (filled == count && count > 0) {
+        reply = PyObject_CallOneArg(bridge->command, words);
+    } else if (!PyErr_Occurred()) {
+        PyObject *values = values_from(L, 1, count);
+        if (values != NULL) {
+            reply = PyObject_CallOneArg(bridge->other_command, values);
+            Py_DECREF(values);
+        }
+    }
+    release_word_list(bridge, words);
     return reply;
 }
 
 /* Parse the number on the reply line at `*at`, and advance `*at` to the next line. */
-static long long number_at(const char **at)
+static long long read_line_number(const char **at)
 {
     const char *text = *at;
     int is_negative = *text == '-';
@@ -203,7 +242,7 @@ static const char *push_value(lua_State *L, const char *at, int depth)
 {
     char mark = *at++;
     if (mark == '$') {
-        long long size = number_at(&at);
+        long long size = read_line_number(&at);
         if (size < 0) {
             lua.pushboolean(L, 0);
             return at;
@@ -212,13 +251,13 @@ static const char *push_value(lua_State *L, const char *at, int depth)
         return at + size + 2;
     }
     if (mark == ':') {
-        lua.pushnumber(L, (double)number_at(&at));
+        lua.pushnumber(L, (double)read_line_number(&at));
         return at;
     }
-    if (mark != '*' || depth > NESTED_MAX || !lua.checkstack(L, SLOTS)) {
+    if (mark != '*' || depth > NESTED_MAX || !lua.checkstack(L, STACK_SLOTS)) {
         return NULL;
     }
-    long long count = number_at(&at);
+    long long count = read_line_number(&at);
     if (count < 0) {
         lua.pushboolean(L, 0);
         return at;
@@ -258,20 +297,22 @@ static void push_reply(lua_State *L, const char *text, size_t size)
     }
 }
 
-static int command(lua_State *L, int raises)
+/* redis.call, which `raises` an error reply, and redis.pcall, which returns it. */
+static int call_from_script(lua_State *L, int raises)
 {
     static const char bug[] = "-ERR internal error in a command called from script\r\n";
     Bridge *bridge = latest;
-    if (bridge == NULL || bridge->state != L || bridge->running == 0) { /* another engine's state, or a coroutine */
+    if (bridge == NULL || bridge->state != L || bridge->running == 0) {
+        /* The caller is another engine's state, or a coroutine. */
         bridge = *(Bridge **)lua.touserdata(L, FIRST_UPVALUE);
     }
     if (bridge == NULL) {
         return 0;
     }
-    make_room(L, bridge->most_kb);
+    enforce_memory_limit(L, bridge->limit_kb);
     int has_gil = bridge->running > 0;
     PyGILState_STATE gil = has_gil ? PyGILState_LOCKED : PyGILState_Ensure();
-    PyObject *reply = ask(L, bridge, lua.gettop(L));
+    PyObject *reply = run_command(L, bridge, lua.gettop(L));
     if (reply == NULL) {
         PyErr_WriteUnraisable(bridge->command);
     } else if (!PyBytes_Check(reply) || PyBytes_GET_SIZE(reply) < 3) {
@@ -291,12 +332,12 @@ static int command(lua_State *L, int raises)
 
 static int redis_call(lua_State *L)
 {
-    return command(L, 1);
+    return call_from_script(L, 1);
 }
 
 static int redis_pcall(lua_State *L)
 {
-    return command(L, 0);
+    return call_from_script(L, 0);
 }
 
 /* -- the result of a script --------------------------------------------------------------------------------------- */
@@ -310,15 +351,16 @@ static int add_line(Bridge *bridge, char mark, long long number)
     char line[LINE_MAX_BYTES];
     char *end = line + 1 + DIGITS_MAX;
     char *at = digits_of(number, line + 1);
-    *--at = mark;
+    at--;
+    *at = mark;
     memcpy(end, "\r\n", 2);
     return add(&bridge->buffer, at, (size_t)(end + 2 - at));
 }
 
-static int add_string(Bridge *bridge, lua_State *L, int place)
+static int add_string(Bridge *bridge, lua_State *L, int index)
 {
     size_t size;
-    const char *text = lua.tolstring(L, place, &size);
+    const char *text = lua.tolstring(L, index, &size);
     return add_line(bridge, '$', (long long)size) && add(&bridge->buffer, text, size) &&
            add(&bridge->buffer, "\r\n", 2);
 }
@@ -335,8 +377,10 @@ static int add_status(Bridge *bridge, lua_State *L)
         return 0;
     }
     const char *text = lua.tolstring(L, -1, &size);
-    if (strcspn(text, "\r\n") != size || !add(&bridge->buffer, "+", 1) || !add(&bridge->buffer, text, size) ||
-        !add(&bridge->buffer, "\r\n", 2)) {
+    if (strcspn(text, "\r\n") != size) {
+        return 0;
+    }
+    if (!add(&bridge->buffer, "+", 1) || !add(&bridge->buffer, text, size) || !add(&bridge->buffer, "\r\n", 2)) {
         return 0;
     }
     lua.settop(L, -2);
@@ -355,17 +399,20 @@ static int add_value(Bridge *bridge, lua_State *L, int depth)
         return number > -1e15 && number < 1e15 && add_line(bridge, ':', (long long)number);
     }
     case TYPE_BOOLEAN:
-        return lua.toboolean(L, -1) ? add(&bridge->buffer, ":1\r\n", 4)
-                                    : add(&bridge->buffer, bridge->null, strlen(bridge->null));
+        if (lua.toboolean(L, -1)) {
+            return add(&bridge->buffer, ":1\r\n", 4);
+        }
+        return add(&bridge->buffer, bridge->null, strlen(bridge->null));
     case TYPE_TABLE:
         break;
     default:
         return 0;
     }
-    if (depth > NESTED_MAX || !lua.checkstack(L, SLOTS)) {
+    if (depth > NESTED_MAX || !lua.checkstack(L, STACK_SLOTS)) {
         return 0;
     }
-    size_t count = lua.objlen(L, -1), i = 0;
+    size_t count = lua.objlen(L, -1);
+    size_t added = 0;
     lua.pushnil(L);
     if (count == 0 && lua.next(L, -2)) {
         return add_status(bridge, L);
@@ -374,12 +421,14 @@ static int add_value(Bridge *bridge, lua_State *L, int depth)
         return 0;
     }
     while (count > 0 && lua.next(L, -2)) {
-        if (lua.type(L, -2) != TYPE_NUMBER || lua.tonumber(L, -2) != (double)++i || !add_value(bridge, L, depth + 1)) {
+        added++;
+        if (lua.type(L, -2) != TYPE_NUMBER || lua.tonumber(L, -2) != (double)added ||
+            !add_value(bridge, L, depth + 1)) {
             return 0;
         }
         lua.settop(L, -2);
     }
-    return i == count;
+    return added == count;
 }
 
 /* encode(value, protocol): the reply for a plain value of a script that uses RESP2, or nothing. */
@@ -392,7 +441,7 @@ static int encode(lua_State *L)
     bridge->null = lua.tonumber(L, 2) == 3 ? "_\r\n" : "$-1\r\n";
     bridge->buffer.size = 0;
     lua.settop(L, 1);
-    return finish(L, &bridge->buffer, add_value(bridge, L, 0));
+    return finish_buffer(L, &bridge->buffer, add_value(bridge, L, 0));
 }
 
 /* -- from the engine to Lua ------------------------------------------------------------------------------------- */
@@ -411,17 +460,18 @@ static void push_words(lua_State *L, PyObject *words, Py_ssize_t first, Py_ssize
 static int run_job(lua_State *L)
 {
     Job *job = latest->job;
-    Py_ssize_t count = PyList_GET_SIZE(job->words), wanted = 0;
-    for (Py_ssize_t i = FIRST_WORD; i < count; i++) {
-        wanted += PyBytes_GET_SIZE(PyList_GET_ITEM(job->words, i)) + 64;
+    Py_ssize_t count = PyList_GET_SIZE(job->words);
+    Py_ssize_t needed_bytes = 0;
+    for (Py_ssize_t i = FIRST_KEY; i < count; i++) {
+        needed_bytes += PyBytes_GET_SIZE(PyList_GET_ITEM(job->words, i)) + 64;
     }
-    make_room(L, latest->most_kb - (int)(wanted / 1024));
+    enforce_memory_limit(L, latest->limit_kb - (int)(needed_bytes / 1024));
     lua.rawgeti(L, SECOND_UPVALUE, FUNCTIONS);
     lua.rawgeti(L, SECOND_UPVALUE, job->runner);
     lua.rawgeti(L, 1, job->function);
     lua.pushnumber(L, job->protocol);
-    push_words(L, job->words, FIRST_WORD, FIRST_WORD + job->keys_count);
-    push_words(L, job->words, FIRST_WORD + job->keys_count, count);
+    push_words(L, job->words, FIRST_KEY, FIRST_KEY + job->keys_count);
+    push_words(L, job->words, FIRST_KEY + job->keys_count, count);
     lua.call(L, 4, ALL_RESULTS);
     int results = lua.gettop(L) - 1;
     job->result = results == 1 ? value_at(L, 2) : values_from(L, 2, results);
@@ -443,7 +493,7 @@ static PyObject *bridge_run(Bridge *bridge, PyObject *const *arguments, Py_ssize
     if (PyErr_Occurred()) {
         return NULL;
     }
-    if (bridge->state == NULL || job.keys_count < 0 || job.keys_count > PyList_GET_SIZE(job.words) - FIRST_WORD) {
+    if (bridge->state == NULL || job.keys_count < 0 || job.keys_count > PyList_GET_SIZE(job.words) - FIRST_KEY) {
         PyErr_SetString(PyExc_ValueError, "the bridge is closed, or there are fewer keys than that");
         return NULL;
     }
@@ -483,6 +533,7 @@ static int breathe(lua_State *L)
     return 0;
 }
 
+/* Push a closure whose upvalues are the box and the table, which are at the stack indexes 2 and 1. */
 static void push_function(lua_State *L, lua_CFunction function)
 {
     lua.pushvalue(L, 2);
@@ -544,9 +595,11 @@ __attribute__((visibility("default"))) int gossamer_lua_bridge(lua_State *L)
     bridge->table = lua.ref(L, REGISTRY);
     push_function(L, run_job);
     bridge->run_job = lua.ref(L, REGISTRY);
-    if ((bridge->blocks = malloc(sizeof(Blocks))) != NULL) {
+    bridge->blocks = malloc(sizeof(Blocks));
+    if (bridge->blocks != NULL) {
         memset(bridge->blocks, 0, offsetof(Blocks, rows));
-        bridge->blocks->allocate = lua.getallocf(bridge->blocks->state = L, &bridge->blocks->owner);
+        bridge->blocks->state = L;
+        bridge->blocks->allocate = lua.getallocf(L, &bridge->blocks->owner);
         lua.setallocf(L, allocate_block, bridge->blocks);
     }
     bridge->box = box;
@@ -575,8 +628,8 @@ static PyObject *bridge_new(PyTypeObject *type, PyObject *arguments, PyObject *n
         return NULL;
     }
     bridge->arguments = Py_NewRef(arguments);
-    if (!PyArg_ParseTuple(arguments, "OOOOOip", &runtime, &bridge->command, &bridge->other, &bridge->double_text,
-                          &bridge->error_type, &bridge->most_kb, &bridge->may_signal)) {
+    if (!PyArg_ParseTuple(arguments, "OOOOOip", &runtime, &bridge->command, &bridge->other_command,
+                          &bridge->double_text, &bridge->error_type, &bridge->limit_kb, &bridge->may_signal)) {
         Py_CLEAR(bridge);
     }
     return (PyObject *)bridge;
@@ -590,8 +643,8 @@ static void bridge_dealloc(Bridge *bridge)
     if (latest == bridge) {
         latest = NULL;
     }
-    for (int i = 0; i < KNOWN; i++) {
-        Py_CLEAR(bridge->known[i]);
+    for (int i = 0; i < INTERNED_WORDS; i++) {
+        Py_CLEAR(bridge->interned[i]);
     }
     Py_CLEAR(bridge->reply);
     Py_CLEAR(bridge->words);
@@ -608,7 +661,8 @@ static PyMethodDef bridge_methods[] = {
 };
 
 static PyTypeObject bridge_type = {
-    PyVarObject_HEAD_INIT(NULL, 0).tp_name = "gossamer.engine.scripts.lua_bridge.Bridge",
+    .ob_base = {PyObject_HEAD_INIT(NULL) 0},
+    .tp_name = "gossamer.engine.scripts.lua_bridge.Bridge",
     .tp_basicsize = sizeof(Bridge),
     .tp_flags = Py_TPFLAGS_DEFAULT,
     .tp_new = bridge_new,
@@ -628,11 +682,14 @@ static PyObject *find_api(PyObject *module, PyObject *path)
     if (library == NULL) {
         Py_RETURN_FALSE;
     }
-#define FOUND(result, name, arguments) \
-    if ((lua.name = (result(*) arguments)dlsym(library, "lua_" #name)) == NULL) \
-        Py_RETURN_FALSE;
-    LUA_FUNCTIONS(FOUND)
-    if ((lua.ref = (int (*)(lua_State *, int))dlsym(library, "luaL_ref")) == NULL) {
+#define LOOK_UP(result, name, arguments) \
+    lua.name = (result(*) arguments)dlsym(library, "lua_" #name); \
+    if (lua.name == NULL) { \
+        Py_RETURN_FALSE; \
+    }
+    LUA_FUNCTIONS(LOOK_UP)
+    lua.ref = (int (*)(lua_State *, int))dlsym(library, "luaL_ref");
+    if (lua.ref == NULL) {
         Py_RETURN_FALSE;
     }
     Py_RETURN_TRUE;

@@ -7,31 +7,32 @@
 
 #include "lua_api.h"
 
+/* A buffer with a larger capacity is freed after use. */
 enum {
-    TEXT_KEPT = 65536
+    KEPT_CAPACITY_MAX = 65536
 };
 
 typedef struct {
     char *text;
-    size_t size, room;
+    size_t size, capacity;
 } Buffer;
 
-static int grow(Buffer *out, size_t more)
+static int grow_buffer(Buffer *out, size_t more)
 {
-    size_t room = (out->size + more) * 2 + 256;
-    char *larger = realloc(out->text, room);
+    size_t capacity = (out->size + more) * 2 + 256;
+    char *larger = realloc(out->text, capacity);
     if (larger == NULL) {
         return 0;
     }
     out->text = larger;
-    out->room = room;
+    out->capacity = capacity;
     return 1;
 }
 
 /* Append bytes; returns 0 if there is no memory. */
 static inline int add(Buffer *out, const void *text, size_t size)
 {
-    if (out->room - out->size <= size && !grow(out, size)) {
+    if (out->capacity - out->size <= size && !grow_buffer(out, size)) {
         return 0;
     }
     memcpy(out->text + out->size, text, size);
@@ -46,12 +47,12 @@ static inline int add_byte(Buffer *out, int code)
 }
 
 /* End the use of the buffer, and push its content if it is complete. Returns the number of values pushed. */
-static int finish(lua_State *L, Buffer *out, int is_complete)
+static int finish_buffer(lua_State *L, Buffer *out, int is_complete)
 {
     if (is_complete) {
         lua.pushlstring(L, out->size > 0 ? out->text : "", out->size);
     }
-    if (out->room > TEXT_KEPT) {
+    if (out->capacity > KEPT_CAPACITY_MAX) {
         free(out->text);
         *out = (Buffer){0};
     }
@@ -68,11 +69,13 @@ static char *digits_of(long long whole, char *buffer)
     char *at = buffer + DIGITS_MAX;
     unsigned long long rest = whole < 0 ? 0ULL - (unsigned long long)whole : (unsigned long long)whole;
     do {
-        *--at = (char)('0' + rest % 10);
+        at--;
+        *at = (char)('0' + rest % 10);
         rest /= 10;
     } while (rest != 0);
     if (whole < 0) {
-        *--at = '-';
+        at--;
+        *at = '-';
     }
     return at;
 }

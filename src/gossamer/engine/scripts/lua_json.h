@@ -49,10 +49,23 @@ static int code_unit(const char *at)
     return code;
 }
 
+static int add_utf8(Buffer *out, int code)
+{
+    static const unsigned char leads[] = {0, 0xC0, 0xE0, 0xF0};
+    int more = (code >= 0x80) + (code >= 0x800) + (code >= 0x10000); /* continuation bytes, of six bits each */
+    int is_added = add_byte(out, leads[more] | (code >> (6 * more)));
+    while (is_added && more > 0) {
+        more--;
+        is_added = add_byte(out, 0x80 | ((code >> (6 * more)) & 63));
+    }
+    return is_added;
+}
+
 /* Append what the escape sequence at `at` stands for. */
 static const char *unescape(Buffer *out, const char *at)
 {
-    static const char letters[] = "\"\\/bfnrt", meanings[] = "\"\\/\b\f\n\r\t";
+    static const char letters[] = "\"\\/bfnrt";
+    static const char meanings[] = "\"\\/\b\f\n\r\t";
     const char *letter = memchr(letters, at[1], sizeof letters - 1);
     if (letter != NULL) {
         return add_byte(out, meanings[letter - letters]) ? at + 2 : NULL;
@@ -62,7 +75,7 @@ static const char *unescape(Buffer *out, const char *at)
         return NULL;
     }
     at += 6;
-    if (code >= 0xD800 && code < 0xE000) {
+    if (code >= 0xD800 && code < 0xE000) { /* a surrogate pair */
         int low = code_unit(at);
         if (code >= 0xDC00 || low < 0xDC00 || low > 0xDFFF) {
             return NULL;
@@ -70,13 +83,7 @@ static const char *unescape(Buffer *out, const char *at)
         code = (code - 0xD800) * 1024 + (low - 0xDC00) + 0x10000;
         at += 6;
     }
-    static const unsigned char leads[] = {0, 0xC0, 0xE0, 0xF0};
-    int more = (code >= 0x80) + (code >= 0x800) + (code >= 0x10000);
-    int is_added = add_byte(out, leads[more] | code >> 6 * more);
-    while (is_added && more-- > 0) {
-        is_added = add_byte(out, 0x80 | (code >> 6 * more & 63));
-    }
-    return is_added ? at : NULL;
+    return add_utf8(out, code) ? at : NULL;
 }
 
 /* `at` follows the opening quote. */
@@ -88,16 +95,18 @@ static const char *read_json_string(lua_State *L, Buffer *out, const char *at)
         return at + size + 1;
     }
     out->size = 0;
-    for (;; size = strcspn(at, "\"\\")) {
+    for (;;) {
         if (at[size] == '\0' || !add(out, at, size)) {
             return NULL;
         }
         if (at[size] == '"') {
             break;
         }
-        if ((at = unescape(out, at + size)) == NULL) {
+        at = unescape(out, at + size);
+        if (at == NULL) {
             return NULL;
         }
+        size = strcspn(at, "\"\\");
     }
     lua.pushlstring(L, out->text, out->size);
     return at + size + 1;
@@ -109,21 +118,26 @@ static const char *read_json_number(lua_State *L, const char *start)
     if (!is_digit(at[0]) || (at[0] == '0' && is_digit(at[1]))) {
         return NULL;
     }
-    double number = 0, scale = 1;
+    double number = 0;
+    double scale = 1;
     int digits = 0;
-    for (; is_digit(*at); at++, digits++) {
+    for (; is_digit(*at); at++) {
         number = number * 10 + (*at - '0');
+        digits++;
     }
     if (*at == '.') {
-        if (!is_digit(*++at)) {
+        at++;
+        if (!is_digit(*at)) {
             return NULL;
         }
-        for (; is_digit(*at); at++, digits++, scale *= 10) {
+        for (; is_digit(*at); at++) {
             number = number * 10 + (*at - '0');
+            digits++;
+            scale *= 10;
         }
     }
     if (*at == 'e' || *at == 'E') {
-        at += at[1] == '+' || at[1] == '-' ? 2 : 1;
+        at += (at[1] == '+' || at[1] == '-') ? 2 : 1;
         const char *exponent = at;
         while (is_digit(*at)) {
             at++;
@@ -145,6 +159,23 @@ static const char *read_json_number(lua_State *L, const char *start)
     return at;
 }
 
+/* Also skips the colon after the key, and the spaces around it. */
+static const char *read_json_key(lua_State *L, Buffer *out, const char *at)
+{
+    if (*at != '"') {
+        return NULL;
+    }
+    at = read_json_string(L, out, at + 1);
+    if (at == NULL) {
+        return NULL;
+    }
+    at = skip_spaces(at);
+    if (*at != ':') {
+        return NULL;
+    }
+    return skip_spaces(at + 1);
+}
+
 static const char *read_json(lua_State *L, Buffer *out, const char *at, int depth_left);
 
 /* `at` is at the opening bracket or brace. */
@@ -163,12 +194,13 @@ static const char *read_json_table(lua_State *L, Buffer *out, const char *at, in
     lua.createtable(L, is_object ? 0 : 4, is_object ? 8 : 0);
     for (int count = 1;; count++) {
         if (is_object) {
-            if (*at != '"' || (at = read_json_string(L, out, at + 1)) == NULL || *(at = skip_spaces(at)) != ':') {
+            at = read_json_key(L, out, at);
+            if (at == NULL) {
                 return NULL;
             }
-            at = skip_spaces(at + 1);
         }
-        if ((at = read_json(L, out, at, depth_left - 1)) == NULL) {
+        at = read_json(L, out, at, depth_left - 1);
+        if (at == NULL) {
             return NULL;
         }
         if (is_object) {
@@ -211,7 +243,7 @@ static int json_decode(lua_State *L, Buffer *out)
     size_t size;
     const char *text = short_string(L, 1, &size);
     const char *end = text == NULL ? NULL : read_json(L, out, skip_spaces(text), json_depth(L));
-    finish(L, out, 0);
+    finish_buffer(L, out, 0);
     return end != NULL && skip_spaces(end) == text + size;
 }
 
@@ -220,11 +252,13 @@ static int json_decode(lua_State *L, Buffer *out)
 static int add_json_string(Buffer *out, const char *text, size_t size)
 {
     /* By byte: the letter after the backslash, or 0 for a byte that stands for itself. */
+    /* clang-format off */
     static const char escapes[256] = {
-        'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'b',         't',         'n',           'u',
-        'f', 'r', 'u', 'u', 'u', 'u', 'u', 'u', 'u',         'u',         'u',           'u',
-        'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', ['"'] = '"', ['/'] = '/', ['\\'] = '\\', [127] = 'u',
+        'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'b', 't', 'n', 'u', 'f', 'r', 'u', 'u',
+        'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u', 'u',
+        ['"'] = '"', ['/'] = '/', ['\\'] = '\\', [127] = 'u',
     };
+    /* clang-format on */
     if (out->size + size > CODEC_BYTES_MAX || !add_byte(out, '"')) {
         return 0;
     }
@@ -249,7 +283,8 @@ static int add_json_number(lua_State *L, Buffer *out, double number)
         return 0;
     }
     if (fabs(number) < 1e14 && number == (double)(long long)number && (number != 0 || !signbit(number))) {
-        char buffer[DIGITS_MAX], *digits = digits_of((long long)number, buffer);
+        char buffer[DIGITS_MAX];
+        char *digits = digits_of((long long)number, buffer);
         return add(out, digits, (size_t)(buffer + DIGITS_MAX - digits));
     }
     size_t size;
@@ -260,7 +295,7 @@ static int add_json_number(lua_State *L, Buffer *out, double number)
     return is_added;
 }
 
-static int add_json(lua_State *L, Buffer *out, int place, int depth_left);
+static int add_json(lua_State *L, Buffer *out, int index, int depth_left);
 
 static int add_json_table(lua_State *L, Buffer *out, int table, int depth_left)
 {
@@ -294,28 +329,28 @@ static int add_json_table(lua_State *L, Buffer *out, int table, int depth_left)
     return add_byte(out, is_array ? ']' : '}');
 }
 
-static int add_json(lua_State *L, Buffer *out, int place, int depth_left)
+static int add_json(lua_State *L, Buffer *out, int index, int depth_left)
 {
-    switch (lua.type(L, place)) {
+    switch (lua.type(L, index)) {
     case TYPE_STRING: {
         size_t size;
-        const char *text = lua.tolstring(L, place, &size);
+        const char *text = lua.tolstring(L, index, &size);
         return add_json_string(out, text, size);
     }
     case TYPE_NUMBER:
-        return add_json_number(L, out, lua.tonumber(L, place));
+        return add_json_number(L, out, lua.tonumber(L, index));
     case TYPE_BOOLEAN:
-        return lua.toboolean(L, place) ? add(out, "true", 4) : add(out, "false", 5);
+        return lua.toboolean(L, index) ? add(out, "true", 4) : add(out, "false", 5);
     case TYPE_TABLE:
-        return add_json_table(L, out, place, depth_left);
+        return add_json_table(L, out, index, depth_left);
     }
-    return lua.rawequal(L, place, JSON_NULL) && add(out, "null", 4);
+    return lua.rawequal(L, index, JSON_NULL) && add(out, "null", 4);
 }
 
 /* json_encode(value, null, depth limit): the text, or nothing. */
 static int json_encode(lua_State *L, Buffer *out)
 {
-    return finish(L, out, add_json(L, out, 1, json_depth(L)));
+    return finish_buffer(L, out, add_json(L, out, 1, json_depth(L)));
 }
 
 #endif

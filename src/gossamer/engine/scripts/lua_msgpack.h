@@ -7,10 +7,32 @@
 
 #include "lua_tables.h"
 
+/* NESTED_MAX and ROOM_MAX of the Lua source. */
 enum {
     MSGPACK_NESTED_MAX = 16,
     MSGPACK_ROOM_MAX = 64
-}; /* NESTED_MAX and ROOM_MAX of the Lua source */
+};
+
+/* The first byte of a value, by its name in the MessagePack specification. A FIX mark has a small count or value in
+ * its low bits. The wider forms of a type follow its narrowest: MARK_UINT8 + 1 is uint 16. */
+enum {
+    MARK_FIXMAP = 0x80,
+    MARK_FIXARRAY = 0x90,
+    MARK_FIXSTR = 0xA0,
+    MARK_NIL = 0xC0,
+    MARK_FALSE = 0xC2,
+    MARK_TRUE = 0xC3,
+    MARK_FLOAT32 = 0xCA,
+    MARK_FLOAT64 = 0xCB,
+    MARK_UINT8 = 0xCC,
+    MARK_UINT64 = 0xCF,
+    MARK_INT8 = 0xD0,
+    MARK_INT64 = 0xD3,
+    MARK_STR8 = 0xD9,
+    MARK_ARRAY16 = 0xDC,
+    MARK_MAP16 = 0xDE,
+    MARK_NEGATIVE_FIXINT = 0xE0,
+};
 
 /* -- packing: each function returns 0 for what it leaves to the Lua source. */
 
@@ -25,16 +47,18 @@ static int pack_number(Buffer *out, double number)
         return 0;
     }
     if (!(number >= -0x1p63 && number < 0x1p63 && number == (double)(int64_t)number)) {
-        int size = isinf(number) || (fabs(number) <= FLT_MAX && (float)number == number) ? 4 : 8;
-        return add_marked(out, size == 4 ? 0xCA : 0xCB, bits_of_float(number, size), size);
+        int fits_float = isinf(number) || (fabs(number) <= FLT_MAX && (float)number == number);
+        int size = fits_float ? 4 : 8;
+        return add_marked(out, size == 4 ? MARK_FLOAT32 : MARK_FLOAT64, bits_of_float(number, size), size);
     }
     int64_t whole = (int64_t)number;
     if (whole >= -32 && whole <= 127) {
         return add_byte(out, (int)whole);
     }
+    /* The number takes 2 ^ power bytes. */
     int power = whole > 0 ? (whole > UINT8_MAX) + (whole > UINT16_MAX) + (whole > UINT32_MAX)
                           : (whole < INT8_MIN) + (whole < INT16_MIN) + (whole < INT32_MIN);
-    return add_marked(out, (whole > 0 ? 0xCC : 0xD0) + power, (uint64_t)whole, 1 << power);
+    return add_marked(out, (whole > 0 ? MARK_UINT8 : MARK_INT8) + power, (uint64_t)whole, 1 << power);
 }
 
 static int pack_string(Buffer *out, const char *text, size_t size)
@@ -43,11 +67,21 @@ static int pack_string(Buffer *out, const char *text, size_t size)
     if (out->size + size > CODEC_BYTES_MAX) {
         return 0;
     }
-    return (size < 32 ? add_byte(out, 0xA0 + (int)size) : add_marked(out, 0xD9 + power, size, 1 << power)) &&
-           add(out, text, size);
+    int is_added =
+        size < 32 ? add_byte(out, MARK_FIXSTR + (int)size) : add_marked(out, MARK_STR8 + power, size, 1 << power);
+    return is_added && add(out, text, size);
 }
 
-static int pack_value(lua_State *L, Buffer *out, int place, int depth);
+static int add_table_header(Buffer *out, int is_array, int count)
+{
+    if (count <= 15) {
+        return add_byte(out, (is_array ? MARK_FIXARRAY : MARK_FIXMAP) + count);
+    }
+    int is_long = count > UINT16_MAX;
+    return add_marked(out, (is_array ? MARK_ARRAY16 : MARK_MAP16) + is_long, (uint64_t)count, 2 << is_long);
+}
+
+static int pack_value(lua_State *L, Buffer *out, int index, int depth);
 
 static int pack_table(lua_State *L, Buffer *out, int table, int depth)
 {
@@ -56,10 +90,8 @@ static int pack_table(lua_State *L, Buffer *out, int table, int depth)
     if (!shape_of(L, table, &shape)) {
         return 0;
     }
-    int is_array = shape.fields == NULL, is_long = shape.count > UINT16_MAX;
-    if (!(shape.count <= 15
-              ? add_byte(out, (is_array ? 0x90 : 0x80) + shape.count)
-              : add_marked(out, (is_array ? 0xDC : 0xDE) + is_long, (uint64_t)shape.count, 2 << is_long))) {
+    int is_array = shape.fields == NULL;
+    if (!add_table_header(out, is_array, shape.count)) {
         return 0;
     }
     for (int i = 0; i < shape.count; i++) {
@@ -79,34 +111,35 @@ static int pack_table(lua_State *L, Buffer *out, int table, int depth)
     return 1;
 }
 
-static int pack_value(lua_State *L, Buffer *out, int place, int depth)
+static int pack_value(lua_State *L, Buffer *out, int index, int depth)
 {
-    switch (lua.type(L, place)) {
+    switch (lua.type(L, index)) {
     case TYPE_STRING: {
         size_t size;
-        const char *text = lua.tolstring(L, place, &size);
+        const char *text = lua.tolstring(L, index, &size);
         return pack_string(out, text, size);
     }
     case TYPE_NUMBER:
-        return pack_number(out, lua.tonumber(L, place));
+        return pack_number(out, lua.tonumber(L, index));
     case TYPE_BOOLEAN:
-        return add_byte(out, lua.toboolean(L, place) ? 0xC3 : 0xC2);
+        return add_byte(out, lua.toboolean(L, index) ? MARK_TRUE : MARK_FALSE);
     case TYPE_TABLE:
         if (depth < MSGPACK_NESTED_MAX) {
-            return pack_table(L, out, place, depth);
+            return pack_table(L, out, index, depth);
         }
     }
-    return add_byte(out, 0xC0);
+    return add_byte(out, MARK_NIL);
 }
 
 /* msgpack_pack(value, ...): the bytes, or nothing. */
 static int msgpack_pack(lua_State *L, Buffer *out)
 {
-    int count = lua.gettop(L), is_complete = 1;
-    for (int place = 1; is_complete && place <= count; place++) {
-        is_complete = pack_value(L, out, place, 0);
+    int count = lua.gettop(L);
+    int is_complete = 1;
+    for (int index = 1; is_complete && index <= count; index++) {
+        is_complete = pack_value(L, out, index, 0);
     }
-    return finish(L, out, is_complete);
+    return finish_buffer(L, out, is_complete);
 }
 
 /* -- unpacking: each function pushes a value and returns the position after it, or NULL. */
@@ -132,10 +165,14 @@ static Position unpack_table(lua_State *L, Position at, Position end, double cou
     int room = count < MSGPACK_ROOM_MAX ? (int)count : MSGPACK_ROOM_MAX; /* with nils, it decides the length */
     lua.createtable(L, is_map ? 0 : room, is_map ? room : 0);
     for (int i = 1; i <= (int)count; i++) {
-        if (is_map && ((at = unpack_value(L, at, end, depth + 1)) == NULL || lua.type(L, -1) == TYPE_NIL)) {
-            return NULL;
+        if (is_map) {
+            at = unpack_value(L, at, end, depth + 1);
+            if (at == NULL || lua.type(L, -1) == TYPE_NIL) {
+                return NULL;
+            }
         }
-        if ((at = unpack_value(L, at, end, depth + 1)) == NULL) {
+        at = unpack_value(L, at, end, depth + 1);
+        if (at == NULL) {
             return NULL;
         }
         if (is_map) {
@@ -149,40 +186,47 @@ static Position unpack_table(lua_State *L, Position at, Position end, double cou
 
 static Position unpack_value(lua_State *L, Position at, Position end, int depth)
 {
-    /* The size of the number that follows each of the marks 0xCA to 0xDF; 0: an extension type. */
+    /* The size of the number that follows each of the marks from MARK_FLOAT32 on; 0: an extension type. */
     static const unsigned char sizes[] = {4, 8, 1, 2, 4, 8, 1, 2, 4, 8, 0, 0, 0, 0, 0, 1, 2, 4, 2, 4, 2, 4};
     if (at == end) {
         return NULL;
     }
     int mark = *at++;
-    if (mark <= 0x7F || mark >= 0xE0) {
-        lua.pushnumber(L, mark <= 0x7F ? mark : mark - 256);
+    if (mark < MARK_FIXMAP || mark >= MARK_NEGATIVE_FIXINT) {
+        lua.pushnumber(L, mark < MARK_FIXMAP ? mark : mark - 256);
         return at;
     }
-    if (mark <= 0x9F) {
-        return unpack_table(L, at, end, mark & 15, mark <= 0x8F, depth);
+    if (mark < MARK_FIXSTR) {
+        return unpack_table(L, at, end, mark & 15, mark < MARK_FIXARRAY, depth);
     }
-    if (mark <= 0xBF) {
+    if (mark < MARK_NIL) {
         return unpack_string(L, at, end, mark & 31);
     }
-    if (mark == 0xC0) {
+    if (mark == MARK_NIL) {
         lua.pushnil(L);
         return at;
     }
-    if (mark == 0xC2 || mark == 0xC3) {
-        lua.pushboolean(L, mark == 0xC3);
+    if (mark == MARK_FALSE || mark == MARK_TRUE) {
+        lua.pushboolean(L, mark == MARK_TRUE);
         return at;
     }
-    int size = mark < 0xCA ? 0 : sizes[mark - 0xCA];
+    int size = mark < MARK_FLOAT32 ? 0 : sizes[mark - MARK_FLOAT32];
     if (size == 0 || size > end - at) {
         return NULL;
     }
-    double number = mark <= 0xCB ? read_float(at, size, 0) : read_integer(at, size, 0, mark >= 0xCF && mark <= 0xD3);
-    at += size;
-    if (mark >= 0xDC) {
-        return unpack_table(L, at, end, number, mark >= 0xDE, depth);
+    double number;
+    if (mark <= MARK_FLOAT64) {
+        number = read_float(at, size, 0);
+    } else {
+        /* As in the Lua source, a uint 64 is read as a signed number. */
+        int is_signed = mark >= MARK_UINT64 && mark <= MARK_INT64;
+        number = read_integer(at, size, 0, is_signed);
     }
-    if (mark >= 0xD9) {
+    at += size;
+    if (mark >= MARK_ARRAY16) {
+        return unpack_table(L, at, end, number, mark >= MARK_MAP16, depth);
+    }
+    if (mark >= MARK_STR8) {
         return unpack_string(L, at, end, number);
     }
     lua.pushnumber(L, number);

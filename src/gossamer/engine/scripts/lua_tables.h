@@ -33,7 +33,8 @@ typedef struct {
 
 static int compare_fields(const void *left, const void *right)
 {
-    const Field *a = left, *b = right;
+    const Field *a = left;
+    const Field *b = right;
     if (a->size > 0 && b->size > 0 && *a->name != *b->name) {
         return (unsigned char)*a->name - (unsigned char)*b->name;
     }
@@ -61,7 +62,8 @@ static void sort_fields(Field *fields, int count)
  * Leaves values on the stack, to which `shape` refers. */
 static int shape_of(lua_State *L, int table, Shape *shape)
 {
-    int first = lua.gettop(L) + 1, count = 0;
+    int first = lua.gettop(L) + 1;
+    int count = 0;
     shape->fields = NULL;
     shape->count = 0;
     if (!lua.checkstack(L, CODEC_SLOTS)) {
@@ -104,9 +106,9 @@ static int shape_of(lua_State *L, int table, Shape *shape)
 }
 
 /* The string at a stack index; NULL for another type, or if it is too long for a fast path. */
-static const char *short_string(lua_State *L, int place, size_t *size)
+static const char *short_string(lua_State *L, int index, size_t *size)
 {
-    const char *text = lua.type(L, place) == TYPE_STRING ? lua.tolstring(L, place, size) : NULL;
+    const char *text = lua.type(L, index) == TYPE_STRING ? lua.tolstring(L, index, size) : NULL;
     return text != NULL && *size <= CODEC_BYTES_MAX ? text : NULL;
 }
 
@@ -115,7 +117,7 @@ static int add_bits(Buffer *out, uint64_t bits, int size, int is_little)
 {
     unsigned char bytes[8];
     for (int i = 0; i < size; i++) {
-        bytes[is_little ? i : size - 1 - i] = (unsigned char)(bits >> 8 * i);
+        bytes[is_little ? i : size - 1 - i] = (unsigned char)(bits >> (8 * i));
     }
     return add(out, bytes, (size_t)size);
 }

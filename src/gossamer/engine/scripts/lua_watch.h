@@ -25,14 +25,14 @@ enum {
     RUN_FUNCTION,
     FUNCTIONS,
     DECODE,
-    LOOK,
+    ON_WATCH,
     BOX
 };
 
 enum {
-    LOOK_EVERY_NS = 5000000,
-    IDLE_MAX = 20,
-    INSTRUCTIONS = 20000
+    TICK_NS = 5000000,
+    IDLE_TICKS_MAX = 20,       /* after so many signals without a script, the timer stops */
+    HOOK_INSTRUCTIONS = 20000, /* between calls of the hook, where there is no timer */
 };
 
 typedef struct {
@@ -56,7 +56,7 @@ static _Thread_local Watch watch;
 static volatile int forks = 1;
 static pthread_key_t at_thread_end;
 
-static void look(lua_State *L, void *record)
+static void on_hook(lua_State *L, void *record)
 {
     if (watch.is_ticking || watch.running.state == NULL) {
         lua.sethook(L, NULL, 0, 0);
@@ -65,7 +65,7 @@ static void look(lua_State *L, void *record)
         return;
     }
     lua.rawgeti(L, REGISTRY, watch.running.table);
-    lua.rawgeti(L, -1, LOOK);
+    lua.rawgeti(L, -1, ON_WATCH);
     lua.call(L, 0, 0);
     lua.settop(L, -2);
 }
@@ -88,10 +88,10 @@ static void on_signal(int number)
         watch.idle = 0;
     } else if (watch.running.state != NULL) {
         /* Set the hook even if it is already set: the script may have been removing it when the signal arrived. */
-        if (lua.gethookmask(watch.running.state) == 0 || lua.gethook(watch.running.state) == look) {
-            lua.sethook(watch.running.state, look, HOOK_COUNT, 1);
+        if (lua.gethookmask(watch.running.state) == 0 || lua.gethook(watch.running.state) == on_hook) {
+            lua.sethook(watch.running.state, on_hook, HOOK_COUNT, 1);
         }
-    } else if (++watch.idle > IDLE_MAX && watch.is_ticking) {
+    } else if (++watch.idle > IDLE_TICKS_MAX && watch.is_ticking) {
         watch.is_ticking = 0;
         tick_every(0);
     }
@@ -102,13 +102,15 @@ static void end_timer(void *unused)
     if (watch.has_timer && watch.forks == forks) {
         timer_delete(watch.timer);
     }
-    watch.has_timer = watch.is_ticking = 0;
+    watch.is_ticking = 0;
+    watch.has_timer = 0;
 }
 
 /* Use SIGURG: it is rarely used otherwise, and ignored by default. */
 static int make_timer(void)
 {
-    struct sigaction present, wanted = {.sa_handler = on_signal, .sa_flags = SA_RESTART};
+    struct sigaction present;
+    struct sigaction wanted = {.sa_handler = on_signal, .sa_flags = SA_RESTART};
     struct sigevent event = {.sigev_notify = SIGEV_THREAD_ID, .sigev_signo = SIGURG};
     if (sigaction(SIGURG, NULL, &present) != 0) {
         return 0;
@@ -136,7 +138,7 @@ static int start_ticking(void)
         watch.has_timer = make_timer();
     }
     watch.idle = 0;
-    return watch.has_timer && tick_every(LOOK_EVERY_NS);
+    return watch.has_timer && tick_every(TICK_NS);
 }
 #else
 static int start_ticking(void)
@@ -165,7 +167,7 @@ static Running begin_watch(lua_State *L, int table, int may_signal)
         watch.is_ticking = start_ticking();
     }
     if (!watch.is_ticking && lua.gethookmask(L) == 0) {
-        lua.sethook(L, look, HOOK_COUNT, INSTRUCTIONS);
+        lua.sethook(L, on_hook, HOOK_COUNT, HOOK_INSTRUCTIONS);
     }
     watch.running.state = L;
     atomic_signal_fence(memory_order_seq_cst);
