@@ -1,6 +1,7 @@
-"""Stores written by commit 730dcf1, from Redis 7.2, still list, verify and restore."""
+"""Stores written by earlier releases still list, verify and restore. Most are backups of Redis 7.2."""
 
 import json
+import shutil
 from datetime import UTC, datetime
 
 import pytest
@@ -48,3 +49,18 @@ def test_a_released_store_lists_verifies_and_restores(server, capfd, name, optio
             assert b"".join(client.call("LRANGE", "list", 0, -1).plain()) == (b"abc" if moment_ms else b"ab")
             assert client.call("HGETALL", "hash").plain() == [b"f", b"v"]
             assert abs(client.call("PEXPIRETIME", "expiring").plain() - 4_000_000_000_000) < 100
+
+
+def test_a_pin_of_release_0_4_0_keeps_the_backup_before_a_flush(server, tmp_path, capfd):
+    store = shutil.copytree(STORES / "pinned-cluster", tmp_path / "store")
+    _, full, flushed = sorted(store.iterdir())
+    target = f"127.0.0.1:{server.port}"
+    server.call("FLUSHALL")
+    assert main(["backup", "prune", str(store), "--keep", "last=1"]) == 0
+    assert sorted(store.iterdir()) == [full, flushed]
+    capfd.readouterr()
+    assert main(["restore", str(store), target]) != 0
+    refusal = capfd.readouterr().err
+    assert "fell from 30 to 0 after a flush" in refusal and full.name in refusal
+    assert main(["backup", "verify", str(full)]) == main(["restore", str(full), target]) == 0
+    assert server.value("DBSIZE") == 30
