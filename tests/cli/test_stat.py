@@ -5,6 +5,7 @@ import io
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -94,6 +95,12 @@ def test_a_recording_is_replayed_as_the_same_lines(tmp_path) -> None:
         record = str(tmp_path / "night.gz")
         live = run(f"127.0.0.1:{server.port}", "0.2", "3", "--csv", "--record", record)
     assert run("--replay", record, "--csv").stdout == live.stdout
+
+
+def test_a_recording_of_release_0_4_0_is_replayed_as_the_lines_that_it_printed() -> None:
+    released = Path(__file__).parents[1] / "data/released/monitor"
+    replayed = run("--replay", str(released / "0.4.0.jsonl"), "--csv")
+    assert replayed.stdout == (released / "0.4.0.csv").read_text()
 
 
 def test_a_daemon_keeps_serving_the_page() -> None:
