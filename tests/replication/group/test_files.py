@@ -225,6 +225,68 @@ def test_a_new_password_in_one_file_ends_a_lockout_and_a_rollout_can_be_rolled_b
         assert group.value(group.members[1], "INCR", "n") == count
 
 
+@pytest.mark.parametrize(
+    "protection", ["requirepass one", "user default on >one ~* &* +@all", "user default off nopass"]
+)
+def test_a_member_that_restarts_without_its_password_does_not_open_the_group(group, protection):
+    member = group.members[0]
+    common = "masteruser admin\nmasterauth pw\nuser admin on >pw ~* &* +@all"
+    configure(group.members, f"{common}\n{protection}")
+    for each in group.members:
+        each.start()
+
+    def as_admin(*argv):
+        with member.client() as client:
+            return client.pipeline([("AUTH", "admin", "pw"), argv])[1].raw
+
+    wait_until(lambda: as_admin("INCR", "n") == b":1\r\n")
+    wait_until(lambda: b"group_shared_version:0" not in as_admin("INFO"))
+    before = as_admin("ACL", "GETUSER", "default"), as_admin("CONFIG", "GET", "requirepass")
+    configure([member], f"{common}\ntimeout 500")
+    assert member.terminate() == 0
+    member.start()
+    wait_until(lambda: b"group_shared_proposed" not in as_admin("INFO"))
+    assert [each.value("GET", "n")[:7] for each in group.members] == [b"-NOAUTH"] * 3
+    assert (as_admin("ACL", "GETUSER", "default"), as_admin("CONFIG", "GET", "requirepass")) == before
+    assert b"500" in as_admin("CONFIG", "GET", "timeout")
+    assert "full access without a password" in member.log.read_text()
+
+
+def test_the_groups_requirepass_does_not_replace_a_default_user_in_which_the_members_differ(group):
+    member = group.members[0]
+    group.password = "one"
+    for number, each in enumerate(group.members):
+        configure([each], f"masterauth one\nuser default on >one >{number} ~* &* +@all")
+    group.start()
+    group.wait(lambda: group.info(member).get("group_shared_differing") == "user:default", "the report")
+    member.crash()
+    shutil.rmtree(member.directory)
+    member.directory.mkdir()
+    configure([member], "requirepass one")
+    group.start()
+    assert_everywhere(group, [b"requirepass", b""], "CONFIG", "GET", "requirepass")
+    assert member.value("ACL", "WHOAMI").startswith(b"-NOAUTH")
+
+
+def test_a_server_from_another_group_proposes_nothing(group):
+    member = group.members[0]
+    shared = member.directory / "appendonlydir-appendonly.aof.quorum-shared"
+    with GroupOfProcesses(arguments=[*PATIENT, "--timeout", "500", "--user", "app", "on"]) as other:
+        left_over = (other.primary().directory / shared.name).read_bytes()
+    configure(group.members, "")
+    group.start()
+    assert (
+        member.value("ACL", "SETUSER", "app", "on") == member.value("CONFIG", "SET", "timeout", 900) == b"OK"
+    )
+    member.crash()
+    shutil.rmtree(member.directory / "appendonlydir")
+    shared.write_bytes(left_over)
+    member.start()
+    group.wait(lambda: "group_shared_proposed" not in group.info(member), "the end of its proposals")
+    assert_everywhere(group, [b"timeout", b"900"], "CONFIG", "GET", "timeout")
+    assert_everywhere(group, [b"app", b"default"], "ACL", "USERS")
+
+
 def test_a_setting_that_differs_at_the_founding_is_reported_and_kept(group):
     first, second, _ = group.members
     configure(group.members, "")

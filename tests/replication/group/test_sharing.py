@@ -152,6 +152,37 @@ def test_a_change_without_a_majority_is_not_acknowledged_and_is_undone(group):
     assert [node.execute("ACL", "USERS") for node in group.nodes] == [[b"default"]] * 3
 
 
+@pytest.mark.parametrize("is_primary", [True, False])
+@pytest.mark.parametrize("is_cut_off", [True, False])
+def test_a_restart_applies_the_acl_file_whether_or_not_acl_load_succeeded(tmp_path, is_primary, is_cut_off):
+    file, original = tmp_path / "users.acl", "user gone on >pw\n"
+    file.write_text(original)
+    with gossamer.Group(real_time=False, seed=1, aclfile=str(file), quorum_timeout=2) as group:
+        node = group.primary if is_primary else group.replicas[0]
+        call = session(node)
+        file.write_text("")
+        if is_cut_off:
+            group.partition(node)
+            with pytest.raises((redis.ConnectionError, redis.TimeoutError)):
+                call("ACL", "LOAD")
+            group.wait_for(
+                lambda: not node.is_primary or len([each for each in group.nodes if each.is_primary]) > 1
+            )
+            group.heal()
+            group.wait_until_ok()
+        else:
+            assert call("ACL", "LOAD") == b"OK"
+            file.write_text("user new on >pw\n")
+            assert call("ACL", "LOAD") == b"OK"
+            file.write_text("")
+        wait_s(group, 1)
+        assert len(group.primary.execute("ACL", "USERS")) == 2
+        node.restart()
+        group.wait_until_ok()
+        wait_s(group, 1)
+        assert [each.execute("ACL", "USERS") for each in group.nodes] == [[b"default"]] * 3
+
+
 def test_a_member_with_a_damaged_file_does_not_help_to_forget_a_change(group):
     primary, (informed, absent) = group.primary, group.replicas
     absent.kill()

@@ -252,7 +252,7 @@ def acl_load(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(b"ERR " + errors.replace(b"\r", b" ").replace(b"\n", b" "))
     is_deferred = engine.shared_changes.defer(client, argv)
     if listener is not None and carried is None:
-        listener.on_acl_file_used(users)
+        listener.on_acl_file_read(users)
     if is_deferred:
         client.acl_file = b"\n".join([b"user %b %b" % (name, user.text()) for name, user in users.items()])
         return
@@ -271,7 +271,7 @@ def acl_save(client: Caller, argv: list[bytes]) -> None:
         )
     listener = client.engine.shared_changes.listener
     if listener is not None:
-        listener.on_acl_file_used(client.engine.acl.users)
+        listener.on_acl_saved(client.engine.acl.users)
     client.reply.ok()
 
 

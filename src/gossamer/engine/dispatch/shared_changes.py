@@ -33,8 +33,11 @@ class ChangeListener:
     def on_config_rewritten(self) -> None:
         raise NotImplementedError
 
-    def on_acl_file_used(self, users: dict[bytes, User]) -> None:
-        """This server's ACL file, which has these users, was saved or is being loaded."""
+    def on_acl_saved(self, users: dict[bytes, User]) -> None:
+        raise NotImplementedError
+
+    def on_acl_file_read(self, users: dict[bytes, User]) -> None:
+        """ACL LOAD has found these users in this server's file. The command may still fail."""
         raise NotImplementedError
 
     def on_acl_loaded(self) -> None:

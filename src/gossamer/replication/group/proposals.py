@@ -12,11 +12,12 @@ change.
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from gossamer.engine.access.users import DEFAULT_USER, hashed
+from gossamer.engine.access.users import hashed
 from gossamer.engine.dispatch.shared_changes import USER
 from gossamer.replication.group.shared_file import SharedFile
 from gossamer.replication.group.shared_state import Entries, number_in, pack, unpack, with_prefix
 from gossamer.replication.group.shared_values import (
+    DEFAULT_KEY,
     REQUIREPASS,
     SharedValues,
     describe,
@@ -29,7 +30,6 @@ HISTORY: Final = (
     b"history:"  # and the digest of an entry: the number of the version that last took it from a member
 )
 ACL_LOAD: Final = b"acl-load"  # a key in the history, alone and with each user that the file had
-DEFAULT_KEY: Final = USER + DEFAULT_USER
 
 
 class Proposal(NamedTuple):
@@ -104,18 +104,32 @@ class Proposals:
             if (key.startswith(USER) or (old and new)) and digest_of(key, old) != digest_of(key, new):
                 since = started_at if is_credential(key) else self.state.version.number
                 self.open[key] = Proposal(new, since, self.open[key].before if key in self.open else old)
-        if DEFAULT_KEY in self.open and NO_PASSWORD in parts_of(now[DEFAULT_KEY]) and now[REQUIREPASS][1:]:
-            self.file.log.warning(
-                "This member has requirepass, but its ACL file or a user line leaves the default user without a "
-                "password. The group keeps its default user"
-            )
-            del self.open[DEFAULT_KEY]
+        if DEFAULT_KEY in self.open and NO_PASSWORD in parts_of(now[DEFAULT_KEY]):
+            self.keep_login_required(now[REQUIREPASS][1:] != b"")
         self.settle(self.state.version.number)
         if self.open:
             self.file.log.notice(
                 f"Proposing this member's edited configuration to the group: {describe(self.open)}"
             )
         self.record_start()
+
+    def keep_login_required(self, has_requirepass: bool) -> None:
+        """A forgotten flag or file leaves the default user without a password. That must not open the whole group."""
+        default = self.values.engine.acl.default
+        is_open = {b"on", NO_PASSWORD} <= parts_of(self.state.entries.get(DEFAULT_KEY, b""))
+        if has_requirepass:
+            self.file.log.warning(
+                "This member has requirepass, but its ACL file or a user line leaves the default user without a "
+                "password. The group keeps its default user"
+            )
+            del self.open[DEFAULT_KEY]
+        elif default.enabled and default.unrestricted and not is_open:
+            self.file.log.warning(
+                "This member's configuration now gives full access without a password. The group keeps its default "
+                'user; to remove the password, use CONFIG SET requirepass "" or ACL SETUSER default'
+            )
+            del self.open[DEFAULT_KEY]
+            self.open.pop(REQUIREPASS, None)
 
     def record_start(self) -> None:
         self.file.set_own({b"started-at": b"%d" % self.state.version.number})

@@ -2,14 +2,15 @@
 
 from collections import ChainMap
 from collections.abc import Mapping
+from typing import NamedTuple
 
 from gossamer.config.shared import is_shared
 from gossamer.engine.access.confirming import end_revoked_logins
 from gossamer.engine.dispatch.shared_changes import SCRIPT, SCRIPT_FLUSH, SETTING, USER
 from gossamer.replication.group.member_keys import MEMBER_KEY, MemberKeys
-from gossamer.replication.group.proposals import Proposals, outcome
+from gossamer.replication.group.proposals import ACL_LOAD, Proposals, outcome, set_at
 from gossamer.replication.group.shared_file import SharedFile
-from gossamer.replication.group.shared_state import Change, SharedState, with_prefix
+from gossamer.replication.group.shared_state import Change, Entries, SharedState, with_prefix
 from gossamer.replication.group.shared_values import (
     UNDECIDED,
     SharedValues,
@@ -21,8 +22,14 @@ from gossamer.replication.quorum.messages import MalformedMessage
 from gossamer.replication.quorum.service import QuorumService
 
 
+class AclLoad(NamedTuple):
+    users: Entries  # in this member's file
+    since: int  # the version at which it was read
+
+
 class SharedCopy:
     def __init__(self, quorum: QuorumService) -> None:
+        self.quorum = quorum
         self.engine = engine = quorum.engine
         self.link = quorum.link
         self.log = quorum.events
@@ -30,6 +37,9 @@ class SharedCopy:
         self.values = SharedValues(engine)
         self.file = SharedFile(quorum.persistence.disk, f"{quorum.state.name()}-shared", self.log, self.state)
         self.undecided: set[bytes] = set()
+        self.acl_load: AclLoad | None = (
+            None  # until it is committed, the next start counts the file as edited
+        )
         self.load()
         self.keys = MemberKeys(engine, self.file)
         self.proposals = Proposals(self.file, self.values)
@@ -94,12 +104,15 @@ class SharedCopy:
 
     def apply(self, change: Change, is_in_effect: bool) -> None:
         """Move to a later version. The leader's own changes are in effect already."""
-        is_first = self.state.version.group != change.version.group
+        former = self.state.version.group
+        is_first = former != change.version.group
         changed = self.state.apply(change)
         self.file.add_change(change)
         if with_prefix(changed, MEMBER_KEY):
             self.keys.follow_state()
         if is_first:
+            if former not in (self.quorum.group_id(), self.quorum.machine.origin().group):
+                self.proposals.open.clear()  # they are edits for another group, and this member is new here
             self.proposals.record_start()
         elif USER + self.link.login_user() in changed:
             self.keys.renew()
@@ -109,6 +122,16 @@ class SharedCopy:
             self.adopt()
         else:
             self.use([*changed, *self.proposals.open])
+
+    def settle(self, committed: int) -> None:
+        """The versions up to this one are committed."""
+        if self.proposals.open:
+            self.use(self.proposals.settle(committed))
+        load, entries = self.acl_load, self.state.entries
+        if load is not None and load.since < (number := set_at(entries, ACL_LOAD, b"")) <= committed:
+            self.acl_load = None
+            if all(set_at(entries, key, value) >= number for key, value in load.users.items()):
+                self.record_users(load.users)
 
     def record_rewrite(self) -> None:
         """After CONFIG REWRITE. What the command line overrides will be the same at the next start."""
@@ -125,6 +148,7 @@ class SharedCopy:
 
     def record_users(self, users: dict[bytes, bytes]) -> None:
         """This member's files have exactly these users, which a command has written or read."""
+        self.acl_load = None
         for key in [USER + name for name in self.engine.config.command_line_users]:
             if key in self.proposals.configured:
                 users[key] = self.proposals.configured[key]

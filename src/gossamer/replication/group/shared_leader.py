@@ -14,7 +14,6 @@ from gossamer.replication.group.elector import Elector
 from gossamer.replication.group.member_keys import MEMBER_KEY
 from gossamer.replication.group.proposals import (
     ACL_LOAD,
-    DEFAULT_KEY,
     HISTORY,
     Proposal,
     history_key,
@@ -24,6 +23,7 @@ from gossamer.replication.group.proposals import (
 from gossamer.replication.group.shared_copy import SharedCopy
 from gossamer.replication.group.shared_state import Change, Entries, Version, with_prefix
 from gossamer.replication.group.shared_values import (
+    DEFAULT_KEY,
     EVALUATED,
     UNDECIDED,
     describe,
@@ -93,7 +93,8 @@ class SharedLeader:
         self.register_keys(membership)
         self.accept(self.copy.proposals.open)
         for subscriber in self.subscribers:
-            if subscriber.proposals and self.machine.is_member(subscriber.member_id):
+            is_for_this_group = subscriber.version.group in (membership.group, membership.origin.group)
+            if subscriber.proposals and is_for_this_group and self.machine.is_member(subscriber.member_id):
                 self.accept(subscriber.proposals)
         if self.draft_offset >= 0:
             self.make_version(membership)

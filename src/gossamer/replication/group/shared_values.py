@@ -24,6 +24,7 @@ from gossamer.replication.quorum.messages import as_word
 
 UNDECIDED: Final = b"?"
 REQUIREPASS: Final = SETTING + b"requirepass"
+DEFAULT_KEY: Final = USER + DEFAULT_USER
 LOADED: Final = b"L"
 EVALUATED: Final = b"E"
 # FT.CONFIG has these settings also in the releases that lack their directives.
@@ -96,10 +97,13 @@ class SharedValues:
         if SCRIPT_FLUSH in keys:
             self.engine.scripts.flush()
         if REQUIREPASS in keys:
-            keys = [*keys, USER + DEFAULT_USER]
+            keys = [*keys, DEFAULT_KEY]
+        own_default = self.read(DEFAULT_KEY) if entries.get(DEFAULT_KEY) == UNDECIDED else b""
         self.write_settings(
             {key.removeprefix(SETTING): entries.get(key, b"") for key in with_prefix(keys, SETTING)}
         )
+        if own_default:
+            self.write_user(DEFAULT_USER, own_default)
         for key in with_prefix(keys, USER):
             self.write_user(key.removeprefix(USER), entries.get(key, b""))
         for key in with_prefix(keys, SCRIPT):

@@ -11,7 +11,7 @@ from gossamer.engine.dispatch.shared_changes import SCRIPT, SETTING, USER, Chang
 from gossamer.engine.observation.info_values import InfoFields
 from gossamer.replication.group.elector import Elector
 from gossamer.replication.group.proposals import encode_proposals
-from gossamer.replication.group.shared_copy import SharedCopy
+from gossamer.replication.group.shared_copy import AclLoad, SharedCopy
 from gossamer.replication.group.shared_leader import LEASE_US, SharedLeader
 from gossamer.replication.group.shared_state import Change, Entries, decode_change, number_in, pack, unpack
 from gossamer.replication.group.shared_values import describe
@@ -19,6 +19,10 @@ from gossamer.replication.group.subscribers import ANSWER, CHANGE, OFFER, REPORT
 from gossamer.replication.quorum.hooks import EVERYTHING
 from gossamer.replication.quorum.messages import LEADER
 from gossamer.replication.quorum.service import QuorumService
+
+
+def entries_of(users: dict[bytes, User]) -> Entries:
+    return {USER + name: b" " + user.text() for name, user in users.items()}
 
 
 class Sharing(ChangeListener):
@@ -76,8 +80,8 @@ class Sharing(ChangeListener):
             leader.commit()
             for subscriber in self.subscribers:  # those that reported before the term's first commit
                 self.send_lease(subscriber)
-            if leader.committed is not None and self.copy.proposals.open:
-                self.copy.use(self.copy.proposals.settle(leader.committed.number))
+            if leader.committed is not None:
+                self.copy.settle(leader.committed.number)
 
     def add_info_fields(self, info_fields: InfoFields) -> None:
         info_fields[b"group_shared_version"] = self.state.version.number
@@ -104,12 +108,17 @@ class Sharing(ChangeListener):
     def on_config_rewritten(self) -> None:
         self.copy.record_rewrite()
 
-    def on_acl_file_used(self, users: dict[bytes, User]) -> None:
-        self.copy.record_users({USER + name: b" " + user.text() for name, user in users.items()})
+    def on_acl_saved(self, users: dict[bytes, User]) -> None:
+        self.copy.record_users(entries_of(users))
+
+    def on_acl_file_read(self, users: dict[bytes, User]) -> None:
+        self.copy.acl_load = AclLoad(entries_of(users), self.state.version.number)
 
     def on_acl_loaded(self) -> None:
         if self.leader is not None and self.leader.is_sharing:
             self.leader.record_acl_load()
+        elif self.copy.acl_load is not None:
+            self.copy.record_users(self.copy.acl_load.users)
 
     def undecided_users(self) -> list[bytes]:
         return [key for key in self.copy.undecided if key.startswith(USER)]
@@ -213,8 +222,7 @@ class Sharing(ChangeListener):
         acl = self.engine.acl
         acl.current_until_us = max(acl.current_until_us, until_us)
         self.copy.record_repair()
-        if self.copy.proposals.open:
-            self.copy.use(self.copy.proposals.settle(committed))
+        self.copy.settle(committed)
         if acl.has_unconfirmed and self.is_current():
             end_revoked_logins(self.engine)
             confirm_logins(self.engine)
