@@ -83,7 +83,12 @@ def report_group(session: Session, group: QuorumGroup) -> dict[str, object]:
         session.print_line(f"    {each.server} is no member: {reason}")
     for node in status.nodes:
         if not group.find(node.address) and all(m.parsed_address() != node.address for m in status.members):
-            why = "does not answer" if node.state == "unreachable" else "has not joined; its log says why"
+            is_heard = node.state != "unreachable"
+            why = (
+                "has not joined; its log says why"
+                if is_heard
+                else "does not answer, or belongs to another group"
+            )
             session.print_line(f"    {node.address} is no member: it is in group-members, but {why}")
     for twin in status.twins:
         session.print_line(f"    {twin}")
