@@ -1,6 +1,6 @@
 """How a quorum group begins: founded by a primary without one (R13), or forced to continue the log of another.
 
-docs/design/quorum.md, "Beginning and end of a group", has the rules. machine.py calls these functions.
+docs/design/quorum.md, "Beginning and end of a quorum", has the rules. machine.py calls these functions.
 """
 
 from __future__ import annotations
