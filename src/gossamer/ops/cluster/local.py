@@ -15,7 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from gossamer.ops.cluster.create import CreateOptions, refuse_few_replicas, run_create
+from gossamer.ops.cluster.create import PRIMARIES_MIN, CreateOptions, refuse_few_replicas, run_create
 from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.cluster.view import join_member, open_view
 from gossamer.ops.common.client import Connection, Refused, Unreachable
@@ -42,6 +42,10 @@ def run_up(
     ports = sorted(int(path.name) for path in directory.glob("*") if path.name.isdigit())
     is_new = not ports
     if is_new:
+        if shards < PRIMARIES_MIN:  # `create` would refuse them, but only once the nodes run
+            raise Stop(
+                f"[ERR] A new cluster needs at least {PRIMARIES_MIN} primaries: pass --shards {PRIMARIES_MIN}."
+            )
         ports = list(range(first_port, first_port + shards * (1 + layout.replicas)))
     if ports[-1] > PORT_MAX:
         raise Stop(f"[ERR] There are no {len(ports)} ports from {first_port} on.")
