@@ -240,3 +240,19 @@ def test_deep_protobuf_ends_in_bytes():
     for _ in range(50):
         data = b"\x0a" + bytes([len(data)]) + data
     assert "bytes" in str(decode(data, True)["tree"])
+
+
+def test_a_field_that_a_subclass_hides_is_shown_with_its_class():
+    # PHP 8.2: class P { private $x = 1; protected $y = 2; } class Q extends P { private $x = 3; }
+    from_php = b'O:1:"Q":3:{s:4:"\x00P\x00x";i:1;s:4:"\x00*\x00y";i:2;s:4:"\x00Q\x00x";i:3;}'
+    assert decode(from_php, True)["tree"][1] == [
+        ["x (P)", ["number", "1"]],
+        ["y", ["number", "2"]],
+        ["x (Q)", ["number", "3"]],
+    ]
+    # Java 17: class B { int x = 1; } class D extends B { int x = 2; }
+    from_java = bytes.fromhex(
+        "aced000573720003472444b23c62e4b33d839b0200014900017878720003472442097d56ca7ac6d9"
+        "c80200014900017878700000000100000002"
+    )
+    assert decode(from_java, True)["tree"][1] == [["x (G$B)", ["number", "1"]], ["x (G$D)", ["number", "2"]]]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import date, datetime, timedelta
@@ -42,9 +43,12 @@ class ClassData(NamedTuple):
 
 def object_of(members: Pairs, parts: list[ClassData]) -> object:
     """The value of an object whose class is the label of `members`. If it is no plain value, it is `members`."""
+    uses = Counter(name for part in parts for name, _ in part.fields)  # a subclass may hide a field
     for index, part in enumerate(parts):
         if (value := plain_value(part, members.label)) is None:
-            members += part.fields
+            members += [
+                (f"{name} ({part.name})" if uses[name] > 1 else name, each) for name, each in part.fields
+            ]
             members += [
                 (name, each) for name, each in (("(data)", part.data), ("(objects)", part.objects)) if each
             ]

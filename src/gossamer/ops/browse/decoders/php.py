@@ -8,6 +8,7 @@ igbinary:   00 00 00 02 | type u8 | big-endian number or length | content ...
 from __future__ import annotations
 
 import re
+from collections import Counter
 from typing import Any, Final
 
 from gossamer.ops.browse.decoders.structures import (
@@ -29,12 +30,22 @@ NUMBER: Final = re.compile(rb"([-+]?(?:\d[\d.]*(?:[Ee][-+]?\d+)?|INF|NAN));")
 LENGTH: Final = re.compile(rb"(\d{1,10}):")
 REFERENCE: Final = re.compile(rb"(\d{1,10});")
 # The name of a protected or private property begins with `*` or its class, between zero bytes.
-VISIBILITY: Final = re.compile(f"\0[^\0]{{1,{NAME_MAX_CHARACTERS}}}\0(.{{1,{NAME_MAX_CHARACTERS}}})")
+VISIBILITY: Final = re.compile(f"\0([^\0]{{1,{NAME_MAX_CHARACTERS}}})\0(.{{1,{NAME_MAX_CHARACTERS}}})")
 
 
-def member_name(name: object, owner: Pairs) -> object:
-    found = VISIBILITY.fullmatch(name) if owner.label and isinstance(name, str) else None
-    return found[1] if found else name
+def shorten_names(members: Pairs) -> None:
+    """Remove the visibility from an object's properties. A private one keeps its class if another has the same name."""
+    if members.label:
+        found = [VISIBILITY.fullmatch(name) if isinstance(name, str) else None for name, _ in members]
+        uses = Counter(
+            each[2] if each else name
+            for each, (name, _) in zip(found, members, strict=True)
+            if isinstance(name, str)
+        )
+        for index, each in enumerate(found):
+            if each:
+                is_hidden = uses[each[2]] > 1 and each[1] != "*"
+                members[index] = (f"{each[2]} ({each[1]})" if is_hidden else each[2], members[index][1])
 
 
 class TextReader(Cursor):
@@ -103,7 +114,8 @@ class TextReader(Cursor):
         count = int(self.token(LENGTH))
         self.expect(b"{")
         for _ in range(count):
-            members.append((member_name(self.scalar(self.take(2)), members), self.value(depth + 1)))
+            members.append((self.scalar(self.take(2)), self.value(depth + 1)))
+        shorten_names(members)
         self.expect(b"}")
         return members
 
@@ -188,7 +200,8 @@ class BinaryReader(Cursor):
             members.append(("data", text_of(self.take(self.unsigned(CUSTOM[kind])))))
         elif kind in ARRAYS:
             for _ in range(self.unsigned(ARRAYS[kind])):
-                members.append((member_name(self.scalar(self.unsigned(1)), members), self.value(depth + 1)))
+                members.append((self.scalar(self.unsigned(1)), self.value(depth + 1)))
+            shorten_names(members)
         else:
             raise self.unexpected()
         return members
