@@ -362,3 +362,25 @@ def test_a_kept_client_cannot_write_into_the_next_test(project: pytest.Pytester,
     )
     with gossamer.Server() as server:
         run(project, *(["--gossamer-url", server.url] if is_external else [])).assert_outcomes(passed=2)
+
+
+def test_a_copy_of_a_kept_clients_pool_cannot_write_into_the_next_test(project: pytest.Pytester) -> None:
+    project.makepyfile(
+        """
+        import pytest, redis
+
+        kept = []
+
+        def test_first(redis_server):
+            pool = redis_server.client(retry=None).connection_pool
+            copy = redis.ConnectionPool(connection_class=pool.connection_class, **pool.connection_kwargs)
+            kept.append(redis.Redis(connection_pool=copy))
+            assert kept[0].set("a", 1)
+
+        def test_second(redis_client):
+            with pytest.raises(redis.ConnectionError, match="a test that has ended"):
+                kept[0].set("a", 1)
+            assert redis_client.dbsize() == 0
+        """
+    )
+    run(project).assert_outcomes(passed=2)

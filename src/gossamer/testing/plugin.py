@@ -74,6 +74,7 @@ class Session:
         """Undo whatever the last test did to the shared server."""
         if self.server is not None and self.is_used:
             self.server.end_mocks()
+            self.server._test_number += 1
             if pools := list(self.server._pools):  # a client that is kept must not write into the next test
                 from gossamer.testing.transport.connections import retire
 

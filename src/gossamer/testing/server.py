@@ -12,6 +12,7 @@ import errno
 import weakref
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, cast
 
@@ -83,6 +84,7 @@ class Server(Startable):
         self.owner: object = None  # kept alive, because freeing it would stop this server
         self.keeps_connections = False  # idle TCP connections survive reset()
         self._pools: weakref.WeakSet[Any] = weakref.WeakSet()  # of its clients; the plugin retires them
+        self._test_number = 0  # raised by the plugin after each test
         self.faults: list[Fault] = []
         self.history: History | None = None
         self.replicas: list[Node] = []
@@ -291,7 +293,7 @@ class Server(Startable):
         """A redis.Redis without a socket; `options` are redis-py's."""
         from gossamer.testing.transport.connections import new_client
 
-        client = new_client(self.connect, self.wanted_port or 6379, options)
+        client = new_client(partial(self._connect_for, self._test_number), self.wanted_port or 6379, options)
         self._pools.add(client.connection_pool)
         return client
 
@@ -299,9 +301,19 @@ class Server(Startable):
         """A redis.asyncio.Redis without a socket."""
         from gossamer.testing.transport.connections import new_async_client
 
-        client = new_async_client(self.connect, self.wanted_port or 6379, options)
+        client = new_async_client(
+            partial(self._connect_for, self._test_number), self.wanted_port or 6379, options
+        )
         self._pools.add(client.connection_pool)
         return client
+
+    def _connect_for(self, test_number: int, host: str, port: int) -> ClientSocket:
+        """connect() for a client, and for every pool that copies its settings, as RQ's does."""
+        if test_number != self._test_number:
+            from gossamer.testing.transport.connections import refuse_kept_client
+
+            refuse_kept_client()
+        return self.connect(host, port)
 
     def close_async(self, client: redis.asyncio.Redis) -> None:
         """Close an async client's connections without a running event loop."""

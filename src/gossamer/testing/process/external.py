@@ -39,6 +39,7 @@ class ExternalServer:
         self.users: set[Any] = set()
         self.settings: dict[Any, Any] = {}
         self._pools: weakref.WeakSet[Any] = weakref.WeakSet()  # of its clients; the plugin retires them
+        self._test_number = 0  # raised by the plugin after each test
 
     def start(self) -> Self:
         """Check that the server is empty. Raises UsageError if it holds data."""
