@@ -4,12 +4,25 @@ An override of a method that is gone, or a getattr() with a default, would other
 """
 
 import _socket
+import ast
 import asyncio
-import importlib
-import inspect
+import re
 import ssl
+from pathlib import Path
 
 import pytest
+
+import gossamer
+from gossamer import client_internals
+from gossamer.client_internals import HOOKS, SHORTCUTS
+
+PRIVATE = re.compile(r"_[A-Za-z]\w*")
+# The private names in the clients and the kit that do not belong to a client library or to asyncio.
+OF_PYTHON = "_accept _exit _signal _socket _thread"
+OF_FAKEREDIS = "_server _servers_map"
+OUR_OWN = """_a _b _c _d _baseline _connect_for _connect_to_any _connected_to _data _dialect _entry
+_has_failed_over _has_hooks _has_shortcuts _is_ok _pools _pop_reply _restore_baseline _server_socket
+_serving _test_number _valkey"""
 
 
 def test_ssl_objects_wrap_an_object_that_reads_and_writes():
@@ -34,13 +47,33 @@ def test_the_c_socket_accepts_without_the_python_class():
     assert callable(_socket.socket._accept)
 
 
+def private_names(path):
+    """The attributes, methods and strings in a source file that have the form of a private name."""
+    for node in ast.walk(ast.parse(path.read_text("utf-8"))):
+        for field in ("attr", "name", "value", "id"):
+            name = getattr(node, field, None)
+            if isinstance(name, str) and PRIVATE.fullmatch(name):
+                yield name
+
+
+def test_the_tables_list_every_private_name_that_the_clients_and_the_kit_use():
+    root = Path(gossamer.__file__).parent
+    paths = [
+        path for package in ("embedded", "testing", "fakeredis") for path in (root / package).rglob("*.py")
+    ]
+    used = {name for path in paths for name in private_names(path)}
+    listed = {name for row in HOOKS + SHORTCUTS for name in row.names.split()}
+    assert used == listed | {*OF_PYTHON.split(), *OF_FAKEREDIS.split(), *OUR_OWN.split()}
+
+
 @pytest.mark.parametrize("library", ["redis", "valkey"])
-def test_client_libraries_have_the_names_that_the_test_kit_uses(library):
-    synchronous = pytest.importorskip(f"{library}.connection")
-    asynchronous = importlib.import_module(f"{library}.asyncio.connection")
-    assert {"_sock", "_parser"} <= set(dir(synchronous.Connection()))
-    assert {"_reader", "_writer", "_parser"} <= set(dir(asynchronous.Connection()))
-    for module in (synchronous, asynchronous):
-        assert {"_available_connections", "_in_use_connections"} <= set(dir(module.ConnectionPool()))
-        for connection in (module.Connection, module.UnixDomainSocketConnection):
-            assert inspect.iscoroutinefunction(connection._connect) == (module is asynchronous)
+def test_the_installed_releases_use_the_hooks_and_the_shortcuts(library):
+    pytest.importorskip(library)
+    assert client_internals.missing(library, HOOKS + SHORTCUTS) == [], (
+        "Users get the plain library, which is correct but slower. Adapt the code and client_internals.py."
+    )
+    assert client_internals.untested(library) == [], (
+        "Users get the plain library, which is correct but slower. Extend TESTED in client_internals.py, "
+        "and keep the change if `make versions` passes."
+    )
+    assert client_internals.has_shortcuts(library)

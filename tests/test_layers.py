@@ -35,6 +35,7 @@ LAYERS = {
     "system": 7.5,
     "server": 8,
     "ops": 8,
+    "client_internals": 8.5,
     "web": 9,
     "testing": 9,
     "embedded": 9,

@@ -22,6 +22,7 @@ CLIENTS += ["tests/embedded/test_open.py", "tests/test_internals.py"]
 CLIENTS += ["tests/embedded/test_shortcuts.py", "tests/testing/test_reuse.py"]
 KIT = [
     *CLIENTS,
+    "tests/test_library_fallback.py",
     *(f"tests/testing/test_{name}.py" for name in ("options", "host_process", "own_process", "plugin")),
 ]
 SCRIPTS = [

@@ -17,94 +17,32 @@ from typing import Any, Self
 import redis.connection
 from redis.asyncio.client import Redis as AsyncRedis
 from redis.client import Redis
-from redis.exceptions import AuthenticationError, ResponseError
-from redis.exceptions import ConnectionError as RedisConnectionError
+from redis.exceptions import ResponseError
 
+from gossamer.client_internals import has_shortcuts
 from gossamer.embedded.arguments import check_options
+from gossamer.embedded.connections import (
+    START_TIMEOUT_S,
+    AsyncEmbeddedConnection,
+    EmbeddedConnection,
+    SocketPath,
+)
+from gossamer.embedded.due_replies import AsyncBlockingPool, AsyncPool, BlockingPool, Pool, has_replies_due
 from gossamer.embedded.installation import NOT_RUN
 from gossamer.embedded.opener import Opener
-from gossamer.embedded.shortcuts.commands import DECLINED, execute, execute_async
-from gossamer.embedded.shortcuts.connections import AsyncQuickConnection, QuickConnection, has_replies_due
-from gossamer.embedded.shortcuts.pools import AsyncPool, AsyncQuickBlockingPool, QuickBlockingPool, QuickPool
 from gossamer.server.embedded_directory import ENDS_WITHIN_S, EmbeddedDirectory
 from gossamer.system.resources import open_files_max
 
-START_TIMEOUT_S = 120.0
+HAS_SHORTCUTS = has_shortcuts("redis")
+if HAS_SHORTCUTS:
+    from gossamer.embedded.shortcuts.commands import DECLINED, execute, execute_async
+    from gossamer.embedded.shortcuts.pools import AsyncQuickBlockingPool, QuickBlockingPool, QuickPool
+
 PROBE_TIMEOUT_S = 5.0
 CONNECTIONS = 500  # per client, by default; each blocked command and subscription occupies one
 UNLIMITED = 1 << 16  # from this max_connections on; a blocking pool would allocate a slot for each
 OPEN_CLIENTS: weakref.WeakSet[EmbeddedRedis] = weakref.WeakSet()
 USED_DIRECTORIES: set[str] = set()
-
-
-class SocketPath(str):
-    """A socket path that carries the Opener (opener.py), which starts the server, to a pool's connections.
-
-    The Opener is part of the path because libraries such as RQ copy a pool's arguments.
-    """
-
-    opener: Opener
-
-    def __reduce__(self) -> tuple[type[str], tuple[str]]:
-        return str, (str(self),)
-
-
-def opener_of(path: str) -> Opener:
-    """The Opener for a socket path. A pool pickled for another process has a plain str and gets a new Opener."""
-    if isinstance(path, SocketPath):
-        return path.opener
-    return Opener(os.path.dirname(os.path.dirname(path)), START_TIMEOUT_S)
-
-
-class Diagnosis:
-    """Adds the cause to the errors of one connection."""
-
-    def __init__(self, opener: Opener) -> None:
-        self.directory = opener.directory
-        self.earlier_error = self.directory.write_error()
-
-    def explain(self, error: RedisConnectionError, has_password: bool) -> None:
-        path, latest = self.directory.path, self.directory.write_error()
-        if isinstance(error, AuthenticationError):
-            if not has_password:
-                error.args = (f"{path} is protected by requirepass or an ACL: pass password= to open()",)
-        elif latest is not None and latest != self.earlier_error:
-            error.args = (f"The server of {path} could not write to the disk and has ended: {latest[0]}",)
-
-
-class EmbeddedConnection(QuickConnection):
-    def __init__(self, *, path: str, **options: Any) -> None:
-        super().__init__(path=str(path), **options)  # type: ignore[no-untyped-call]
-        self.opener = opener_of(path)
-        self.diagnosis = Diagnosis(self.opener)
-
-    def _connect(self) -> Any:
-        sock = self.opener.connect()
-        self.diagnosis = Diagnosis(self.opener)
-        sock.settimeout(self.socket_timeout)
-        return sock
-
-    def activate_maint_notifications_handling_if_enabled(self, check_health: bool = True) -> None:
-        """There are none. In RESP3, redis-py 7 would raise ValueError, because a unix socket has no host."""
-
-    def explain(self, error: RedisConnectionError) -> None:
-        self.diagnosis.explain(error, bool(self.password or self.credential_provider))
-
-
-class AsyncEmbeddedConnection(AsyncQuickConnection):
-    def __init__(self, *, path: str, **options: Any) -> None:
-        super().__init__(path=str(path), **options)
-        self.opener = opener_of(path)
-        self.diagnosis = Diagnosis(self.opener)
-
-    async def _connect(self) -> None:
-        sock = await asyncio.to_thread(self.opener.connect)
-        self.diagnosis = Diagnosis(self.opener)
-        open_streams = getattr(asyncio, "open_unix_connection", asyncio.open_connection)
-        self._reader, self._writer = await open_streams(sock=sock)
-
-    def explain(self, error: RedisConnectionError) -> None:
-        self.diagnosis.explain(error, bool(self.password or self.credential_provider))
 
 
 class EmbeddedRedis(Redis):
@@ -118,10 +56,9 @@ class EmbeddedRedis(Redis):
 
     def execute_command(self, *words: Any, **options: Any) -> Any:
         try:
-            reply = execute(self, words, options)
-            if reply is DECLINED:
-                return super().execute_command(*words, **options)  # type: ignore[no-untyped-call]
-            return reply
+            if HAS_SHORTCUTS and (reply := execute(self, words, options)) is not DECLINED:
+                return reply
+            return super().execute_command(*words, **options)  # type: ignore[no-untyped-call]
         except ResponseError as error:
             if not (needs_new_server(self, error) and self.opener and self.opener.replace_server()):
                 raise
@@ -168,10 +105,9 @@ class AsyncEmbeddedRedis(AsyncRedis):
 
     async def execute_command(self, *words: Any, **options: Any) -> Any:
         try:
-            reply = await execute_async(self, words, options)
-            if reply is DECLINED:
-                return await super().execute_command(*words, **options)  # type: ignore[no-untyped-call]
-            return reply
+            if HAS_SHORTCUTS and (reply := await execute_async(self, words, options)) is not DECLINED:
+                return reply
+            return await super().execute_command(*words, **options)  # type: ignore[no-untyped-call]
         except ResponseError as error:
             opener = self.opener
             if not (
@@ -271,11 +207,15 @@ def check_password(opener: Opener, arguments: dict[str, Any]) -> None:
 
 def quick_pool(pool: Any, limit: int | None, timeout_s: float) -> Any:
     """A pool like this one in which a call waits for a free connection. Before redis-py 8, pools have no limit."""
-    is_sync = isinstance(pool, redis.connection.ConnectionPool)
+    unlimited: Any
+    blocking: Any
+    if isinstance(pool, redis.connection.ConnectionPool):
+        unlimited, blocking = (QuickPool, QuickBlockingPool) if HAS_SHORTCUTS else (Pool, BlockingPool)
+    else:
+        unlimited, blocking = AsyncPool, AsyncQuickBlockingPool if HAS_SHORTCUTS else AsyncBlockingPool
     if max(limit or 0, type(pool)().max_connections) >= UNLIMITED:
-        pool.__class__ = QuickPool if is_sync else AsyncPool
+        pool.__class__ = unlimited
         return pool
-    kind = QuickBlockingPool if is_sync else AsyncQuickBlockingPool
     files_max = open_files_max()
     default = files_max // 3 if 0 < files_max < 3 * CONNECTIONS else CONNECTIONS
     kept = {
@@ -283,7 +223,7 @@ def quick_pool(pool: Any, limit: int | None, timeout_s: float) -> Any:
         for name in ("cache", "metadata_resolver")
         if (value := getattr(pool, name, None)) is not None
     }
-    return kind(limit or default, timeout_s, pool.connection_class, **{**pool.connection_kwargs, **kept})
+    return blocking(limit or default, timeout_s, pool.connection_class, **{**pool.connection_kwargs, **kept})
 
 
 def prepare(opener: Opener, kind: Any, connection_class: type, options: dict[str, Any]) -> dict[str, Any]:

@@ -1,6 +1,6 @@
 """`mocked()`: redirects every redis-py and valkey-py connection to a server in this process.
 
-Invariant: while a mock is active, these libraries send nothing over real sockets. A connection that was already
+Invariant: while a mock is active, these libraries send nothing to another server. A connection that was already
 open is closed at its next use and reopened to the mock; afterwards it reconnects to its original server.
 """
 
@@ -13,6 +13,7 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
 
+from gossamer.client_internals import has_hooks
 from gossamer.testing.runtime.migration_targets import MOCKS
 from gossamer.testing.transport.connections import (
     Connect,
@@ -21,7 +22,9 @@ from gossamer.testing.transport.connections import (
     close_streams,
     open_socket,
     open_streams,
+    server_socket,
 )
+from gossamer.testing.transport.relay import end_relay, relay_of, relaying_methods
 from gossamer.testing.transport.sockets import ClientSocket
 
 ESCAPES = "{} opens its own socket, which the mock cannot replace: import the class before the mock begins"
@@ -34,6 +37,7 @@ class Mock:
     def __init__(self, connect: Connect) -> None:
         self.connect = connect
         self.opened: dict[Any, object] = {}  # the socket or writer of each connection
+        self.relayed: dict[Any, object] = {}  # instead, for a library without hooks: each connection's relay
         self.borrowed: set[tuple[str, int]] = set()  # addresses of connections opened before the mock began
 
     def has(self, connection: Any) -> bool:
@@ -63,6 +67,10 @@ class Mock:
             elif hasattr(connection, "_writer") and connection._writer is not None:
                 connection._writer.close_with_server(connection)
         self.opened.clear()
+        while self.relayed:
+            connection = self.relayed.popitem()[0]
+            end_relay(connection)
+            disconnect(connection)
 
 
 def is_fake(kind: type) -> bool:
@@ -75,7 +83,7 @@ def transport_of(connection: Any) -> object:
 
 
 def disconnect(connection: Any) -> None:
-    if hasattr(connection, "_writer"):
+    if inspect.iscoroutinefunction(connection.disconnect):
         close_streams(connection)
     else:
         connection.disconnect()
@@ -114,18 +122,68 @@ def refuse_unknown(connection: Any) -> None:
         raise RuntimeError(ESCAPES.format(type(connection).__name__))
 
 
+def replace(owner: type, methods: dict[str, Any]) -> None:
+    for name, method in methods.items():
+        replaced.append((owner, name, vars(owner).get(name)))
+        setattr(owner, name, method)
+
+
 def patch(owner: type, connect: Any, names: tuple[str, ...] = ()) -> None:
     """Guard the named methods of a class, and replace `_connect` in it and in all its subclasses."""
     methods = {name: guarded(vars(owner)[name]) for name in names}
     if getattr(owner, "_connect", None) is not connect:  # defined here or by a mixin
         methods["_connect"] = connect
-    for name, method in methods.items():
-        replaced.append((owner, name, vars(owner).get(name)))
-        setattr(owner, name, method)
+    replace(owner, methods)
     subclasses: list[type] = owner.__subclasses__()
     for subclass in subclasses:
         if not is_fake(subclass):
             patch(subclass, connect)
+
+
+def relayed_socket(connection: Any) -> ClientSocket:
+    return server_socket(connection, MOCKS[-1].connect, True)
+
+
+def guarded_without_hooks(method: Any) -> Any:
+    """As guarded(), with public methods only: a connection that has no relay to this mock is reopened."""
+
+    def is_elsewhere(connection: Any) -> bool:
+        if not MOCKS or is_fake(type(connection)):
+            return False
+        relay = relay_of(connection)
+        if relay is not None and relay.is_opening:
+            MOCKS[-1].relayed[connection] = relay
+        return relay is None or MOCKS[-1].relayed.get(connection) is not relay
+
+    def run(self: Any, *args: Any, **options: Any) -> Any:
+        if is_elsewhere(self):
+            self.disconnect()
+            self.connect()
+            MOCKS[-1].relayed[self] = relay_of(self)
+        return method(self, *args, **options)
+
+    async def run_async(self: Any, *args: Any, **options: Any) -> Any:
+        if is_elsewhere(self):
+            await self.disconnect(nowait=True)
+            await self.connect()
+            MOCKS[-1].relayed[self] = relay_of(self)
+        return await method(self, *args, **options)
+
+    return run_async if inspect.iscoroutinefunction(method) else run
+
+
+def patch_library(library: str) -> None:
+    for module, connect, names in (
+        ("connection", connect_sync, ("send_packed_command", "can_read")),
+        ("asyncio.connection", connect_async, ("send_packed_command",)),
+    ):
+        base = import_module(f"{library}.{module}").AbstractConnection
+        if has_hooks(library):
+            patch(base, connect, names)
+        else:
+            methods = relaying_methods(base, relayed_socket, lambda connection: is_fake(type(connection)))
+            replace(base, methods)
+            replace(base, {name: guarded_without_hooks(getattr(base, name)) for name in names})
 
 
 @contextmanager
@@ -136,10 +194,7 @@ def mocked(connect: Connect) -> Iterator[None]:
     try:
         for library in ("redis", "valkey"):
             if len(MOCKS) == 1 and find_spec(library) is not None:
-                base = import_module(f"{library}.connection").AbstractConnection
-                patch(base, connect_sync, ("send_packed_command", "can_read"))
-                base = import_module(f"{library}.asyncio.connection").AbstractConnection
-                patch(base, connect_async, ("send_packed_command",))
+                patch_library(library)
         yield
     finally:
         mock.end()

@@ -2,39 +2,27 @@
 
 Invariant: received bytes that are not converted here are in the library's buffer, so the library can take over at any
 reply.
-
-Connections also count the replies that are due. An exception between two reads, such as Ctrl-C in a pipeline,
-makes the library release a connection whose replies are still on their way; the pools close such a connection.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import cache
 from typing import Any
 
-import redis.asyncio.connection
-import redis.connection
+import redis
 from redis.exceptions import ConnectionError as RedisConnectionError
-from redis.exceptions import RedisError, ResponseError
+from redis.exceptions import RedisError
 from redis.exceptions import TimeoutError as RedisTimeoutError
 
+from gossamer.embedded.due_replies import AsyncCountingConnection, CountingConnection
 from gossamer.resp.client_values import RESP3_WITHOUT_SETS, dialect_of, whole_reply
 from gossamer.system.sockets import poll_of
 
 PEEK_MAX_BYTES = 1 << 16  # of an asyncio stream's buffer, which is copied for each reply
 
 
-class Batch(list[Any]):
-    """The packed commands of a pipeline, and their number."""
-
-    def __init__(self, pack: Callable[[Any], Any], commands: Iterable[Any]) -> None:
-        listed = list(commands)
-        super().__init__(pack(listed))
-        self.commands = len(listed)
-
-
-class QuickConnection(redis.connection.UnixDomainSocketConnection):
+class QuickConnection(CountingConnection):
     _sock: Any
     _parser: Any
     _should_reconnect = _resp2_fallback = False  # older versions lack them
@@ -43,37 +31,11 @@ class QuickConnection(redis.connection.UnixDomainSocketConnection):
     is_drained = False  # until the next read: the parser holds nothing, and one reply is due
     polled: object = None  # the socket of `poll`
     poll: Callable[[int], object] | None = None
-    replies_due = 0
-
-    def connect(self) -> None:
-        try:
-            super().connect()  # type: ignore[no-untyped-call]
-        except BaseException:
-            self.disconnect()  # it may not have selected its database yet
-            raise
-
-    def disconnect(self, *arguments: Any, **options: Any) -> None:
-        super().disconnect(*arguments, **options)  # type: ignore[no-untyped-call]
-        self.replies_due = 0
-
-    def pack_commands(self, commands: Iterable[Any]) -> Batch:
-        return Batch(super().pack_commands, commands)
-
-    def send_packed_command(self, command: Any, check_health: bool = True) -> None:
-        try:
-            super().send_packed_command(command, check_health)  # type: ignore[no-untyped-call]
-            self.replies_due += command.commands if type(command) is Batch else 1
-        except BaseException:
-            self.disconnect()
-            raise
 
     def set_parser(self, parser_class: Any) -> None:
         super().set_parser(parser_class)  # type: ignore[no-untyped-call]
         self.dialect = dialect_of(parser_class, redis.__version__)
         self.uses_hiredis = hasattr(self._parser, "read_from_socket") and redis.VERSION >= (8,)
-
-    def explain(self, error: RedisConnectionError) -> None:
-        """A subclass may add the cause to an error of read_response()."""
 
     def is_quiet(self) -> bool:
         """Whether it is open and has nothing to read. The library needs three system calls and an exception to tell."""
@@ -128,16 +90,7 @@ class QuickConnection(redis.connection.UnixDomainSocketConnection):
             except BaseException as error:
                 self.fail_reading(sock, error)
                 raise
-        try:
-            value = super().read_response(disable_decoding=disable_decoding, **options)
-        except ResponseError:
-            self.replies_due -= 1
-            raise
-        except RedisConnectionError as error:
-            self.explain(error)
-            raise
-        self.replies_due -= not options.get("push_request")
-        return value
+        return super().read_response(disable_decoding=disable_decoding, **options)
 
     def fail_reading(self, sock: object, error: BaseException) -> None:
         """Disconnect, because the reply must not reach the next caller. Raises the library's error for a socket's."""
@@ -151,53 +104,9 @@ class QuickConnection(redis.connection.UnixDomainSocketConnection):
             raise failure from error
 
 
-class AsyncQuickConnection(redis.asyncio.connection.UnixDomainSocketConnection):
-    replies_due = 0
-
-    async def connect(self) -> None:
-        try:
-            await super().connect()  # type: ignore[no-untyped-call]
-        except BaseException:
-            await self.disconnect(nowait=True)  # it may not have selected its database yet
-            raise
-
-    async def disconnect(self, *arguments: Any, **options: Any) -> None:
-        await super().disconnect(*arguments, **options)
-        self.replies_due = 0
-
-    def pack_commands(self, commands: Iterable[Any]) -> Batch:
-        return Batch(super().pack_commands, commands)
-
-    async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
-        try:
-            await super().send_packed_command(command, check_health)
-            self.replies_due += command.commands if type(command) is Batch else 1
-        except BaseException:
-            await self.disconnect(nowait=True)
-            raise
-
+class AsyncQuickConnection(AsyncCountingConnection):
     def set_parser(self, parser_class: Any) -> None:
         super().set_parser(quick_async_parser(parser_class))
-
-    def explain(self, error: RedisConnectionError) -> None:
-        """A subclass may add the cause to an error of read_response()."""
-
-    async def read_response(self, *arguments: Any, **options: Any) -> Any:
-        try:
-            value = await super().read_response(*arguments, **options)
-        except ResponseError:
-            self.replies_due -= 1
-            raise
-        except RedisConnectionError as error:
-            self.explain(error)
-            raise
-        self.replies_due -= not options.get("push_request")
-        return value
-
-
-def has_replies_due(connection: Any) -> bool:
-    """Whether the next caller could get another's reply. A client-side cache wraps the connection."""
-    return bool(getattr(getattr(connection, "_conn", connection), "replies_due", 0))
 
 
 @cache

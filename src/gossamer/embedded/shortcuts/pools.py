@@ -15,7 +15,8 @@ import redis.asyncio.connection
 import redis.connection
 from redis.exceptions import RedisError
 
-from gossamer.embedded.shortcuts.connections import QuickConnection, has_replies_due
+from gossamer.embedded.due_replies import has_replies_due
+from gossamer.embedded.shortcuts.connections import QuickConnection
 
 try:
     from redis.observability.recorder import is_enabled as records_metrics
@@ -166,13 +167,6 @@ class QuickBlockingPool(Lender, redis.connection.BlockingConnectionPool):
             self.pool.put_nowait(connection)
         except Full:  # after reset(): the library drops such a connection too
             connection.disconnect()
-
-
-class AsyncPool(redis.asyncio.connection.ConnectionPool):
-    async def release(self, connection: Any) -> None:
-        if has_replies_due(connection):
-            await connection.disconnect(nowait=True)
-        await super().release(connection)
 
 
 class AsyncQuickBlockingPool(redis.asyncio.connection.BlockingConnectionPool):

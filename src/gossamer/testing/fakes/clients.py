@@ -24,6 +24,7 @@ from gossamer.testing.transport.connections import (
     InProcess,
     SyncInProcess,
     adapt_new_pool,
+    connections_of,
     in_process_class,
     in_process_pool,
     is_mock,
@@ -84,8 +85,7 @@ def is_in_process(pool: Any) -> bool:
     """Whether all connections of a pool, present and future, stay in this process."""
     if is_mock(pool):
         return False
-    lists = ("_available_connections", "_in_use_connections", "_connections")
-    kinds = [pool.connection_class, *(type(made) for name in lists for made in list(getattr(pool, name, ())))]
+    kinds = [pool.connection_class, *map(type, connections_of(pool))]
     return all(isinstance(kind, type) and issubclass(kind, InProcess) for kind in kinds)
 
 

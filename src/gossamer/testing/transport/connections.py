@@ -1,9 +1,10 @@
 """redis-py and valkey-py connections to an in-process server, without real sockets.
 
 Owns the few methods of these libraries that open a connection, and the pools that make such connections.
-Encoding, replies and retries are the libraries' own.
+Encoding, replies and retries are the libraries' own, apart from the shortcuts that client_internals.py allows. A
+library without the hooks listed there connects through relay.py.
 
-Invariant: a client's pool is replaced or adapted before it can connect, so it never opens a real socket.
+Invariant: a client's pool is replaced or adapted before it can connect, so it never reaches another server.
 """
 
 from __future__ import annotations
@@ -24,10 +25,14 @@ from redis.connection import ConnectionPool
 from redis.exceptions import ConnectionError as RedisConnectionError
 from redis.retry import Retry
 
+from gossamer.client_internals import has_hooks, has_shortcuts
 from gossamer.resp.client_values import dialect_of, packed_request
+from gossamer.testing.transport.relay import end_relay, library_of, relaying_methods
 from gossamer.testing.transport.sockets import NOT_WHOLE, ClientReader, ClientSocket, ClientWriter
 
 Connect = Callable[[str, int], ClientSocket]  # connects to an address; raises ConnectionError
+PARSERS = ("_RESP2Parser", "_RESP3Parser")
+ASYNC_PARSERS = ("_AsyncRESP2Parser", "_AsyncRESP3Parser")
 GET_CONNECTION = ConnectionPool.get_connection
 if TYPE_CHECKING:
     Mixin = Any  # the library's class that follows in the method resolution order
@@ -41,8 +46,8 @@ def address_of(connection: Any) -> tuple[str, int]:
     return str(host), int(getattr(connection, "port", 0) or 0)
 
 
-def open_socket(connection: Any, connect: Connect, any_login: bool, prefix: str = "_RESP") -> ClientSocket:
-    """Replaces `_connect()` of a synchronous connection.
+def server_socket(connection: Any, connect: Connect, any_login: bool) -> ClientSocket:
+    """A new socket for a library's connection.
 
     With `any_login`, a server without a password accepts the client's credentials (see testing/runtime/logins.py).
     """
@@ -50,24 +55,33 @@ def open_socket(connection: Any, connect: Connect, any_login: bool, prefix: str 
     sock.settimeout(connection.socket_timeout)
     if any_login and (connection.password or connection.username or connection.credential_provider):
         sock.runtime.expect_foreign_login(sock)
+    return sock
+
+
+def open_socket(
+    connection: Any, connect: Connect, any_login: bool, parsers: tuple[str, str] = PARSERS
+) -> ClientSocket:
+    """Replaces `_connect()` of a synchronous connection."""
+    sock = server_socket(connection, connect, any_login)
     module = type(connection._parser).__module__
     if module.endswith(
         (".hiredis", ".libvalkey")
     ):  # these parsers may poll a real descriptor, which this socket lacks
-        parsers = sys.modules[module.rpartition(".")[0]]
-        connection.set_parser(getattr(parsers, f"{prefix}{connection.protocol or 2}Parser"))
+        name = parsers[int(connection.protocol or 2) - 2]
+        connection.set_parser(getattr(sys.modules[module.rpartition(".")[0]], name))
     return sock
 
 
 def open_streams(connection: Any, connect: Connect, any_login: bool) -> None:
     """Replaces `_connect()` of an asynchronous connection."""
-    sock = open_socket(connection, connect, any_login, "_AsyncRESP")
+    sock = open_socket(connection, connect, any_login, ASYNC_PARSERS)
     reader = ClientReader(sock.runtime)
     connection._reader, connection._writer = reader, ClientWriter(sock, reader)
 
 
 def close_streams(connection: Any) -> None:
     """Close an asynchronous connection at once, whether or not its event loop still runs."""
+    end_relay(connection)
     writer = getattr(connection, "_writer", None)
     connection._reader = connection._writer = None
     if writer is not None:
@@ -80,7 +94,21 @@ class InProcess(Mixin):  # type: ignore[misc]
 
     connect_to_server: Connect
     any_login = False
+    _has_hooks = _has_shortcuts = False
     _dialect: int | None = None
+
+    def __init_subclass__(cls) -> None:
+        """Once a library's class is mixed in, decide how much of that library is replaced."""
+        super().__init_subclass__()
+        library = library_of(cls)
+        if library is not None:
+            cls._has_hooks, cls._has_shortcuts = has_hooks(library), has_shortcuts(library)
+            if not cls._has_hooks:
+                for name, method in relaying_methods(cls, InProcess._server_socket).items():
+                    setattr(cls, name, method)
+
+    def _server_socket(self) -> ClientSocket:
+        return server_socket(self, self.connect_to_server, self.any_login)
 
     def __init__(self, *args: Any, connect: Connect | None = None, **options: Any) -> None:
         kept = {name: value for name, value in options.items() if name[:3] != "ssl" and name != "path"}
@@ -90,12 +118,12 @@ class InProcess(Mixin):  # type: ignore[misc]
 
     def set_parser(self, parser_class: type) -> None:
         super().set_parser(parser_class)
-        self._dialect = dialect_of(parser_class, redis.__version__)
+        self._dialect = dialect_of(parser_class, redis.__version__) if self._has_shortcuts else None
 
     def _should_enable_maint_notifications(self) -> bool:
         """Do not probe for maintenance notifications, unless they are required: the server has none."""
         is_required = getattr(self.maint_notifications_config, "enabled", False) is True
-        return is_required and bool(super()._should_enable_maint_notifications())
+        return (is_required or not self._has_shortcuts) and bool(super()._should_enable_maint_notifications())
 
     def get_resolved_ip(self) -> str | None:
         """No DNS lookup: the host is only a name."""
@@ -123,26 +151,32 @@ class Packer:
 
 
 class SyncInProcess(InProcess):
-    def _construct_command_packer(self, packer: Any) -> Any:
-        made = super()._construct_command_packer(packer)
+    def _construct_command_packer(self, *args: Any, **options: Any) -> Any:
+        made = super()._construct_command_packer(*args, **options)
+        if not self._has_shortcuts:
+            return made
         is_plain = type(made).__name__ == "PythonRespSerializer" and type(self.encoder).__name__ == "Encoder"
         return Packer(made, self.encoder) if is_plain else made
 
-    def _connect(self) -> ClientSocket:
+    def _connect(self) -> Any:
+        if not self._has_hooks:
+            return super()._connect()
         return open_socket(self, self.connect_to_server, self.any_login)
 
     def connect(self) -> None:
-        if self._sock is None:  # the pool calls this before every command
+        if not self._has_shortcuts or self._sock is None:  # the pool calls this before every command
             super().connect()
 
     def can_read(self, *timeout: Any, **options: Any) -> bool:
         """Whether there is data to read. Without a timeout, an idle connection answers without running the server."""
-        sock: ClientSocket | None = self._sock
+        sock: ClientSocket | None = self._sock if self._has_shortcuts else None
         if timeout or options or sock is None or not sock.is_quiet():
             return bool(super().can_read(*timeout, **options))
         return False
 
     def read_response(self, disable_decoding: bool = False, **options: Any) -> Any:
+        if not self._has_shortcuts:
+            return super().read_response(disable_decoding=disable_decoding, **options)
         sock: ClientSocket | None = self._sock
         if sock is not None and (value := self._pop_reply(sock, disable_decoding)) is not NOT_WHOLE:
             return value
@@ -156,11 +190,14 @@ class SyncInProcess(InProcess):
 
 class AsyncInProcess(InProcess):
     async def _connect(self) -> None:
-        open_streams(self, self.connect_to_server, self.any_login)
+        if self._has_hooks:
+            open_streams(self, self.connect_to_server, self.any_login)
+        else:
+            await super()._connect()
 
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         """Send without the library's timeout task, because an in-memory send cannot time out."""
-        writer: ClientWriter | None = self._writer
+        writer: ClientWriter | None = self._writer if self._has_shortcuts else None
         if (
             writer is None
             or writer.socket.ended
@@ -178,10 +215,9 @@ class AsyncInProcess(InProcess):
             raise
 
     async def read_response(self, disable_decoding: bool = False, *args: Any, **options: Any) -> Any:
-        reader, parser = self._reader, self._parser
-        is_between_replies = not (getattr(parser, "_buffer", True) or getattr(parser, "_chunks", True))
-        if reader is not None and is_between_replies:
-            if (value := self._pop_reply(reader, disable_decoding)) is not NOT_WHOLE:
+        if self._dialect is not None and (reader := self._reader) is not None:
+            is_between_replies = not (self._parser._buffer or self._parser._chunks)
+            if is_between_replies and (value := self._pop_reply(reader, disable_decoding)) is not NOT_WHOLE:
                 return value
         return await super().read_response(disable_decoding, *args, **options)
 
@@ -228,7 +264,7 @@ def adapt_new_pool(pool: Any, ours: type, added: dict[str, Any]) -> None:
     """Adapt a pool that a client has just created for itself and that has no connections yet."""
     pool.connection_class = ours
     pool.connection_kwargs.update(added)
-    if type(pool) is ConnectionPool and getattr(pool, "cache", None) is None:
+    if type(pool) is ConnectionPool and getattr(pool, "cache", None) is None and has_shortcuts("redis"):
         pool.__class__ = QuickPool
 
 
@@ -284,6 +320,8 @@ class DefaultRetry(Retry):
 
 @cache
 def default_options() -> dict[str, Any]:
+    if not has_shortcuts("redis"):
+        return {}
     retry = getattr(inspect.signature(Redis.__init__).parameters.get("retry"), "default", None)
     if type(retry) is not Retry or type(retry._backoff).__name__ != "ExponentialWithJitterBackoff":
         return {}
@@ -320,10 +358,15 @@ def build_client(kind: type, ours: type, connect: Connect, options: dict[str, An
     return client
 
 
+def connections_of(pool: Any) -> list[Any]:
+    """The connections that a pool has made, in whichever lists and sets it keeps them."""
+    held = [each for value in list(vars(pool).values()) if type(value) in (list, set) for each in list(value)]
+    return [each for each in held if hasattr(each, "send_packed_command")]
+
+
 def close_async(client: AsyncRedis) -> None:
     """Close the client's connections at once, without an event loop."""
-    pool: Any = client.connection_pool
-    for connection in [*pool._available_connections, *pool._in_use_connections]:
+    for connection in connections_of(client.connection_pool):
         close_streams(connection)
 
 
@@ -337,5 +380,5 @@ def refuse_kept_client(*arguments: Any, **options: Any) -> NoReturn:
 def retire(pool: Any) -> None:
     """Keep a pool from connecting again, also through a connection that a subscription or a pipeline holds."""
     pool.get_connection = refuse_kept_client
-    for connection in [*getattr(pool, "_in_use_connections", ()), *getattr(pool, "_connections", ())]:
-        connection._connect = connection.send_packed_command = refuse_kept_client
+    for connection in connections_of(pool):
+        connection.connect = connection.send_command = connection.send_packed_command = refuse_kept_client
