@@ -1,5 +1,6 @@
 # README.md has examples, and values.schema.json describes every value.
 
+# Choose group for a new installation. The default stays sentinel, so that existing releases do not change.
 # standalone, group, sentinel or cluster. An installed release can change only from sentinel to group.
 topology: sentinel
 # The name of the StatefulSet and of the clients' Service, and the prefix of all others.
