@@ -101,6 +101,7 @@ COLD_MODULES: Final = (
     "gossamer.engine.observation.log_commands",
     "gossamer.modules.json.declarations",
     "gossamer.modules.json.library",
+    "gossamer.modules.shards.tuples_04",
     "gossamer.replication.group.member_keys",
     "gossamer.replication.group.proposals",
     "gossamer.replication.group.shared_copy",

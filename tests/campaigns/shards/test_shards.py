@@ -32,13 +32,13 @@ def test_the_shards_answer_as_one_server(seed, faults):
 def showing_copies(assign=Query.assign):
     def mutant(query):
         shares = yield from assign(query)
-        return {node: (*share[:-1], []) for node, share in shares.items()}
+        return {node: share | {"copies": []} for node, share in shares.items()}
 
     return Query, "assign", mutant
 
 
 def using_one_shards_statistics():
-    return searching, "summed", lambda parts: (*parts[0][:4], 1.0)
+    return searching, "summed", lambda parts: parts[0] | {"best": 1.0}
 
 
 @pytest.mark.skipif(mode() == "compiled", reason="compiled functions cannot be replaced")

@@ -217,3 +217,8 @@ def test_what_both_syntaxes_share_matches_and_scores_alike():
     for command in commands:
         reply = valkey.call(*command)
         assert reply.raw == redis.call(*command).raw and not reply.is_error, command
+
+
+def test_ft_spellcheck_takes_the_same_queries_as_ft_search(node):
+    ((_, word, suggestions),) = node.execute("FT.SPELLCHECK", "i", "@user-id:{users/42} shoos")
+    assert (word, [each for _, each in suggestions]) == (b"shoos", [b"shoes"])

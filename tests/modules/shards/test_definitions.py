@@ -362,9 +362,9 @@ def test_changing_a_word_compares_no_other_word():
         call(cluster.nodes[0], "FT.DICTADD words", *range(500))
         cluster.clock.shift(1)
         call(cluster.nodes[1], "FT.DICTADD words more")
-        assert all(len(node.running().server.cluster.shards.unchecked) <= 1 for node in cluster.nodes)
+        assert all(len(node.running().server.cluster.shards.keeper.unchecked) <= 1 for node in cluster.nodes)
         cluster.clock.shift(1)
-        assert all(node.running().server.cluster.shards.unchecked == {} for node in cluster.nodes)
+        assert all(node.running().server.cluster.shards.keeper.unchecked == {} for node in cluster.nodes)
         assert [len(call(node, "FT.DICTDUMP words")) for node in cluster.nodes] == [501] * 6
 
 

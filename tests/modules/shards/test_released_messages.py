@@ -5,12 +5,24 @@ from pathlib import Path
 
 import pytest
 
+from gossamer.modules.shards import tuples_04
 from gossamer.modules.shards.encoding import decode, encode
-from support.systems.shard_links import bulk
-from support.systems.shard_messages import reply_to, scene
-from support.systems.shards import call
+from support.systems.shard_links import bulk, reads_documents
+from support.systems.shard_messages import QUERIES, VECTOR, reply_to, scene, use_other_operations
+from support.systems.shards import call, error_of
 
 RECORDED = decode(gzip.decompress((Path(__file__).parents[2] / "data/released/shards/0.4.0.gz").read_bytes()))
+
+
+def as_release_04(node, request):
+    """A node that refuses the greeting gets the requests of release 0.4."""
+    return bulk(RECORDED["unknown operation"]) if request == tuples_04.GREETING else None
+
+
+def reconnect(links, replace):
+    links.replace = replace
+    for node in links.cluster.nodes:
+        node.execute("CLIENT", "KILL", "TYPE", "normal")
 
 
 @pytest.fixture(scope="module")
@@ -21,7 +33,7 @@ def shared_scene():
 
 @pytest.fixture
 def links(shared_scene):
-    shared_scene[0].replace = lambda node, request: None
+    reconnect(shared_scene[0], lambda node, request: None)
     return shared_scene[0]
 
 
@@ -36,10 +48,6 @@ def comparable(value):
     if isinstance(value, list | tuple):
         return type(value)(map(comparable, value))
     return f"{value:.12g}" if isinstance(value, float) else value
-
-
-def as_release_04(node, request):
-    return bulk(RECORDED["unknown operation"]) if decode(request)[0] == b"call" else None
 
 
 def test_a_shard_answers_the_requests_of_release_04_as_it_did(links):
@@ -57,11 +65,11 @@ def test_a_coordinator_gets_the_same_replies_from_the_answers_of_release_04(link
     }
 
     def replayed(node, request):
-        if decode(request)[0] == b"read":
+        if reads_documents(request):
             return answers.get((node, request), b"-ERR release 0.4 did not send this\r\n")
         return as_release_04(node, request)
 
-    links.replace = replayed
+    reconnect(links, replayed)
     for argv, reply, _ in RECORDED["queries"]:
         assert reply_to(links, links.cluster.nodes[-1], argv) == reply
 
@@ -69,18 +77,90 @@ def test_a_coordinator_gets_the_same_replies_from_the_answers_of_release_04(link
 def test_a_cursor_is_continued_on_nodes_that_know_only_the_operations_of_release_04(links):
     nodes = links.cluster.nodes
     rows, number = call(nodes[0], "FT.AGGREGATE i * LOAD 1 @n WITHCURSOR COUNT 30")
-    links.replace = as_release_04
+    reconnect(links, as_release_04)
     for node in nodes:
         page, number = call(node, "FT.CURSOR READ i", number)
         rows += page[1:]
     assert number == 0 and [int(row[1]) for row in rows[1:]] == list(range(110))
 
 
-def test_unknown_fields_are_ignored_and_a_later_version_is_refused(links):
+def test_every_other_message_of_release_04_is_translated_without_loss():
+    operations = set()
+    for old_request, old_answer in (map(decode, each) for each in RECORDED["others"]["exchanges"]):
+        request = tuples_04.new_request(old_request)
+        assert encode(tuples_04.old_request(request)) == encode(old_request)
+        answer = tuples_04.new_answer(request["operation"], old_answer)
+        assert encode(tuples_04.old_answer(request, answer)) == encode(old_answer)
+        operations.add(request["operation"].decode())
+    assert operations >= set(
+        "hold release keys lock unlock merge page advance info profile idle delete".split()
+    )
+
+
+@pytest.mark.parametrize("greeted", [as_release_04, lambda node, request: None], ids=["tuples", "named"])
+def test_cursors_definitions_and_moving_slots_work_as_in_release_04(greeted):
+    with scene() as (links, node):
+        reconnect(links, greeted)
+        assert use_other_operations(links, node) == RECORDED["others"]["replies"]
+
+
+def test_a_property_named_like_the_distance_of_ft_hybrid_is_as_in_release_04(links):
+    """That release has no such column, so no shard may send one."""
+    reconnect(links, as_release_04)
+    argv = [*"FT.HYBRID i SEARCH cat VSIM @v $q LOAD 2 @n @vector_distance".split(), *VECTOR]
+    assert [row[::2] for row in links.call(links.cluster.nodes[-1], argv)[3]] == [[b"n"]] * 10
+    answers = [decode(answer) for _, request, answer in links.rounds() if decode(request)[1][2] == b"fused"]
+    tables = [tuples_04.new_answer(b"fused", answer).message for answer in answers]
+    assert tables and not any(b"vector_distance" in table["columns"] for table in tables)
+
+
+def test_a_node_is_asked_in_the_present_form_once_it_is_upgraded(links):
+    for greeted, form in ((as_release_04, tuple), (lambda node, request: None, dict)):
+        reconnect(links, greeted)
+        assert links.call(links.cluster.nodes[-1], "FT.SEARCH i * LIMIT 0 0".split()) == [110]
+        assert {type(decode(request)) for _, request, _ in links.rounds()} == {form}
+
+
+def extended(value):
+    """With a field of a later release in every message, except where the names are data."""
+    if isinstance(value, list):
+        return [extended(each) for each in value]
+    if not (isinstance(value, dict) and value and all(isinstance(name, str) for name in value)):
+        return value
+    as_is = ("details", "tree")
+    return {name: each if name in as_is else extended(each) for name, each in value.items()} | {"new": [1]}
+
+
+def test_unknown_fields_of_requests_and_answers_are_ignored(links):
+    def with_extended_answers(node, request):
+        return bulk(encode(extended(decode(links.exchanges[-1][2]))))
+
+    nodes = links.cluster.nodes
+    for argv in QUERIES:
+        links.replace = lambda node, request: None
+        reply = reply_to(links, nodes[-1], argv)
+        assert links.rounds()
+        for node, request, answer in links.rounds():
+            assert answer_of(nodes[node], encode(extended(decode(request)))) == decode(answer)
+        links.replace = with_extended_answers
+        assert reply_to(links, nodes[-1], argv) == reply
+
+
+def test_missing_fields_have_defaults_and_a_later_version_is_refused(links):
     links.call(links.cluster.nodes[-1], "FT.AGGREGATE i * LOAD 1 @n".split())
-    position, request, answer = links.rounds()[0]
-    node, (fields,) = links.cluster.nodes[position], decode(request)[1]
-    extended = fields | {"new": 1, "message": fields["message"] | {"new": 1}}
-    assert answer_of(node, encode((b"call", (extended,)))) == decode(answer)
-    for change in ({"version": fields["version"] + 1}, {"operation": b"new"}):
-        assert answer_of(node, encode((b"call", (fields | change,)))) == decode(RECORDED["unknown operation"])
+    position, data, answer = links.rounds()[0]
+    node, request = links.cluster.nodes[position], decode(data)
+    message = {name: request["message"][name] for name in ("context", "argv")}
+    assert answer_of(node, encode({"operation": request["operation"], "message": message})) == decode(answer)
+    assert b"incomplete" in answer_of(node, encode(request | {"message": {}}))["error"]
+    for change in ({"version": request["version"] + 1}, {"operation": b"new"}):
+        assert answer_of(node, encode(request | change))["error"] == decode(RECORDED["unknown operation"])[1]
+    assert answer_of(node, encode((b"unknown", ({},)))) == decode(RECORDED["unknown operation"])
+
+
+@pytest.mark.parametrize(
+    "request_", [None, (b"hold",), (b"hold", ()), (b"read", (0, None, b"info", (b"x",)))]
+)
+def test_a_malformed_request_is_refused(links, request_):
+    node = links.cluster.nodes[0]
+    assert error_of(node, "REPLCONF SHARD", node.node_id, encode(request_)) == "Malformed request"

@@ -6,10 +6,11 @@ import tracemalloc
 
 import pytest
 
-from gossamer.modules.shards.encoding import decode, encode
+from gossamer.modules.shards.encoding import encode
+from gossamer.modules.shards.messages import request_for
 from support.servers import wait_until
 from support.systems.clusters import ClusterOfProcesses
-from support.systems.shard_links import Links
+from support.systems.shard_links import Links, reads_documents
 from support.systems.shards import call, cluster_of, error_of
 from support.wire import encode as request
 from support.wire import take_replies
@@ -48,7 +49,7 @@ def test_output_limits_apply_to_clients_and_not_between_shards(links, setting):
     first, _ = configure(links, *setting)
     assert call(first, GROUPED) == [1, [b"c", b"%d" % DOCUMENTS]]
     with first.connect() as sock:  # one request of a shard does not exempt a client's later commands
-        sock.sendall(request(["REPLCONF", "SHARD", first.node_id, encode((b"release", (0,)))]))
+        sock.sendall(request(["REPLCONF", "SHARD", first.node_id, encode(request_for(b"version", {}))]))
         sock.sendall(request(["HMGET", first.execute("RANDOMKEY"), *["body"] * 20]))
         assert sock.ended
 
@@ -97,7 +98,7 @@ def test_a_part_stops_growing_at_the_limit_and_is_not_asked_for_again(links, lin
     [(b"-ERR internal error in 'replconf'\r\n", 1, b"ERR Node"), (b":1\r\n", 3, b"CLUSTERDOWN Node")],
 )
 def test_a_failure_that_the_query_causes_is_not_repeated_for_seconds(links, reply, attempts, message):
-    links.replace = lambda node, data: reply if decode(data)[0] == b"read" else None
+    links.replace = lambda node, data: reply if reads_documents(data) else None
     assert links.call(links.cluster.nodes[0], "FT.SEARCH i * LIMIT 0 0".split()).startswith(message)
     assert len(links.rounds()) == attempts
 
@@ -117,7 +118,7 @@ def test_one_querys_error_does_not_fail_those_behind_it(links):
 
 def test_a_shard_builds_no_more_parts_for_a_coordinator_that_does_not_read():
     """A real process, because the test kit's sockets never fill."""
-    asked = encode((b"read", (0, None, b"series", ([b"TS.QUERYINDEX", b"a=b"],))))
+    asked = encode(request_for(b"series", {"argv": [b"TS.QUERYINDEX", b"a=b"]}))
     with ClusterOfProcesses(["gossamer"], 1) as cluster:
         node = cluster.nodes[0]
         assert not node.call("TS.CREATE", "s", "LABELS", "a", "b", "long", "x" * (4 << 20)).is_error

@@ -49,7 +49,7 @@ class Links:
 
     def rounds(self):
         """The exchanges that read documents."""
-        return [each for each in self.exchanges if decode(each[1])[0] in (b"read", b"call")]
+        return [each for each in self.exchanges if reads_documents(each[1])]
 
     def call(self, node, argv, between=lambda: None):
         """The reply to a command. `between` is called after the shards have answered, in every round."""
@@ -71,6 +71,12 @@ class Links:
                     deliver()
                 self.cluster.clock.shift(0.05)
         raise AssertionError(f"no reply to {argv} in 200 rounds")
+
+
+def reads_documents(data):
+    """Whether an encoded request does, in the present form or in that of release 0.4."""
+    request = decode(data)
+    return "database" in request if isinstance(request, dict) else request[0] == b"read"
 
 
 def bulk(data):

@@ -17,6 +17,8 @@ from gossamer.modules.search.queries.scoring import UNSCORED
 from gossamer.modules.search.queries.syntax import TAGS, TERM, QueryNode
 from gossamer.modules.search.text.casing import displayed
 from gossamer.modules.search.text.tokenizer import fold
+from gossamer.modules.search.valkey.clients import expects_valkey
+from gossamer.modules.search.valkey.queries import translated, with_dialect
 from gossamer.resp.writer import ReplyWriter
 
 STEPS_PER_WORD: Final = 200
@@ -67,7 +69,17 @@ def _frequency(planner: Planner, word: bytes, scope: Scope) -> int:
 def spellcheck(session: Session, argv: list[bytes]) -> None:
     if not waits_for_index(session, argv, argv[2:]):
         index = open_index(session, argv)
+        argv = in_redis_syntax(session, index, argv)
         write_corrections(session.reply, [count_spellings(session, catalog_of(session), index, argv)])
+
+
+def in_redis_syntax(session: Session, index: Index, argv: list[bytes]) -> list[bytes]:
+    if not expects_valkey(session):
+        return argv
+    argv = with_dialect(catalog_of(session), argv)
+    options = QueryOptions(catalog_of(session))
+    _parse(session, Arguments(argv, 3), options)
+    return translated(index.schema, argv, options)
 
 
 def count_spellings(session: Session, catalog: Catalog, index: Index, argv: list[bytes]) -> Spellings:

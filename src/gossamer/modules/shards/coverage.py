@@ -4,13 +4,11 @@ A slot that moves key by key is "shared": its owner answers for the keys that it
 all others. A key on both, as after an interrupted MIGRATE, therefore counts where clients read it.
 """
 
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
-from gossamer.modules.shards.interfaces import UNAVAILABLE, Retry
-
-# A node's slots, its migrating slots with their targets, its importing slots, and `Keyspace.departures`.
-Layout: TypeAlias = tuple[bytes, dict[int, bytes], list[int], int]
+from gossamer.modules.shards.interfaces import Retry
+from gossamer.modules.shards.messages import UNAVAILABLE, Message
 
 ALL_SLOTS: Final = int.from_bytes(b"\xff" * (SLOT_COUNT // 8), "little")
 
@@ -54,15 +52,26 @@ def union_of(parts: list[int]) -> int:
 
 
 @final
+class Layout:
+    """A node's answer to the operation `hold`."""
+
+    def __init__(self, message: Message) -> None:
+        self.slots: bytes = message.get("slots", b"")
+        self.migrating: dict[int, bytes] = message.get("migrating", {})  # each slot with its target
+        self.importing: list[int] = message.get("importing", [])
+        self.departures: int = message.get("departures", 0)  # see Keyspace.departures
+
+
+@final
 class Assignment:
     """The slots of each node that reported a layout. Raises Retry if the reports contradict each other."""
 
     def __init__(self, layouts: dict[bytes, Layout]) -> None:
-        self.owned: dict[bytes, int] = {node: bits_of(layout[0]) for node, layout in layouts.items()}
+        self.owned: dict[bytes, int] = {node: bits_of(layout.slots) for node, layout in layouts.items()}
         self.imported: dict[bytes, int] = {node: 0 for node in layouts}
         unreachable = 0
         for node, layout in layouts.items():
-            for slot, target in layout[1].items():
+            for slot, target in layout.migrating.items():
                 bit = self.owned[node] & 2**slot
                 if target in layouts:  # which may be ahead of the source, and own the slot already
                     self.owned[target] &= ~bit
@@ -70,6 +79,6 @@ class Assignment:
                 else:
                     unreachable |= bit
         for node, layout in layouts.items():
-            self.imported[node] |= sum([2**slot for slot in layout[2]]) & ~self.owned[node]
+            self.imported[node] |= sum([2**slot for slot in layout.importing]) & ~self.owned[node]
         self.shared: int = union_of(list(self.imported.values()))
         self.missing: int = ALL_SLOTS & ~union_of(list(self.owned.values())) | unreachable

@@ -12,6 +12,7 @@ from typing import Final, TypeAlias, final
 
 from gossamer.base.errors import ProtocolError
 from gossamer.modules.shards.encoding import decode, encode
+from gossamer.modules.shards.messages import Message
 
 Entries: TypeAlias = dict[bytes, tuple[int, bytes]]
 # Makes one content from two of a named entry. The result must not depend on their order.
@@ -37,6 +38,19 @@ def read_file(data: bytes) -> Entries:
         raise ProtocolError(b"its checksum is wrong")
     entries: Entries = decode(data[start:])
     return entries
+
+
+def packed_entries(entries: Entries) -> Message:
+    return {
+        "versions": {name: version for name, (version, _) in entries.items()},
+        "contents": {name: content for name, (_, content) in entries.items()},
+    }
+
+
+def unpacked_entries(message: Message) -> Entries:
+    versions: dict[bytes, int] = message.get("versions", {})
+    contents: dict[bytes, bytes] = message.get("contents", {})
+    return {name: (version, contents[name]) for name, version in versions.items()}
 
 
 def _hash(name: bytes, entry: tuple[int, bytes]) -> int:

@@ -1,35 +1,11 @@
-"""What a command that spans shards needs of the cluster, and the answers that nodes give each other.
-
-A request is a tuple that begins with the name of an operation (service.py). An answer is a status and a value; unless
-the status is OK, the value is an error message for the client.
-"""
+"""What a command that spans shards needs of the cluster."""
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
 
 from mypy_extensions import mypyc_attr
 
 from gossamer.base.errors import CommandError
-
-Request: TypeAlias = tuple[Any, ...]
-Answer: TypeAlias = tuple[int, Any]
-Message: TypeAlias = dict[str, Any]  # named fields; the receiver ignores those that it does not know
-
-MESSAGE_VERSION: Final = 1
-# Release 0.4 answers so too, and coordinators recognize the text.
-OLDER_RELEASE: Final = b"ERR A node does not know this operation: it runs an older release"
-OTHER_NODE: Final = b"ERR This address belongs to another node now"
-
-OK: Final = 0
-FAILED: Final = 1  # the client gets this error
-UNAVAILABLE: Final = 2  # the node is down, or cannot answer for its slots now
-MOVING: Final = 3  # keys are moving one by one
-STALE: Final = 4  # the node has other definitions
-BUILDING: Final = 5  # the node is still indexing, or still sending earlier answers
-DENIED: Final = 6  # the node refuses this node's login
-# No node sends these two; the connection to it reports them.
-REJECTED: Final = 7  # an error reply that a repeated request would get too
-LOST: Final = 8  # the node has closed the connection with the request unanswered
+from gossamer.modules.shards.messages import Answer
 
 
 class LoginRefused(CommandError):

@@ -6,7 +6,7 @@ its report refuses to answer.
 """
 
 from collections.abc import Callable
-from typing import Any, Final, final
+from typing import Final, final
 
 from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.errors import CommandError
@@ -19,12 +19,12 @@ from gossamer.modules.shards.coverage import (
     first_slot,
     union_of,
 )
-from gossamer.modules.shards.interfaces import (
+from gossamer.modules.shards.interfaces import LoginRefused, OlderRelease, Retry
+from gossamer.modules.shards.messages import (
     BUILDING,
     DENIED,
     FAILED,
     LOST,
-    MESSAGE_VERSION,
     MOVING,
     OK,
     OLDER_RELEASE,
@@ -32,10 +32,9 @@ from gossamer.modules.shards.interfaces import (
     STALE,
     UNAVAILABLE,
     Answer,
-    LoginRefused,
-    OlderRelease,
+    Message,
     Request,
-    Retry,
+    request_for,
 )
 from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import NO_LIMIT, Steps
@@ -46,17 +45,17 @@ LOSSES_MAX: Final = 3  # of a connection; then the query itself is the likely ca
 PAUSE_MAX_MS: Final = 100
 
 
-def value_of(answer: Answer) -> Any:
+def message_of(answer: Answer) -> Message:
     """Raises CommandError or Retry unless the node has answered."""
-    if answer[0] == OK:
-        return answer[1]
-    if answer[0] == FAILED and answer[1] == OLDER_RELEASE:
-        raise OlderRelease(answer[1])
-    if answer[0] == FAILED or answer[0] == REJECTED:
-        raise CommandError(answer[1])
-    if answer[0] == DENIED:
-        raise LoginRefused(answer[1])
-    raise Retry(answer[0], answer[1])
+    if answer.status == OK:
+        return answer.message
+    if answer.status == FAILED and answer.error == OLDER_RELEASE:
+        raise OlderRelease(answer.error)
+    if answer.status == FAILED or answer.status == REJECTED:
+        raise CommandError(answer.error)
+    if answer.status == DENIED:
+        raise LoginRefused(answer.error)
+    raise Retry(answer.status, answer.error)
 
 
 def retried(shards: Shards, db_index: int, attempt: Callable[["Query"], Steps[None]]) -> Steps[None]:
@@ -83,7 +82,7 @@ def retried(shards: Shards, db_index: int, attempt: Callable[["Query"], Steps[No
             elif attempts > ATTEMPTS_MIN and shards.now_ms() >= deadline_ms:
                 raise CommandError(message + query.hint)
             if status == STALE:
-                yield from shards.exchange(shards.network.primaries(), NO_LIMIT)
+                yield from shards.keeper.exchange(shards.network.primaries(), NO_LIMIT)
             if status == MOVING or status == UNAVAILABLE or status == LOST:
                 query.assigns_shares = True
             if status != MOVING and attempts > 2:
@@ -91,6 +90,11 @@ def retried(shards: Shards, db_index: int, attempt: Callable[["Query"], Steps[No
                 yield min(PAUSE_MAX_MS, attempts * attempts // 4)
     finally:
         query.release()
+
+
+def _kept_by_others(kept: dict[bytes, list[bytes]], node: bytes) -> list[bytes]:
+    own = frozenset(kept.get(node, []))
+    return [key for keys in kept.values() for key in keys if key not in own]
 
 
 @final
@@ -102,7 +106,7 @@ class Query:
         self.hint: bytes = b""  # added to the error for a missing shard
         self.missing_slots: int = 0  # with `allows_partial`: how many slots the answers lack
         self.assigns_shares: bool = shards.network.has_open_slots()
-        self.shares: dict[bytes, Request] | None = None
+        self.shares: dict[bytes, Message] | None = None
         self.number: int = 0  # names this query's holds (holds.py)
         self.holding: list[bytes] = []
         self.answered: list[bytes] = []  # the nodes of the last gather(), in the order of its result
@@ -118,76 +122,72 @@ class Query:
             return []
         return [b"Partial results: %d of %d slots could not be searched" % (self.missing_slots, SLOT_COUNT)]
 
-    def request(self, share: Request | None, operation: bytes, arguments: Any) -> Request:
-        """`arguments` are a Message, or a tuple for the operations of release 0.4."""
-        if not isinstance(arguments, dict):
-            return b"read", (self.db_index, share, operation, arguments)
-        call: dict[str, Any] = {
-            "version": MESSAGE_VERSION,
-            "operation": operation,
-            "database": self.db_index,
-            "share": share,
-            "message": arguments,
-        }
-        return b"call", (call,)
+    def request(self, share: Message | None, operation: bytes, message: Message) -> Request:
+        request = request_for(operation, message)
+        request["database"] = self.db_index
+        if share is not None:
+            request["share"] = share
+        return request
 
-    def ask(self, node: bytes, operation: bytes, arguments: Any) -> Steps[Any]:
+    def ask(self, node: bytes, operation: bytes, message: Message) -> Steps[Message]:
         """The answer of one node, to an operation that does not depend on slots."""
-        request: Request = (operation, arguments)
-        if isinstance(arguments, dict):
-            request = self.request(None, operation, arguments)
-        answers = yield {node: request}
-        return value_of(answers[node])
+        answers = yield {node: request_for(operation, message)}
+        return message_of(answers[node])
 
-    def values_of(self, answers: dict[bytes, Answer]) -> list[Any]:
+    def messages_of(self, answers: dict[bytes, Answer]) -> list[Message]:
         self.answered = sorted(answers)
-        return [value_of(answers[node]) for node in self.answered]
+        return [message_of(answers[node]) for node in self.answered]
 
-    def gather(self, operation: bytes, arguments: Any) -> Steps[list[Any]]:
+    def gather(self, operation: bytes, message: Message) -> Steps[list[Message]]:
         """The answer of each shard."""
         if self.assigns_shares:
-            return (yield from self.gather_shares(operation, arguments))
+            return (yield from self.gather_shares(operation, message))
         shards = self.shards
-        request = self.request(None, operation, arguments)
+        request = self.request(None, operation, message)
         answers = yield {node: request for node in shards.network.slot_owners()}
-        parts = self.values_of(answers)
-        bitmaps = [part[0] for part in parts]
+        parts = self.messages_of(answers)
+        bitmaps = [answers[node].slots for node in self.answered]
         if bitmaps != shards.complete_bitmaps:
             if union_of([bits_of(bitmap) for bitmap in bitmaps]) != ALL_SLOTS:
                 raise Retry(MOVING, b"TRYAGAIN Slots are changing their owner")
             shards.complete_bitmaps = bitmaps
-        return [part[1] for part in parts]
+        return parts
 
-    def gather_shares(self, operation: bytes, arguments: Any) -> Steps[list[Any]]:
+    def gather_shares(self, operation: bytes, message: Message) -> Steps[list[Message]]:
         shares = self.shares
         if shares is None:
             shares = yield from self.assign()
             self.shares = shares
-        answers = yield {node: self.request(share, operation, arguments) for node, share in shares.items()}
-        return [part[1] for part in self.values_of(answers)]
+        answers = yield {node: self.request(share, operation, message) for node, share in shares.items()}
+        return self.messages_of(answers)
 
-    def assign(self) -> Steps[dict[bytes, Request]]:
+    def assign(self) -> Steps[dict[bytes, Message]]:
         self.number = self.number or self.shards.new_number()
         self.holding = self.shards.network.primaries()
-        request = (b"hold", (self.number,))
+        request = request_for(b"hold", {"query": self.number})
         answers = yield {node: request for node in self.holding}
-        layouts: dict[bytes, Layout] = {
-            node: answer[1] for node, answer in answers.items() if answer[0] == OK
-        }
+        layouts = {node: Layout(answer.message) for node, answer in answers.items() if answer.status == OK}
         assignment = Assignment(layouts)
         self.check(assignment, answers)
         shared = {node: bits & assignment.shared for node, bits in assignment.owned.items()}
         answers = yield {
-            node: (b"keys", (self.db_index, as_bitmap(bits))) for node, bits in shared.items() if bits
+            node: request_for(b"keys", {"database": self.db_index, "slots": as_bitmap(bits)})
+            for node, bits in shared.items()
+            if bits
         }
-        kept = [key for answer in answers.values() for key in value_of(answer)]
-        shares: dict[bytes, Request] = {}
+        kept: dict[bytes, list[bytes]] = {
+            node: message_of(answer).get("keys", []) for node, answer in answers.items()
+        }
+        shares: dict[bytes, Message] = {}
         for node, owned in assignment.owned.items():
             imported = assignment.imported[node]
             if owned or imported:
-                own = frozenset(answers[node][1]) if node in answers else frozenset()
-                copies = [key for key in kept if key not in own] if imported else []
-                shares[node] = (self.number, layouts[node][3], as_bitmap(owned | imported), copies)
+                shares[node] = {
+                    "query": self.number,
+                    "departures": layouts[node].departures,
+                    "slots": as_bitmap(owned | imported),
+                    "copies": _kept_by_others(kept, node) if imported else [],
+                }
         return shares
 
     def check(self, assignment: Assignment, answers: dict[bytes, Answer]) -> None:
@@ -196,15 +196,17 @@ class Query:
         if not assignment.missing:
             return
         silent = [
-            answers[node] for node in self.shards.network.slot_owners() if answers.get(node, (OK,))[0] != OK
+            answers[node]
+            for node in self.shards.network.slot_owners()
+            if node in answers and answers[node].status != OK
         ]
         if silent and self.allows_partial and assignment.missing != ALL_SLOTS:
             return
         if silent:
-            value_of(silent[0])
+            message_of(silent[0])
         raise Retry(UNAVAILABLE, b"CLUSTERDOWN No shard answers for slot %d" % first_slot(assignment.missing))
 
     def release(self) -> None:
         nodes = self.holding
         self.holding = []
-        self.shards.tasks.notify(nodes, (b"release", (self.number,)))
+        self.shards.tasks.notify(nodes, request_for(b"release", {"query": self.number}))

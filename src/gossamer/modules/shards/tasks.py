@@ -15,7 +15,8 @@ from gossamer.base.errors import CommandError
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
 from gossamer.modules.shards.encoding import encode
-from gossamer.modules.shards.interfaces import UNAVAILABLE, Answer, Request, ShardNetwork
+from gossamer.modules.shards.interfaces import ShardNetwork
+from gossamer.modules.shards.messages import UNAVAILABLE, Answer, Request, failure
 
 T = TypeVar("T")
 Step: TypeAlias = dict[bytes, Request] | tuple[dict[bytes, Request], int] | int
@@ -31,7 +32,7 @@ def ignore(node: bytes, answer: Answer) -> None:
 
 def _give_up(nodes: list[bytes], on_answer: Callable[[bytes, Answer], None]) -> int:
     for node in nodes:
-        on_answer(node, (UNAVAILABLE, b"TRYAGAIN A node has not answered in time"))
+        on_answer(node, failure(UNAVAILABLE, b"TRYAGAIN A node has not answered in time"))
     return -1
 
 

@@ -1,13 +1,13 @@
 """The commands that select series by their labels, in a cluster. The node that the client asks checks its rights."""
 
 from functools import partial
-from typing import Any
 
 from gossamer.commands.table import Handler
 from gossamer.engine.engine import Caller
 from gossamer.modules.api import CommandError
 from gossamer.modules.shards.coverage import Share
-from gossamer.modules.shards.interfaces import UNAVAILABLE, Retry
+from gossamer.modules.shards.interfaces import Retry
+from gossamer.modules.shards.messages import UNAVAILABLE, Message
 from gossamer.modules.shards.query import Query, retried
 from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import Steps
@@ -27,17 +27,20 @@ def query_labels(shards: Shards, client: Caller, argv: list[bytes], handler: Han
 def _gather(client: Caller, argv: list[bytes], query: Query) -> Steps[None]:
     argv = by_own_name(client, argv)
     request = parse(client, argv)
-    found: dict[bytes, Any] = {}
-    for part in (yield from query.gather(b"series", (argv,))):
-        found |= part
-    selected = readable(client, argv, {key: found[key][0] for key in sorted(found)}, request.is_strict)
-    request.reply(client.reply, selected, lambda key: found[key][1])
+    labels: dict[bytes, bytes] = {}
+    samples: dict[bytes, list[bytes]] = {}
+    for part in (yield from query.gather(b"series", {"argv": argv})):
+        labels |= part.get("labels", {})
+        samples |= part.get("samples", {})
+    selected = readable(client, argv, {key: labels[key] for key in sorted(labels)}, request.is_strict)
+    request.reply(client.reply, selected, lambda key: samples.get(key, []))
 
 
-def find_series(shards: Shards, share: Share, argv: list[bytes]) -> dict[bytes, tuple[bytes, list[bytes]]]:
-    """The labels and samples of this node's matching series."""
-    request = parse(shards.client, argv)
-    found: dict[bytes, tuple[bytes, list[bytes]]] = {}
+def find_series(shards: Shards, share: Share, message: Message) -> Message:
+    """The labels and samples of this node's matching series, each by key."""
+    request = parse(shards.client, message["argv"])
+    all_labels: dict[bytes, bytes] = {}
+    all_samples: dict[bytes, list[bytes]] = {}
     for key, labels in select(shards.client, request.filters).items():
         if share.covers(key):
             try:
@@ -46,6 +49,6 @@ def find_series(shards: Shards, share: Share, argv: list[bytes]) -> dict[bytes, 
                 if error.message.startswith(b"TRYAGAIN"):
                     raise Retry(UNAVAILABLE, error.message) from None
                 raise
-            found[key] = labels, samples
+            all_labels[key], all_samples[key] = labels, samples
             shards.count_bytes(len(key) + len(labels) + sum(map(len, samples)))
-    return found
+    return {"labels": all_labels, "samples": all_samples}

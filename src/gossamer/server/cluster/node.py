@@ -440,7 +440,7 @@ class ClusterNode:
         self.router.slot_jobs.tick()
         if self.shards is not None:
             self.shard_network.tick()
-            self.shards.tick()
+            self.shards.keeper.tick()
         self.stream_watch.switch(bool(self.machine.core.left_slots))
         if self.file.is_behind and self.machine.ticks % TICKS_A_SECOND == 0:
             self.sync_file()

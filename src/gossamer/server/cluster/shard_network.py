@@ -22,16 +22,20 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.server_flags import SERVER_NO_QUORUM, SERVER_TOO_FEW_REPLICAS
 from gossamer.modules.shards.definitions import Entries, read_file
 from gossamer.modules.shards.encoding import decode, encode
-from gossamer.modules.shards.interfaces import (
+from gossamer.modules.shards.interfaces import ShardNetwork
+from gossamer.modules.shards.messages import (
     DENIED,
     LOST,
     OTHER_NODE,
     REJECTED,
     UNAVAILABLE,
     Answer,
-    ShardNetwork,
+    Request,
+    failure,
+    unpacked_answer,
 )
 from gossamer.modules.shards.service import ANSWER_MAX_BYTES
+from gossamer.modules.shards.tuples_04 import GREETING, is_release_04, new_answer, old_request
 from gossamer.resp.errors import without_quoted_arguments
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, ReplyReader
 from gossamer.resp.requests import request_bytes
@@ -58,8 +62,8 @@ def address_of(node: Node) -> bytes:
 class ShardConnection(OutgoingHandler):
     """A connection to one node. Its answers come in the order of the requests.
 
-    The first request is a small one without effect. The others wait for its answer, because only then does the node
-    know that this is no client, and exempt the connection from the clients' limits.
+    The first request is a greeting. The others wait for its answer, which tells the node's release. Only then does the
+    node know that this is no client, and exempt the connection from the clients' limits.
     """
 
     def __init__(self, loop: Loop, config: Config, node: Node) -> None:
@@ -71,6 +75,8 @@ class ShardConnection(OutgoingHandler):
         self.unsent: list[bytes] = []
         self.login: list[bytes] = [request_bytes(each) for each in login_requests(config)]
         self.is_accepted: bool = False
+        self.is_release_04: bool = False
+        self.old_operations: deque[bytes] = deque()  # of the unanswered requests, if they were translated
         self.awaits_login: bool = bool(self.login)
         self.login_error: bytes = b""
         self.active_us: int = loop.engine.loop_state.now_us
@@ -80,7 +86,7 @@ class ShardConnection(OutgoingHandler):
     def send(self, request: bytes, on_answer: Callable[[bytes, Answer], None]) -> None:
         """An idle node gets the request at once. For a busy one, requests are collected until flush()."""
         self.awaited.append(on_answer)
-        self.unsent.append(self.framed(request))
+        self.unsent.append(request)
         if len(self.awaited) == 1:
             self.active_us = self.loop.engine.loop_state.now_us
             self.flush()
@@ -92,10 +98,17 @@ class ShardConnection(OutgoingHandler):
         unsent = self.unsent
         if unsent and self.is_accepted:
             self.unsent = []
-            self.connection.send(b"".join(unsent))
+            if self.is_release_04:
+                unsent = [self.translated(request) for request in unsent]
+            self.connection.send(b"".join([self.framed(request) for request in unsent]))
+
+    def translated(self, encoded: bytes) -> bytes:
+        request: Request = decode(encoded)
+        self.old_operations.append(request["operation"])
+        return encode(old_request(request))
 
     def on_connected(self) -> None:
-        self.connection.send(b"".join(self.login) + self.framed(encode((b"release", (0,)))))
+        self.connection.send(b"".join(self.login) + self.framed(GREETING))
 
     def on_data(self, data: bytes) -> None:
         self.active_us = self.loop.engine.loop_state.now_us
@@ -110,18 +123,27 @@ class ShardConnection(OutgoingHandler):
                     if isinstance(reply, ErrorReply) and reply.code() == b"WRONGPASS":
                         self.login_error = reply.message
                     continue
-                answer = decode(reply) if isinstance(reply, bytes) else self.refusal(reply)
+                if isinstance(reply, bytes) and not self.is_accepted:
+                    self.is_release_04 = is_release_04(decode(reply))
+                    self.is_accepted = True
+                    self.flush()
+                    continue
+                answer = self.answer_in(reply)
             except ProtocolError:
                 answer = None
-            if not isinstance(answer, tuple) or len(answer) != 2:
+            if answer is None:
                 self.on_lost("its reply is malformed")
-            elif isinstance(reply, bytes) and not self.is_accepted:
-                self.is_accepted = True
-                self.flush()
-            elif isinstance(reply, bytes) or (answer[0] == REJECTED and self.is_accepted):
-                self.awaited.popleft()(self.node.node_id, (answer[0], answer[1]))
+            elif isinstance(reply, bytes) or (answer.status == REJECTED and self.is_accepted):
+                self.awaited.popleft()(self.node.node_id, answer)
             else:  # the next connection logs in anew
-                self.fail((answer[0], answer[1]))
+                self.fail(answer)
+
+    def answer_in(self, reply: object) -> Answer | None:
+        """Raises ProtocolError."""
+        operation = self.old_operations.popleft() if self.old_operations else b""
+        if not isinstance(reply, bytes):
+            return self.refusal(reply)
+        return new_answer(operation, decode(reply)) if self.is_release_04 else unpacked_answer(decode(reply))
 
     def refusal(self, reply: object) -> Answer | None:
         if not isinstance(reply, ErrorReply):
@@ -129,14 +151,14 @@ class ShardConnection(OutgoingHandler):
         reason = without_quoted_arguments(reply.message)
         if reply.code() in LOGIN_ERRORS or b"unauthenticated" in reason:
             text = b"ERR Node %b refuses this node's login; set masterauth (and masteruser) on all nodes: %b"
-            return DENIED, text % (self.address, self.login_error or reason)
+            return failure(DENIED, text % (self.address, self.login_error or reason))
         if reply.code() in LASTING_ERRORS and not reply.message.startswith(PASSING_ERRORS):
-            return REJECTED, b"ERR Node %b replied: %b" % (self.address, reason)
-        return UNAVAILABLE, b"TRYAGAIN Node %b replied: %b" % (self.address, reason)
+            return failure(REJECTED, b"ERR Node %b replied: %b" % (self.address, reason))
+        return failure(UNAVAILABLE, b"TRYAGAIN Node %b replied: %b" % (self.address, reason))
 
     def on_lost(self, reason: str) -> None:
-        status, message = unreachable(self.address, reason)
-        self.fail((LOST if self.is_accepted else status, message))
+        answer = unreachable(self.address, reason)
+        self.fail(failure(LOST, answer.error) if self.is_accepted else answer)
 
     def fail(self, answer: Answer) -> None:
         self.connection.close()
@@ -145,7 +167,7 @@ class ShardConnection(OutgoingHandler):
 
 
 def unreachable(address: bytes, reason: str) -> Answer:
-    return UNAVAILABLE, b"CLUSTERDOWN Node %b does not answer: %b" % (address, reason.encode())
+    return failure(UNAVAILABLE, b"CLUSTERDOWN Node %b does not answer: %b" % (address, reason.encode()))
 
 
 @final

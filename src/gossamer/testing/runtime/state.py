@@ -51,7 +51,7 @@ def settings_of(inside: Server) -> dict[bytes, bytes]:
 def share_definitions(inside: Server) -> None:
     """Make a cluster node's search indexes and dictionaries those of its cluster, which would else undo a rollback."""
     shards = inside.cluster.shards if inside.cluster is not None else None
-    if shards is not None and shards.definitions.entries:
+    if shards is not None and shards.keeper.definitions.entries:
         from gossamer.modules.search.shards.entries import (
             all_index_names,
             all_word_names,
@@ -59,12 +59,12 @@ def share_definitions(inside: Server) -> None:
             word_contents,
         )
 
-        client, definitions = shards.client, shards.definitions
+        client, definitions = shards.client, shards.keeper.definitions
         local = index_contents(client, all_index_names(client)) | word_contents(
             client, all_word_names(client)
         )
         contents = dict.fromkeys(definitions.entries, b"") | local
-        shards.store(definitions.successors(contents, int(inside.engine.state.now_ms)))
+        shards.keeper.store(definitions.successors(contents, int(inside.engine.state.now_ms)))
 
 
 def restore(inside: Server, execute: Execute, snapshot: Snapshot) -> None:

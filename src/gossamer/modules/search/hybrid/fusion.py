@@ -26,11 +26,6 @@ class Fused:
     vector: dict[bytes, float]
     distances: dict[bytes, float] = field(default_factory=dict)
 
-    def scores(self, with_distances: bool) -> tuple[dict[bytes, float], ...]:
-        """All but the keys, for another shard. Release 0.4 does not accept the distances."""
-        scores = self.combined, self.text, self.vector
-        return (*scores, self.distances) if with_distances else scores
-
 
 def similarity(metric: bytes, distance: float) -> float:
     """A score that falls with the distance: from 1 to 0, if the vectors of the metric IP have unit length."""

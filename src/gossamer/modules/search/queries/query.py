@@ -14,7 +14,7 @@ from gossamer.modules.search.queries.options import QueryOptions
 from gossamer.modules.search.queries.parser import Parser
 from gossamer.modules.search.queries.planner import Planner
 from gossamer.modules.search.queries.scoring import BM25, BM25STD_NORM, HAMMING, SCORERS, UNSCORED, hamming
-from gossamer.modules.search.queries.statistics import Statistics, Totals
+from gossamer.modules.search.queries.statistics import Statistics
 from gossamer.modules.search.queries.syntax import QueryNode
 from gossamer.modules.search.results.loading import load_payload
 from gossamer.modules.search.schema import VECTOR
@@ -151,14 +151,15 @@ def needs_statistics(node: QueryNode, options: QueryOptions) -> bool:
     return leaf.kind != syntax.RANGE and leaf.kind != syntax.CIRCLE
 
 
-def collect_statistics(index: Index, node: QueryNode, options: QueryOptions) -> Totals:
+def collect_statistics(index: Index, node: QueryNode, options: QueryOptions) -> Statistics:
     """What the visible documents add to the statistics that a query's scores depend on."""
     documents = index.documents
-    count = int(documents.count - documents.hidden_count)
-    totals: Totals = (count, documents.total_length - documents.hidden_length, {}, {}, 0.0)
-    options.statistics = Statistics(totals, True)
+    statistics = Statistics({}, True)
+    statistics.count = documents.count - documents.hidden_count
+    statistics.length = documents.total_length - documents.hidden_length
+    options.statistics = statistics
     _plan(Planner(index, options, UNSCORED), node.children[0] if node.kind == syntax.KNN else node)
-    return totals
+    return statistics
 
 
 def run_query(session: Session, index: Index, text: bytes, options: QueryOptions, scored: bool) -> Result:

@@ -1,11 +1,11 @@
 """The numbers that scores depend on, summed over the shards of a cluster."""
 
-from typing import TypeAlias, final
+from typing import Any, TypeAlias, final
 
 from mypy_extensions import i64
 
-# Statistics as a value: `count`, `length`, `sizes`, `patterns` and `best`.
-Totals: TypeAlias = tuple[int, float, dict[bytes, int], dict[bytes, dict[bytes, int]], float]
+# Statistics as they travel between shards: see Statistics.totals().
+Totals: TypeAlias = dict[str, Any]
 
 
 @final
@@ -13,15 +13,27 @@ class Statistics:
     """While `is_collecting`, planning a query records one shard's sizes. Otherwise the plan takes the sums."""
 
     def __init__(self, totals: Totals, is_collecting: bool) -> None:
-        self.count: i64 = totals[0]  # of documents
-        self.length: float = totals[1]  # of all documents
-        self.sizes: dict[bytes, int] = totals[2]  # the estimated matches of each term and filter
+        count: int = totals.get("count", 0)
+        self.count: i64 = count  # of documents
+        self.length: float = totals.get("length", 0.0)  # of all documents
+        self.sizes: dict[bytes, int] = totals.get(
+            "sizes", {}
+        )  # the estimated matches of each term and filter
         # The terms of each pattern, with their sizes.
-        self.patterns: dict[bytes, dict[bytes, int]] = totals[3]
-        self.best: float = totals[4]  # what BM25STD.NORM divides by
+        self.patterns: dict[bytes, dict[bytes, int]] = totals.get("patterns", {})
+        self.best: float = totals.get("best", 0.0)  # what BM25STD.NORM divides by
         self.is_collecting: bool = is_collecting
         # This shard was written to after it reported, so it can have terms that the sums lack. Those must still match.
         self.is_outdated: bool = False
+
+    def totals(self) -> Totals:
+        return {
+            "count": int(self.count),
+            "length": self.length,
+            "sizes": self.sizes,
+            "patterns": self.patterns,
+            "best": self.best,
+        }
 
     def needs_own_size(self, name: bytes) -> bool:
         return self.is_collecting or (self.is_outdated and name not in self.sizes)
@@ -42,13 +54,12 @@ def _add(sums: dict[bytes, int], sizes: dict[bytes, int]) -> None:
 
 
 def summed(parts: list[Totals]) -> Totals:
-    count, length = 0, 0.0
-    sizes: dict[bytes, int] = {}
-    patterns: dict[bytes, dict[bytes, int]] = {}
-    for part in parts:
-        count += part[0]
-        length += part[1]
-        _add(sizes, part[2])
-        for name, terms in part[3].items():
-            _add(patterns.setdefault(name, {}), terms)
-    return count, length, sizes, patterns, 1.0
+    sums = Statistics({"best": 1.0}, False)
+    for totals in parts:
+        part = Statistics(totals, False)
+        sums.count += part.count
+        sums.length += part.length
+        _add(sums.sizes, part.sizes)
+        for name, terms in part.patterns.items():
+            _add(sums.patterns.setdefault(name, {}), terms)
+    return sums.totals()

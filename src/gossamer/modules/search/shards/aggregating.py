@@ -62,7 +62,8 @@ from gossamer.modules.search.valkey.clients import expects_valkey
 from gossamer.modules.search.valkey.queries import translated, with_dialect
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.encoding import encode
-from gossamer.modules.shards.interfaces import Message, OlderRelease
+from gossamer.modules.shards.interfaces import OlderRelease
+from gossamer.modules.shards.messages import Message
 from gossamer.modules.shards.query import Query
 from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import Steps
@@ -171,7 +172,7 @@ def _aggregation(client: Caller, catalog: Catalog, index: Index, ask: Ask) -> Pa
     totals = ask.totals[0] if ask.totals else None
     statistics = own_statistics(index, ask.argv[2], options, totals, plan.adds_scores, False)
     if statistics is not None:
-        return Part(statistics=[*statistics])
+        return Part(statistics=[statistics])
     result = run_query(client, index, ask.argv[2], options, plan.adds_scores)
     table = matching_table(index, plan, result)
     done = 0 if result.is_knn else _run_own_steps(client, table, plan.steps)
@@ -197,7 +198,7 @@ def _hybrid(client: Caller, catalog: Catalog, index: Index, ask: Ask) -> Part:
     searches = [Search(client, catalog, index, argv, False) for argv in ask.subqueries]
     statistics = [each.prepare(totals) for each, totals in zip_longest(searches, ask.totals or ())]
     if any(statistics):
-        return Part(statistics=[each[0] if each else None for each in statistics])
+        return Part(statistics=statistics)
     found = [each.run(None) for each in searches]
     by_rank = zip_longest(*(each.keys() for each in found))
     keys = list(dict.fromkeys(key for pair in by_rank for key in pair if key is not None))
@@ -254,8 +255,9 @@ def aggregate_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Wr
     query.allow_partial(options.allows_partial, client.reply.protocol == 3 and not expects_valkey(client))
     ask = Ask(context, argv)
     if plan.adds_scores and options.scorer == NORMALIZED:  # the steps need the best score of all shards
-        totals, summaries = yield from gather_scored(query, b"rows", context, argv, (None, -1))
-        ask.totals = [merged(summaries, totals, options).totals]
+        stage = release_04.Stage(context, argv)
+        summaries = yield from gather_scored(query, b"rows", stage)
+        ask.totals = [merged(summaries, stage.totals, options).totals]
     try:
         result_of = partial(_aggregated, client, index, plan, options.dialect, ask)
         cursor, rows = yield from choose(query, b"aggregate", ask, result_of)

@@ -67,7 +67,7 @@ class Applied(ModuleState):
     def reloaded(self, db_index: int) -> None:
         self.forget()
         if self.shards is not None:
-            self.shards.unchecked = None
+            self.shards.keeper.unchecked = None
 
     def forget(self) -> None:
         self.compared = None
@@ -82,10 +82,14 @@ class Applied(ModuleState):
             return
         if db_index == 0 and running.last_command.name in (b"flushall", b"flushdb"):
             if shards.network.own_id() in shards.network.slot_owners():
-                dropped = {name: b"" for name, (_, content) in shards.definitions.entries.items() if content}
+                dropped = {
+                    name: b"" for name, (_, content) in shards.keeper.definitions.entries.items() if content
+                }
                 # A failure to save the file is logged, and must not stop the flush.
                 with suppress(CommandError):
-                    shards.store(shards.definitions.successors(dropped, int(shards.engine.state.now_ms)))
+                    shards.keeper.store(
+                        shards.keeper.definitions.successors(dropped, int(shards.engine.state.now_ms))
+                    )
 
     def digest(self, definitions: Definitions, names: tuple[bytes, ...]) -> bytes:
         """A digest of the contents of the entries that these names select."""
@@ -109,14 +113,14 @@ def applied_of(shards: Shards) -> Applied:
     applied = module_state(shards.client, Applied)
     if applied.shards is None:  # it is new, as after a rollback in the test kit
         applied.shards = shards
-        shards.unchecked = None
+        shards.keeper.unchecked = None
     return applied
 
 
 def _unchecked_names(shards: Shards) -> list[bytes]:
     """The entries that may differ from the local state. Dropping or replacing an index also affects its aliases."""
-    entries = shards.definitions.entries
-    unchecked = shards.unchecked
+    entries = shards.keeper.definitions.entries
+    unchecked = shards.keeper.unchecked
     if unchecked is None:
         return [*entries, *all_index_names(shards.client), *all_word_names(shards.client)]
     return [*unchecked, *aliases_of(entries, unchecked)]
@@ -127,7 +131,7 @@ def _differences(shards: Shards, names: list[bytes]) -> tuple[Contents, Contents
 
     Entries of unknown kinds are ignored.
     """
-    entries = shards.definitions.entries
+    entries = shards.keeper.definitions.entries
     local = word_contents(shards.client, [name for name in names if name.startswith(WORD)])
     local.update(index_contents(shards.client, names))
     shared = {name: entries[name][1] for name in local if name in entries}
@@ -146,10 +150,10 @@ def apply(shards: Shards, skips_scan: bool) -> dict[bytes, bytes]:
     """Bring a primary up to date, and find out whether a replica is. Returns the errors by entry."""
     applied = applied_of(shards)
     network = shards.network
-    if applied.compared == shards.definitions.digest and len(applied.behind) == len(applied.problems):
+    if applied.compared == shards.keeper.definitions.digest and len(applied.behind) == len(applied.problems):
         return applied.problems
     may_write = shards.is_sharded() and network.may_apply_definitions()
-    if applied.compared == shards.definitions.digest and not may_write:
+    if applied.compared == shards.keeper.definitions.digest and not may_write:
         return applied.problems
     names = _unchecked_names(shards)
     unknown, wanted = _differences(shards, names)
@@ -165,8 +169,8 @@ def apply(shards: Shards, skips_scan: bool) -> dict[bytes, bytes]:
         }
         _log_problems(shards, applied.problems)
     applied.behind = {*unknown, *wanted}
-    applied.compared = shards.definitions.digest
-    shards.unchecked = dict.fromkeys([*unknown, *wanted])
+    applied.compared = shards.keeper.definitions.digest
+    shards.keeper.unchecked = dict.fromkeys([*unknown, *wanted])
     applied.digests = {}
     applied.contexts = {}
     return applied.problems
@@ -179,7 +183,7 @@ def _log_problems(shards: Shards, problems: dict[bytes, bytes]) -> None:
         subject = b"dictionary " + dictionary_and_word(name)[0] if name.startswith(WORD) else name
         lines[b"Cannot apply the cluster's %r: %b" % (subject, problem)] = None
     for line in lines:
-        shards.warn(line)
+        shards.keeper.warn(line)
 
 
 def _adopt(shards: Shards, contents: Contents) -> None:
@@ -194,12 +198,12 @@ def _adopt(shards: Shards, contents: Contents) -> None:
                 contents.pop(each, None)
             shards.execute(drop_command(index))
     version = 2 if has_slots else 1
-    shards.store({name: (version, content) for name, content in contents.items()})
+    shards.keeper.store({name: (version, content) for name, content in contents.items()})
 
 
 def _change(shards: Shards, wanted: Contents, skips_scan: bool) -> dict[bytes, bytes]:
     session = shards.client
-    entries = shards.definitions.entries
+    entries = shards.keeper.definitions.entries
     problems = _change_words(shards, wanted)
     aliases = [name for name in wanted if name.startswith(ALIAS)]
     aliases += aliases_of(entries, wanted)  # replacing an index drops its aliases

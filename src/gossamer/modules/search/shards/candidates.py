@@ -20,7 +20,7 @@ from gossamer.modules.search.queries.statistics import Totals, summed
 from gossamer.modules.search.shards.messages import packed, unpacked
 from gossamer.modules.search.shards.serving import Context
 from gossamer.modules.shards.coverage import Share
-from gossamer.modules.shards.interfaces import Message
+from gossamer.modules.shards.messages import Message
 from gossamer.modules.shards.query import Query
 from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import Steps

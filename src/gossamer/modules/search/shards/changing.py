@@ -1,7 +1,7 @@
 """The commands that change indexes, aliases, synonyms and dictionaries, in a cluster.
 
 The node that gets such a command takes a lock, fetches the newest definitions, runs the command as one server would,
-and sends the changed entries to all nodes. A node that misses them gets them later (modules/shards/service.py).
+and sends the changed entries to all nodes. A node that misses them gets them later (modules/shards/keeper.py).
 
 Only FT.CREATE must reach other shards, since two indexes of one name cannot be merged. A dictionary's words are
 independent of each other, so changing them needs neither the lock nor the newest definitions.
@@ -26,10 +26,12 @@ from gossamer.modules.search.shards.entries import (
     word_contents,
     word_names,
 )
-from gossamer.modules.search.shards.serving import Context, index_of, open_everywhere, require_built
+from gossamer.modules.search.shards.serving import index_of, open_everywhere, require_built
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.definitions import Entries
-from gossamer.modules.shards.interfaces import DENIED, FAILED, OK, UNAVAILABLE, Answer, Retry
+from gossamer.modules.shards.interfaces import Retry
+from gossamer.modules.shards.keeper import Merged
+from gossamer.modules.shards.messages import DENIED, FAILED, OK, UNAVAILABLE, Answer, Message, request_for
 from gossamer.modules.shards.query import Query, retried
 from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import NO_LIMIT, Steps
@@ -62,7 +64,7 @@ def _names_in(client: Caller, argv: list[bytes], handler: Handler) -> list[bytes
 
 def _run_unrecorded(shards: Shards, client: Caller, argv: list[bytes], handler: Handler) -> None:
     applied_of(shards).forget()
-    shards.mark_unchecked(_names_in(client, argv, handler))
+    shards.keeper.mark_unchecked(_names_in(client, argv, handler))
     handler(client, argv)
 
 
@@ -71,24 +73,30 @@ def _change(shards: Shards, client: Caller, argv: list[bytes], handler: Handler)
 
     What it names is recorded even if it was so already, because another node may have changed it unnoticed.
     """
-    if not (shards.is_sharded() or (shards.definitions.entries and len(shards.network.primaries()) > 1)):
+    if not (
+        shards.is_sharded() or (shards.keeper.definitions.entries and len(shards.network.primaries()) > 1)
+    ):
         _run_unrecorded(shards, client, argv, handler)
         return {}
     apply(shards, False)
     names = _names_in(client, argv, handler)
-    shards.mark_unchecked(names)
+    shards.keeper.mark_unchecked(names)
     before = {} if handler in ON_WORDS else index_contents(client, names)
     handler(client, argv)
     if handler is management.alias_update:
         before.pop(ALIAS + argv[1], None)
     after = (word_contents if handler in ON_WORDS else index_contents)(client, names)
-    entries = changes(shards.definitions, before, after, int(shards.engine.state.now_ms))
-    shards.store(entries)
+    entries = changes(shards.keeper.definitions, before, after, int(shards.engine.state.now_ms))
+    shards.keeper.store(entries)
     return entries
 
 
 def _limit_ms(creates: bool) -> int:
     return NO_LIMIT if creates else SILENCE_MAX_MS
+
+
+def _is_locked(answer: Answer) -> bool:
+    return answer.status == OK and not answer.message.get("is_granted")
 
 
 def _locked(shards: Shards, steps: Callable[[], Steps[None]], creates: bool) -> Steps[None]:
@@ -100,29 +108,33 @@ def _locked(shards: Shards, steps: Callable[[], Steps[None]], creates: bool) -> 
     try:
         for node in sorted(network.slot_owners()):
             asked.append(node)
-            while (answer := (yield {node: (b"lock", (number,))}, limit_ms)[node]) == (OK, False):
+            request = request_for(b"lock", {"number": number})
+            while _is_locked(answer := (yield {node: request}, limit_ms)[node]):
                 yield 1 + int(shards.engine.state.rng.below(LOCK_PAUSE_MAX_MS))
-            if answer[0] == OK:
+            if answer.status == OK:
                 break
         _check(
-            shards, (yield from shards.exchange(network.nodes(), limit_ms)), creates, b"nothing was changed"
+            shards,
+            (yield from shards.keeper.exchange(network.nodes(), limit_ms)),
+            creates,
+            b"nothing was changed",
         )
         yield from steps()
     finally:
-        shards.tasks.notify(asked, (b"unlock", (number,)))
+        shards.tasks.notify(asked, request_for(b"unlock", {"number": number}))
 
 
 def _check(shards: Shards, answers: dict[bytes, Answer], creates: bool, outcome: bytes) -> None:
-    for status, value in answers.values():
-        if status == FAILED:
-            raise CommandError(b"%b; %b" % (value, outcome))
-        if status == OK and value[2] is not None:
-            raise CommandError(b"ERR A shard cannot apply the change (%b); %b" % (value[2], outcome))
+    for answer in answers.values():
+        if answer.status == FAILED:
+            raise CommandError(b"%b; %b" % (answer.error, outcome))
+        if answer.status == OK and (problem := Merged(answer.message).problem) is not None:
+            raise CommandError(b"ERR A shard cannot apply the change (%b); %b" % (problem, outcome))
     owners = shards.network.slot_owners()
-    missed = [answers[node] for node in owners if creates and node in answers and answers[node][0] != OK]
-    for status, value in missed:
-        if status == DENIED:
-            raise CommandError(b"%b; %b" % (value, outcome))
+    missed = [answers[node] for node in owners if creates and node in answers and answers[node].status != OK]
+    for answer in missed:
+        if answer.status == DENIED:
+            raise CommandError(b"%b; %b" % (answer.error, outcome))
     if 2 * len(missed) > len(owners):
         raise CommandError(NO_MAJORITY + outcome)
 
@@ -146,8 +158,8 @@ def _define(shards: Shards, client: Caller, argv: list[bytes], handler: Handler)
     skips_scan = b"SKIPINITIALSCAN" in [word.upper() for word in options]
     if entries:
         creates = handler is management.create
-        answers = yield from shards.offer(
-            shards.network.nodes(), (b"", entries, skips_scan), _limit_ms(creates)
+        answers = yield from shards.keeper.offer(
+            shards.network.nodes(), b"", entries, skips_scan, _limit_ms(creates)
         )
         _check(shards, answers, creates, b"the change stands, and reaches the other shards when it can")
     client.reply.raw(reply)
@@ -156,21 +168,22 @@ def _define(shards: Shards, client: Caller, argv: list[bytes], handler: Handler)
 def _delete_everywhere(client: Caller, argv: list[bytes], query: Query) -> Steps[None]:
     _, context = yield from open_everywhere(query, client, argv, 1, management.UNKNOWN_INDEX, [])
     for is_dry_run in (True, False):  # no shard deletes unless all are able to
-        yield from query.gather(b"delete", (context, is_dry_run))
+        yield from query.gather(b"delete", {"context": context, "is_dry_run": is_dry_run})
 
 
-def delete_documents(shards: Shards, share: Share, context: Context, is_dry_run: bool) -> None:
+def delete_documents(shards: Shards, share: Share, message: Message) -> Message:
     shards.check_available(True)
     if shards.network.served_slots(True) != shards.network.served_slots(False):
         raise Retry(UNAVAILABLE, b"TRYAGAIN Slot handover in progress")
     with_copies = Share(share.slots, [])
-    index = index_of(shards, context)
+    index = index_of(shards, message["context"])
     require_built(shards, index, None)
-    if is_dry_run:
-        return
+    if message["is_dry_run"]:
+        return {}
     keys = [key for key in index.documents.ids if with_copies.covers(key)]
     for at in range(0, len(keys), KEYS_PER_COMMAND):
         shards.execute([b"DEL", *keys[at : at + KEYS_PER_COMMAND]])
+    return {}
 
 
 # -- TEMPORARY indexes --------------------------------------------------------------------------------------
@@ -180,8 +193,8 @@ def _idle_ms(shards: Shards, index: Index) -> int:
     return int(shards.engine.state.now_ms - index.used_ms)
 
 
-def idle_time(shards: Shards, share: Share, context: Context) -> int:
-    return _idle_ms(shards, index_of(shards, context))
+def idle_time(shards: Shards, share: Share, message: Message) -> Message:
+    return {"idle_ms": _idle_ms(shards, index_of(shards, message["context"]))}
 
 
 def maintain(shards: Shards) -> None:
@@ -215,7 +228,9 @@ def _expire(shards: Shards, index: Index) -> Steps[None]:
         used_ms = index.used_ms
         _, context = yield from open_everywhere(query, client, argv, 1, management.UNKNOWN_INDEX, [])
         index.used_ms = used_ms  # this is no use of the index
-        idle[:] = yield from query.gather(b"idle", (context,))
+        idle[:] = [
+            part.get("idle_ms", 0) for part in (yield from query.gather(b"idle", {"context": context}))
+        ]
 
     if index.dropped:
         return
@@ -226,4 +241,4 @@ def _expire(shards: Shards, index: Index) -> Steps[None]:
         return
     yield from retried(shards, 0, partial(_delete_everywhere, client, argv))
     entries = _change(shards, client, argv, lambda _, words: shards.execute(words))
-    yield from shards.offer(shards.network.nodes(), (b"", entries, False), SILENCE_MAX_MS)
+    yield from shards.keeper.offer(shards.network.nodes(), b"", entries, False, SILENCE_MAX_MS)

@@ -4,10 +4,9 @@ A cursor stays on the coordinator, and its number begins with that node's ID, so
 fetches the page, loads its fields from the shards, and only then advances the cursor: an error skips no row.
 """
 
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Final
 
 from gossamer.commands.table import Handler
 from gossamer.engine.engine import Caller
@@ -18,14 +17,15 @@ from gossamer.modules.search.aggregate.command import (
     write_page,
     write_result,
 )
-from gossamer.modules.search.aggregate.cursors import NUMBER_BITS, Cursor, Cursors, Row
+from gossamer.modules.search.aggregate.cursors import NUMBER_BITS, Cursor, Cursors, Fields, Row
 from gossamer.modules.search.aggregate.table import Table
 from gossamer.modules.search.aggregate.values import Budget, Value
 from gossamer.modules.search.indexing.index import Index
 from gossamer.modules.search.shards.later_pages import Reload, Reloaded
 from gossamer.modules.search.shards.messages import packed, unpacked
 from gossamer.modules.search.shards.serving import Context, Writer, attempt, index_of, open_for_query
-from gossamer.modules.shards.interfaces import MOVING, Message, OlderRelease, Retry
+from gossamer.modules.shards.interfaces import Retry
+from gossamer.modules.shards.messages import MOVING, Message
 from gossamer.modules.shards.query import Query, retried
 from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import Steps
@@ -33,7 +33,8 @@ from gossamer.modules.shards.tasks import Steps
 REFILL_ROWS_MAX: Final = 256  # read beyond those that a page lacks
 
 
-class Page(NamedTuple):
+@dataclass
+class Page:
     """Consecutive rows of a cursor, without the fields that are still to be loaded."""
 
     position: int
@@ -45,7 +46,8 @@ class Page(NamedTuple):
     loads_all: bool
     total: int
     dialect: int
-    allows_partial: bool
+    allows_partial: bool = False
+    origin: bytes = b""  # see later_pages.py; empty if a node of release 0.4 took part in the query
 
 
 @dataclass
@@ -55,10 +57,20 @@ class Read:
     context: Context
     number: int
     request: int  # names the FT.CURSOR command, which may repeat this request
-    page_rows: int  # its COUNT, or 0
+    page_rows: int = 0  # its COUNT, or 0
     # To fill a page whose documents are gone: how many rows were read already, and how many more are wanted.
     skipped: int = 0
     more_rows: int = 0
+
+
+@dataclass
+class Advance:
+    """The request to move a cursor past rows that were read."""
+
+    context: Context
+    number: int
+    request: int
+    passed: Message | None = None  # their `position` and `size`; None closes the cursor
 
 
 def owner_mark(node: bytes) -> int:
@@ -82,10 +94,11 @@ def page_at(cursor: Cursor, start: int, page_rows: int) -> Page:
         table.total,
         cursor.dialect,
         cursor.allows_partial,
+        cursor.origin,
     )
 
 
-def rows_of(query: Query, context: Context, index: Index, page: Page, origin: bytes) -> Steps[dict[int, Row]]:
+def rows_of(query: Query, context: Context, index: Index, page: Page) -> Steps[dict[int, Row]]:
     """The rows whose documents are still there, by their position in the page."""
     table = Table(index, page.size, Budget(0))
     table.remote_keys, table.columns, table.names = page.keys, page.columns, dict.fromkeys(page.names)
@@ -94,27 +107,16 @@ def rows_of(query: Query, context: Context, index: Index, page: Page, origin: by
     sources = list(cursor.late_sources().values())
     if not (page.size and (sources or page.loads_all)):
         return dict(enumerate(cursor.rows(lambda key: None)))
-    found = yield from _reloaded(
-        query, Reload(context, origin, page.keys, sources, page.loads_all, page.dialect)
-    )
-    loaded = [key for key in page.keys if key in found.fields]
-    rows = found.rows | dict(zip(loaded, cursor.rows(found.fields.get), strict=True))
+    ask = Reload(context, page.keys, sources, page.loads_all, page.dialect, page.origin)
+    fields: dict[bytes, Fields] = {}
+    rows: dict[bytes, Row] = {}
+    for message in (yield from query.gather(b"fields", packed(ask))):
+        part = unpacked(Reloaded, message)
+        fields |= {key: (named, part.others.get(key, {})) for key, named in part.named.items()}
+        rows |= part.rows
+    loaded = [key for key in page.keys if key in fields]
+    rows |= dict(zip(loaded, cursor.rows(fields.get), strict=True))
     return {at: rows[key] for at, key in enumerate(page.keys) if key in rows}
-
-
-def _reloaded(query: Query, ask: Reload) -> Steps[Reloaded]:
-    found = Reloaded()
-    if ask.origin:
-        with suppress(OlderRelease):
-            for message in (yield from query.gather(b"reload", packed(ask))):
-                part = unpacked(Reloaded, message)
-                found.fields |= part.fields
-                found.rows |= part.rows
-            return found
-    arguments = (ask.context, ask.keys, ask.sources, ask.loads_all, ask.dialect)
-    for fields in (yield from query.gather(b"fields", arguments)):
-        found.fields |= fields
-    return found
 
 
 def answer(query: Query, client: Caller, cursor: Cursor, rows: list[Row], is_paged: bool) -> Writer:
@@ -152,7 +154,7 @@ def _continue(request: int, query: Query, client: Caller, argv: list[bytes]) -> 
         [node for node in network.nodes() if owner_mark(node) == mark] if mark else [network.own_id()]
     ):
         if action == b"DEL":
-            if (yield from query.ask(node, b"advance", (context, number, request, None))) is not None:
+            if (yield from _advance(query, node, Advance(context, number, request))) is not None:
                 return client.reply.ok
         elif write := (
             yield from _read(query, client, index, node, Read(context, number, request, page_rows))
@@ -163,40 +165,40 @@ def _continue(request: int, query: Query, client: Caller, argv: list[bytes]) -> 
 
 def _read(query: Query, client: Caller, index: Index, node: bytes, ask: Read) -> Steps[Writer | None]:
     """The next page, if this node has the cursor."""
-    page, origin = yield from _fetch(query, node, ask)
+    page = yield from _fetch(query, node, ask)
     if page is None:
         return None
     query.allow_partial(page.allows_partial, client.reply.protocol == 3)
-    rows = list((yield from rows_of(query, ask.context, index, page, origin)).values())
+    rows = list((yield from rows_of(query, ask.context, index, page)).values())
     passed, spare = page.size, 0
-    while origin and len(rows) < page.size:
+    while page.origin and len(rows) < page.size:
         lacking = page.size - len(rows)
-        more, _ = yield from _fetch(query, node, replace(ask, skipped=passed, more_rows=lacking + spare))
+        more = yield from _fetch(query, node, replace(ask, skipped=passed, more_rows=lacking + spare))
         if more is None:
             return None
         if not more.size:
             passed = len(rows)  # a short page closes the cursor
             break
-        found = yield from rows_of(query, ask.context, index, more, origin)
+        found = yield from rows_of(query, ask.context, index, more)
         taken = list(found)[:lacking]
         rows += [found[at] for at in taken]
         passed += taken[-1] + 1 if len(taken) == lacking else more.size
         spare = min(2 * spare + 1, max(page.size, REFILL_ROWS_MAX))
-    arguments = (ask.context, ask.number, ask.request, (page.position, passed))
-    is_open = yield from query.ask(node, b"advance", arguments)
+    advancing = Advance(ask.context, ask.number, ask.request, {"position": page.position, "size": passed})
+    is_open = yield from _advance(query, node, advancing)
     if is_open is None:
         return None
     return partial(write_page, client, page.total, rows, query.warnings(), ask.number if is_open else 0)
 
 
-def _fetch(query: Query, node: bytes, ask: Read) -> Steps[tuple[Page | None, bytes]]:
-    """Rows of a cursor, and its origin. It has none if a node of release 0.4 took part in the query."""
-    try:
-        found = yield from query.ask(node, b"cursor", packed(ask))
-    except OlderRelease:
-        found = yield from query.ask(node, b"page", (ask.context, ask.number, ask.request, ask.page_rows))
-        return None if found is None else Page(*found), b""
-    return (None, b"") if found is None else (unpacked(Page, found["page"]), found["origin"])
+def _fetch(query: Query, node: bytes, ask: Read) -> Steps[Page | None]:
+    found = yield from query.ask(node, b"page", packed(ask))
+    return unpacked(Page, found) if found else None
+
+
+def _advance(query: Query, node: bytes, ask: Advance) -> Steps[bool | None]:
+    """Whether the cursor is still open; None if the node does not have it."""
+    return (yield from query.ask(node, b"advance", packed(ask))).get("is_open")
 
 
 def _find(shards: Shards, context: Context, number: int) -> Cursor | None:
@@ -207,40 +209,32 @@ def _find(shards: Shards, context: Context, number: int) -> Cursor | None:
     return found if found is not None and found.table.index is index else None
 
 
-def read_page(shards: Shards, context: Context, number: int, request: int, page_rows: int) -> Any:
-    found = _find(shards, context, number)
-    if found is None:
-        return None
-    if found.last_read[0] == request:  # the answer to its advance() was lost
-        found.position = found.last_read[1]
-    found.page_rows = page_rows or found.page_rows
-    found.expires_ms = shards.client.state.now_ms + found.idle_ms
-    return page_at(found, found.position, found.page_rows)
-
-
-def read_rows(shards: Shards, message: Message) -> Message | None:
+def read_page(shards: Shards, message: Message) -> Message:
+    """A Page, or an empty message if the cursor is unknown."""
     ask = unpacked(Read, message)
     found = _find(shards, ask.context, ask.number)
     if found is None:
-        return None
+        return {}
     if ask.more_rows:
-        page = page_at(found, found.position + ask.skipped, ask.more_rows)
-    else:
-        page = read_page(shards, ask.context, ask.number, ask.request, ask.page_rows)
-    return {"page": page._asdict(), "origin": found.origin}
+        return packed(page_at(found, found.position + ask.skipped, ask.more_rows))
+    last_request, last_position = found.last_read
+    if last_request == ask.request:  # the answer to its advance() was lost
+        found.position = last_position
+    found.page_rows = ask.page_rows or found.page_rows
+    found.expires_ms = shards.client.state.now_ms + found.idle_ms
+    return packed(page_at(found, found.position, found.page_rows))
 
 
-def advance(
-    shards: Shards, context: Context, number: int, request: int, page: tuple[int, int] | None
-) -> bool | None:
-    """Move past a page, or close the cursor. Returns whether it is still open; None if it is unknown."""
-    found = _find(shards, context, number)
+def advance(shards: Shards, message: Message) -> Message:
+    ask = unpacked(Advance, message)
+    found = _find(shards, ask.context, ask.number)
     if found is None:
-        return None
-    if page is not None and page[0] != found.position:
+        return {}
+    if ask.passed is not None and ask.passed["position"] != found.position:
         raise Retry(MOVING, b"TRYAGAIN Other clients are reading this cursor")
-    if page is None or page[1] < found.page_rows:
-        del module_state(shards.client, Cursors).open[number]
-        return False
-    found.position, found.last_read = page[0] + page[1], (request, page[0])
-    return True
+    if ask.passed is None or ask.passed["size"] < found.page_rows:
+        del module_state(shards.client, Cursors).open[ask.number]
+        return {"is_open": False}
+    found.last_read = ask.request, found.position
+    found.position += ask.passed["size"]
+    return {"is_open": True}

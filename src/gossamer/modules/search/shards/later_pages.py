@@ -26,7 +26,7 @@ from gossamer.modules.search.shards.searching import Search, own_statistics
 from gossamer.modules.search.shards.serving import Context, index_of, on_share, shards_of, with_settings_of
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.encoding import decode
-from gossamer.modules.shards.interfaces import Message
+from gossamer.modules.shards.messages import Message
 from gossamer.modules.shards.service import Shards
 
 
@@ -36,25 +36,30 @@ class Origin:
 
     context: Context
     argv: list[bytes]
-    totals: list[Totals | None] | None  # for each subquery
-    versions: list[bytes]  # of the shards' indexes at that time
-    subqueries: list[list[bytes]]  # of FT.HYBRID
-    fused: Message | None  # its scores
+    totals: list[Totals | None] | None = None  # for each subquery
+    versions: list[bytes] = field(default_factory=list)  # of the shards' indexes at that time
+    subqueries: list[list[bytes]] = field(default_factory=list)  # of FT.HYBRID
+    fused: Message | None = None  # its scores
 
 
 @dataclass
 class Reload:
+    """The request for the fields of these keys."""
+
     context: Context
-    origin: bytes
     keys: list[bytes]
     sources: list[bytes]
     loads_all: bool
     dialect: int
+    origin: bytes = b""  # an encoded Origin; without one, the documents are not checked
 
 
 @dataclass
 class Reloaded:
-    fields: dict[bytes, Fields] = field(default_factory=dict)
+    """A shard's answer, by key: the two parts of each document's Fields, or else whole rows."""
+
+    named: dict[bytes, Row] = field(default_factory=dict)
+    others: dict[bytes, Row] = field(default_factory=dict)
     rows: dict[bytes, Row] = field(default_factory=dict)
 
 
@@ -74,28 +79,23 @@ def _counted_fields(
     return fields
 
 
-def load_rows(
-    shards: Shards,
-    share: Share,
-    context: Context,
-    keys: list[bytes],
-    sources: list[bytes],
-    loads_all: bool,
-    dialect: int,
-) -> dict[bytes, Fields]:
+def _loaded(shards: Shards, share: Share, index: Index, ask: Reload) -> Reloaded:
     """Leaves out the keys that this node lacks: in a moving slot, the other node may have them."""
-    index = index_of(shards, context)
     index.used_ms = shards.client.state.now_ms
-    load = partial(_counted_fields, shards, index, sources, loads_all, dialect)
-    return {key: fields for key in keys if share.covers(key) and (fields := load(key)) is not None}
+    found = Reloaded()
+    for key in filter(share.covers, ask.keys):
+        fields = _counted_fields(shards, index, ask.sources, ask.loads_all, ask.dialect, key)
+        if fields is not None:
+            found.named[key], found.others[key] = fields
+    return found
 
 
 def reload(shards: Shards, share: Share, message: Message) -> Message:
     ask = unpacked(Reload, message)
-    origin = unpacked(Origin, decode(ask.origin))
-    if version_of(index_of(shards, ask.context), share) in origin.versions:
-        fields = load_rows(shards, share, ask.context, ask.keys, ask.sources, ask.loads_all, ask.dialect)
-        return packed(Reloaded(fields=fields))
+    index = index_of(shards, ask.context)
+    origin = unpacked(Origin, decode(ask.origin)) if ask.origin else None
+    if origin is None or version_of(index, share) in origin.versions:
+        return packed(_loaded(shards, share, index, ask))
     context = with_settings_of(ask.context, origin.context)
     return packed(Reloaded(rows=on_share(_current_rows, shards, share, context, origin.argv, origin, ask)))
 

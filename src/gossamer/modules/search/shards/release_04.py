@@ -1,6 +1,6 @@
-"""FT.AGGREGATE and FT.HYBRID with the messages of release 0.4, for a cluster that has such a node.
+"""FT.AGGREGATE and FT.HYBRID in the rounds of release 0.4, for a cluster that has such a node.
 
-These messages must not change. They read a document in several rounds, so a row can mix two of its versions.
+These operations must not change. They read a document in several rounds, so a row can mix two of its versions.
 
 The steps before the first GROUPBY run on the shards, which have the documents. At a SORTBY or LIMIT each shard sends
 its first rows, and the coordinator chooses among them; if steps follow that evaluate those rows, the shards are asked
@@ -8,8 +8,7 @@ again for the chosen keys. The coordinator runs the remaining steps on rows in t
 """
 
 from collections.abc import Sequence
-from functools import partial
-from typing import Any, NamedTuple
+from dataclasses import dataclass, replace
 
 from gossamer.engine.engine import Caller
 from gossamer.modules.search.aggregate.command import matching_table
@@ -21,13 +20,14 @@ from gossamer.modules.search.aggregate.values import Budget, Value
 from gossamer.modules.search.catalog import Catalog, catalog_of
 from gossamer.modules.search.hybrid import command as hybrid_command
 from gossamer.modules.search.hybrid.fusion import Fused, Ranked
-from gossamer.modules.search.hybrid.request import HybridRequest
+from gossamer.modules.search.hybrid.request import VECTOR_DISTANCE, HybridRequest
 from gossamer.modules.search.indexing.documents import key_order
 from gossamer.modules.search.indexing.index import Index
 from gossamer.modules.search.queries.query import QueryOptions, run_query
 from gossamer.modules.search.queries.statistics import Totals
 from gossamer.modules.search.request import Request
 from gossamer.modules.search.shards.cursors import page_at, rows_of
+from gossamer.modules.search.shards.messages import Hits, packed, unpacked
 from gossamer.modules.search.shards.searching import (
     NORMALIZED,
     gather_scored,
@@ -37,12 +37,27 @@ from gossamer.modules.search.shards.searching import (
     summary,
 )
 from gossamer.modules.search.shards.serving import Context, on_share
-from gossamer.modules.shards.interfaces import Request as Arguments
+from gossamer.modules.shards.coverage import Share
+from gossamer.modules.shards.messages import Message
 from gossamer.modules.shards.query import Query
+from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import Steps
 
 
-class Part(NamedTuple):
+@dataclass
+class Stage:
+    """The request for a shard's rows."""
+
+    context: Context
+    argv: list[bytes]
+    totals: Totals | None = None
+    fused: Message | None = None  # the scores of FT.HYBRID
+    keys: list[bytes] | None = None  # of the rows that are left; None for all matches
+    decided: int = -1  # how many choices of rows have been made
+
+
+@dataclass
+class Part:
     """A shard's rows."""
 
     keys: list[bytes]
@@ -108,44 +123,44 @@ def _run(client: Caller, table: Table, plan: Plan, keys: list[bytes] | None, dec
     )
 
 
-def _rows(
-    client: Caller,
-    catalog: Catalog,
-    index: Index,
-    argv: list[bytes],
-    totals: Totals | None,
-    keys: list[bytes] | None,
-    decided: int,
-) -> Any:
-    """A Part. But if `decided` is -1, a query whose matches or scores depend on other shards gives its hits."""
+def _rows(client: Caller, catalog: Catalog, index: Index, argv: list[bytes], stage: Stage) -> Message:
+    """A Part. But if `decided` is -1, a query whose matches or scores depend on other shards gives its Hits."""
     options = QueryOptions(catalog)
     plan = Plan(argv, options, client.rng.below)
-    statistics = own_statistics(index, argv[2], options, totals, plan.adds_scores, False)
+    statistics = own_statistics(index, argv[2], options, stage.totals, plan.adds_scores, False)
     if statistics is not None:
-        return statistics
-    options.chosen_keys = keys
+        return {"statistics": statistics}
+    options.chosen_keys = stage.keys
     result = run_query(client, index, argv[2], options, plan.adds_scores)
-    if decided < 0 and (result.is_knn or (plan.adds_scores and options.scorer == NORMALIZED)):
-        hits, nearest = result.hits, result.planner.nearest
-        found = [(hits.docs[at], hits.scores[at]) for at in range(hits.count if result.is_knn else 0)]
-        own_keys = index.documents.keys
-        return summary(result, [(0.0, b"", own_keys[doc], nearest[doc], score, b"") for doc, score in found])
-    return _run(client, matching_table(index, plan, result), plan, keys, max(decided, 0))
+    if stage.decided < 0 and (result.is_knn or (plan.adds_scores and options.scorer == NORMALIZED)):
+        hits = summary(result)
+        for at in range(result.hits.count if result.is_knn else 0):
+            doc = result.hits.docs[at]
+            hits.keys.append(index.documents.keys[doc])
+            hits.distances.append(result.planner.nearest[doc])
+            hits.scores.append(result.hits.scores[at])
+        return packed(hits)
+    return packed(_run(client, matching_table(index, plan, result), plan, stage.keys, max(stage.decided, 0)))
 
 
-def _fused_rows(
-    client: Caller,
-    catalog: Catalog,
-    index: Index,
-    argv: list[bytes],
-    scores: Any,
-    keys: list[bytes],
-    decided: int,
-) -> Part:
+def _fused_rows(client: Caller, catalog: Catalog, index: Index, argv: list[bytes], stage: Stage) -> Message:
     request = HybridRequest(catalog, argv, client.rng.below)
     ids = index.documents.ids
-    fused = Fused([key for key in keys if key in ids and not index.documents.is_hidden(ids[key])], *scores)
-    return _run(client, hybrid_command.fused_table(index, request, fused), request.plan, None, decided)
+    keys = [key for key in stage.keys or () if key in ids and not index.documents.is_hidden(ids[key])]
+    table = hybrid_command.fused_table(index, request, unpacked(Fused, {**(stage.fused or {}), "keys": keys}))
+    if request.needs_distances(index.schema):  # all shards must send the same columns, and 0.4 lacks this one
+        del table.columns[VECTOR_DISTANCE]
+    return packed(_run(client, table, request.plan, None, stage.decided))
+
+
+def find_rows(shards: Shards, share: Share, message: Message) -> Message:
+    stage = unpacked(Stage, message)
+    return on_share(_rows, shards, share, stage.context, stage.argv, stage)
+
+
+def find_fused_rows(shards: Shards, share: Share, message: Message) -> Message:
+    stage = unpacked(Stage, message)
+    return on_share(_fused_rows, shards, share, stage.context, stage.argv, stage)
 
 
 # -- on the coordinator -------------------------------------------------------------------------------------
@@ -166,17 +181,19 @@ def _finish(
     index: Index,
     plan: Plan,
     operation: bytes,
-    arguments: Arguments,
-    keys: list[bytes] | None,
-    answers: list[Any] | None,
+    stage: Stage,
+    answers: list[Message] | None,
 ) -> Steps[Table]:
-    """Run all steps, on the rows with `keys` or else on all matches. `answers` are those of the first round, if any."""
+    """Run all steps, on `stage.keys` or else on all matches. `answers` are those of the first round, if any."""
     on_documents, on_groups = _split(plan.steps)
     budget: Budget | None = None
+    keys = stage.keys
     decided = total = 0
     while True:
-        answers = answers or (yield from query.gather(operation, (*arguments, keys, decided)))
-        parts = [Part(*each) for each in answers]
+        answers = answers or (
+            yield from query.gather(operation, packed(replace(stage, keys=keys, decided=decided)))
+        )
+        parts = [unpacked(Part, each) for each in answers]
         budget = budget or Budget(sum(part.matches for part in parts))
         if parts[0].total >= 0:
             total = sum(part.total for part in parts)
@@ -217,14 +234,14 @@ def aggregated(
     plan: Plan,
     options: QueryOptions,
 ) -> Steps[Table]:
-    keys = None
-    answers: list[Any] | None
-    totals, answers = yield from gather_scored(query, b"rows", context, argv, (None, -1))
-    if answers and len(answers[0]) != len(Part._fields):
-        ranked = merged(answers, totals, options)
-        keys = [hit[2] for hit in ranked.hits] if answers[0][1] >= 0 else None
-        totals, answers = ranked.totals, None
-    return (yield from _finish(query, client, index, plan, b"rows", (context, argv, totals), keys, answers))
+    stage = Stage(context, argv)
+    answers = yield from gather_scored(query, b"rows", stage)
+    if "matches" in answers[0]:  # they are Parts
+        return (yield from _finish(query, client, index, plan, b"rows", stage, answers))
+    ranked = merged(answers, stage.totals, options)
+    is_knn = unpacked(Hits, answers[0]).neighbours >= 0
+    stage = replace(stage, totals=ranked.totals, keys=ranked.keys() if is_knn else None)
+    return (yield from _finish(query, client, index, plan, b"rows", stage, None))
 
 
 def ranked_lists(
@@ -247,16 +264,12 @@ def fused_table(
     request: HybridRequest,
     fused: Fused,
 ) -> Steps[Table]:
-    arguments = (context, argv, fused.scores(request.needs_distances(index.schema)))
-    return (yield from _finish(query, client, index, request.plan, b"fused", arguments, fused.keys, None))
+    stage = Stage(context, argv, fused=packed(fused), keys=fused.keys)
+    return (yield from _finish(query, client, index, request.plan, b"fused", stage, None))
 
 
 def first_rows(query: Query, context: Context, cursor: Cursor) -> Steps[list[Row]]:
     page = page_at(cursor, 0, cursor.page_rows)
-    rows = yield from rows_of(query, context, cursor.table.index, page, b"")
+    rows = yield from rows_of(query, context, cursor.table.index, page)
     cursor.position, cursor.was_short = page.size, page.size < cursor.page_rows
     return list(rows.values())
-
-
-find_rows = partial(on_share, _rows)
-find_fused_rows = partial(on_share, _fused_rows)

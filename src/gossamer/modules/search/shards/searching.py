@@ -7,8 +7,8 @@ changed its rank meanwhile, the page is chosen again by candidates.py, which wri
 
 import math
 from functools import partial
-from operator import itemgetter
-from typing import Any, Final, TypeAlias, final
+from operator import attrgetter
+from typing import Any, Final, final
 
 from librt.vecs import vec
 from mypy_extensions import i64
@@ -38,7 +38,7 @@ from gossamer.modules.search.shards.candidates import (
     load_details,
     wanted_positions,
 )
-from gossamer.modules.search.shards.messages import packed, unpacked
+from gossamer.modules.search.shards.messages import FindHits, Hits, packed, unpacked
 from gossamer.modules.search.shards.serving import (
     Context,
     Writer,
@@ -50,20 +50,46 @@ from gossamer.modules.search.shards.serving import (
 from gossamer.modules.search.valkey.clients import expects_valkey
 from gossamer.modules.search.valkey.queries import translated_search, with_dialect
 from gossamer.modules.shards.coverage import Share
-from gossamer.modules.shards.interfaces import MOVING, Message, OlderRelease, Retry
+from gossamer.modules.shards.interfaces import OlderRelease, Retry
+from gossamer.modules.shards.messages import MOVING, Message
 from gossamer.modules.shards.query import Query
 from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import Steps
 
-# The number and text to sort by, the key, the distance and score in a KNN query, and the row of the reply.
-Hit: TypeAlias = tuple[float, bytes, bytes, float, float, bytes]
-
 SPARE_ROWS_MAX: Final = 100  # that a shard sends beyond the size of a page
 NORMALIZED: Final = b"BM25STD.NORM"
 _ROWS: Final = "rows"  # the kind of details
-_BY_NUMBER: Final = itemgetter(0)
-_BY_ORDER: Final = itemgetter(0, 1)
-_BY_DISTANCE: Final = itemgetter(3)
+_BY_NUMBER: Final = attrgetter("number")
+_BY_ORDER: Final = attrgetter("number", "text")
+_BY_DISTANCE: Final = attrgetter("distance")
+
+
+@final
+class Hit:
+    """One row of Hits (messages.py)."""
+
+    def __init__(self, key: bytes) -> None:
+        self.key: bytes = key
+        self.number: float = 0.0
+        self.text: bytes = b""
+        self.distance: float = 0.0
+        self.score: float = 0.0
+        self.row: bytes = b""
+
+
+def _hits_in(part: Hits) -> list[Hit]:
+    hits = [Hit(key) for key in part.keys]
+    for at, number in enumerate(part.numbers):
+        hits[at].number = number
+    for at, text in enumerate(part.texts):
+        hits[at].text = text
+    for at, distance in enumerate(part.distances):
+        hits[at].distance = distance
+    for at, score in enumerate(part.scores):
+        hits[at].score = score
+    for at, row in enumerate(part.rows):
+        hits[at].row = row
+    return hits
 
 
 @final
@@ -73,71 +99,76 @@ class Ranked:
     def __init__(self, totals: Totals | None) -> None:
         self.totals: Totals | None = totals
         self.count: int = 0
-        self.hits: list[Any] = []  # each is a Hit; compiled code would copy a typed tuple at every use
-        self.parts: list[Any] = []  # the shards' summaries
+        self.hits: list[Hit] = []
+        self.keys_by_shard: list[list[bytes]] = []  # of all hits that were sent
 
     def keys(self) -> list[bytes]:
-        return [hit[2] for hit in self.hits]
+        return [hit.key for hit in self.hits]
 
     def numbers(self) -> list[Any]:
         """Each key with the number that it is sorted by."""
-        return [(hit[2], hit[0]) for hit in self.hits]
+        return [(hit.key, hit.number) for hit in self.hits]
 
 
 # -- on the coordinator -------------------------------------------------------------------------------------
 
 
-def gather_scored(
-    query: Query, operation: bytes, context: Context, argv: list[bytes], options: tuple[Any, ...]
-) -> Steps[tuple[Totals | None, list[Any]]]:
-    """The shards' answers to a query. If it needs statistics, they first answer with those."""
-    parts = yield from query.gather(operation, (context, argv, None) + options)
-    if not isinstance(parts[0], list):
-        return None, parts
-    totals = summed([part[0] for part in parts])
-    return totals, (yield from query.gather(operation, (context, argv, totals) + options))
+def gather_scored(query: Query, operation: bytes, ask: Any) -> Steps[list[Message]]:
+    """The shards' answers to a query. If they first answer with statistics, this sets the sums as `ask.totals`."""
+    parts = yield from query.gather(operation, packed(ask))
+    if parts[0].get("statistics") is None:
+        return parts
+    ask.totals = summed([part["statistics"] for part in parts])
+    return (yield from query.gather(operation, packed(ask)))
 
 
-def _by_key(hits: list[Any]) -> list[Any]:
-    return [hits[at] for at in key_order([hit[2] for hit in hits])]
+def _by_key(hits: list[Hit]) -> list[Hit]:
+    return [hits[at] for at in key_order([hit.key for hit in hits])]
 
 
-def merged(parts: list[Any], totals: Totals | None, options: QueryOptions) -> Ranked:
+def merged(parts: list[Message], totals: Totals | None, options: QueryOptions) -> Ranked:
     """Those of a KNN query are nearest first. For BM25STD.NORM, the best score is added to the totals."""
     ranked = Ranked(totals)
-    ranked.parts = parts
     best = 0.0
-    neighbours: int = parts[0][1]
-    for part in parts:
-        ranked.count += part[0]
-        best = max(best, part[2])
-        ranked.hits += part[3]
+    neighbours = -1
+    for message in parts:
+        part = unpacked(Hits, message)
+        neighbours = part.neighbours
+        ranked.count += part.count
+        best = max(best, part.best)
+        ranked.hits += _hits_in(part)
+        ranked.keys_by_shard.append(part.keys)
     if neighbours >= 0:
         ranked.count = min(ranked.count, neighbours)
         ranked.hits = sorted(_by_key(ranked.hits), key=_BY_DISTANCE)[:neighbours]
-        best = max([hit[4] for hit in ranked.hits], default=0.0)
+        best = max([hit.score for hit in ranked.hits], default=0.0)
     if totals is not None and options.scorer == NORMALIZED and best > 0.0:
-        ranked.totals = (totals[0], totals[1], totals[2], totals[3], best)
+        statistics = Statistics(totals, False)
+        statistics.best = best
+        ranked.totals = statistics.totals()
     return ranked
 
 
 def rank(
     query: Query, context: Context, argv: list[bytes], request: Request, wants_rows: bool
 ) -> Steps[Ranked]:
-    answered = yield from gather_scored(query, b"hits", context, argv, (request.as_arrays, wants_rows, None))
-    return page_of(answered[1], answered[0], request)
+    ask = FindHits(context, argv, as_arrays=request.as_arrays, wants_rows=wants_rows)
+    parts = yield from gather_scored(query, b"hits", ask)
+    return page_of(parts, ask.totals, request)
 
 
-def page_of(parts: list[Any], sums: Totals | None, request: Request) -> Ranked:
+def page_of(parts: list[Message], sums: Totals | None, request: Request) -> Ranked:
     """The hits of the requested page, in order."""
     ranked = merged(parts, sums, request.options)
     hits = _by_key(ranked.hits)
-    present = [hit for hit in hits if not math.isnan(hit[0])]
-    absent = [hit for hit in hits if math.isnan(hit[0])]
+    present = [hit for hit in hits if not math.isnan(hit.number)]
+    absent = [hit for hit in hits if math.isnan(hit.number)]
     if request.sort_by is None:
         totals = ranked.totals
-        if totals is not None and totals[4] != 1.0:
-            present = [(hit[0] / totals[4], hit[1], hit[2], hit[3], hit[4], hit[5]) for hit in present]
+        if totals is not None:
+            best = Statistics(totals, False).best
+            for hit in present:
+                hit.number /= best
         present.sort(key=_BY_NUMBER, reverse=True)
     else:
         present.sort(key=_BY_ORDER)
@@ -149,7 +180,8 @@ def page_of(parts: list[Any], sums: Totals | None, request: Request) -> Ranked:
 
 
 def _ranks_alike(one: Hit, other: Hit) -> bool:
-    return (one[0] == other[0] or (math.isnan(one[0]) and math.isnan(other[0]))) and one[1] == other[1]
+    is_same = one.number == other.number or (math.isnan(one.number) and math.isnan(other.number))
+    return is_same and one.text == other.text
 
 
 def _is_as_near(one: float, other: float) -> bool:
@@ -162,16 +194,20 @@ def _completed(
 ) -> Steps[Any]:
     """The count and the rows of a page whose hits lack some of their rows."""
     nodes = query.answered
-    lacking = [hit for hit in ranked.hits if not hit[5]]
-    keys = [hit[2] for hit in lacking]
-    parts = yield from query.gather(b"hits", (context, argv, ranked.totals, request.as_arrays, True, keys))
-    found = {hit[2]: hit for part in parts for hit in part[3]}
+    lacking = [hit for hit in ranked.hits if not hit.row]
+    keys = [hit.key for hit in lacking]
+    again = FindHits(context, argv, ranked.totals, request.as_arrays, wants_rows=True, keys=keys)
+    parts = yield from query.gather(b"hits", packed(again))
+    found = {hit.key: hit for part in parts for hit in _hits_in(unpacked(Hits, part))}
     has_changed = has_moved = False
     for hit in lacking:
-        now = found.get(hit[2])
+        now = found.get(hit.key)
         if now is None or not (by_distance or _ranks_alike(hit, now)):
             has_changed = True
-        elif not (_is_as_near(hit[3], now[3]) and (_ranks_alike(hit, now) or _is_as_near(hit[0], now[0]))):
+        elif not (
+            _is_as_near(hit.distance, now.distance)
+            and (_ranks_alike(hit, now) or _is_as_near(hit.number, now.number))
+        ):
             has_moved = True
     if has_changed or has_moved:
         ask = Ask(context, argv, request.as_arrays, [ranked.totals], _positions(nodes, ranked))
@@ -181,7 +217,7 @@ def _completed(
         except OlderRelease:
             if has_changed:
                 raise Retry(MOVING, b"TRYAGAIN The documents of this page keep changing") from None
-    return ranked.count, [hit[5] or found[hit[2]][5] for hit in ranked.hits]
+    return ranked.count, [hit.row or found[hit.key].row for hit in ranked.hits]
 
 
 def _positions(nodes: list[bytes], ranked: Ranked) -> dict[bytes, dict[str, list[int]]]:
@@ -189,7 +225,7 @@ def _positions(nodes: list[bytes], ranked: Ranked) -> dict[bytes, dict[str, list
     keys = set(ranked.keys())
     positions: dict[bytes, dict[str, list[int]]] = {}
     for number, node in enumerate(nodes):
-        positions[node] = {_ROWS: [at for at, hit in enumerate(ranked.parts[number][3]) if hit[2] in keys]}
+        positions[node] = {_ROWS: [at for at, key in enumerate(ranked.keys_by_shard[number]) if key in keys]}
     return positions
 
 
@@ -212,7 +248,7 @@ def search_steps(query: Query, client: Caller, argv: list[bytes]) -> Steps[Write
         argv = translated_search(opened[0].schema, argv, request)
     query.allow_partial(request.options.allows_partial, client.reply.protocol == 3 and not request.as_arrays)
     ranked = yield from rank(query, context, argv, request, True)
-    rows = [hit[5] for hit in ranked.hits]
+    rows = [hit.row for hit in ranked.hits]
     count = ranked.count
     if b"" in rows:
         by_distance = request.sort_by is not None and request.sort_by not in opened[0].schema.by_name
@@ -238,8 +274,8 @@ def _version_mark(index: Index) -> bytes:
 
 def own_statistics(
     index: Index, text: bytes, options: QueryOptions, totals: Totals | None, scored: bool, explains: bool
-) -> list[Totals] | None:
-    """Prepare a query. Returns the answer for gather_scored() if the statistics must be summed first."""
+) -> Totals | None:
+    """Prepare a query. Returns this shard's statistics if they must be summed first."""
     if totals is not None:
         statistics = Statistics(totals, False)
         statistics.is_outdated = _version_mark(index) not in statistics.sizes
@@ -254,18 +290,18 @@ def own_statistics(
         # An explanation has parts that add nothing.
         if has_slop or explains or needs_statistics(node, options):
             own = collect_statistics(index, node, options)
-            own[2][_version_mark(index)] = 1
-            return [own]
+            own.sizes[_version_mark(index)] = 1
+            return own.totals()
     return None
 
 
-def summary(result: Result, hits: list[Hit]) -> tuple[int, int, float, list[Hit]]:
-    """A shard's part for merged(): its count, K or -1, its best score before BM25STD.NORM divides, and its hits."""
+def summary(result: Result) -> Hits:
+    """A shard's part for merged(), still without hits."""
     best = 0.0
     if result.planner.options.scorer == NORMALIZED:
         for at in range(result.hits.count):
             best = max(best, result.hits.scores[at])
-    return int(result.count), int(result.neighbours), best, hits
+    return Hits(count=int(result.count), neighbours=int(result.neighbours), best=best)
 
 
 @final
@@ -313,20 +349,30 @@ class Found:
             rows.append(row)
         return rows
 
-    def summary(self, rows: list[bytes]) -> object:
+    def summary(self, rows: list[bytes]) -> Message:
         """`rows` are those of the first hits."""
         page = self.page
         result = page.result
-        hits: list[Hit] = []
+        numbers: list[float] = []
+        texts: list[bytes] = []
+        distances: list[float] = []
+        scores: list[float] = []
         for at in self.order:
-            doc = result.hits.docs[at]
-            text = page.ranking.texts[at] if page.ranking.texts else b""
-            distance = result.planner.nearest[doc] if result.is_knn else 0.0
-            key = page.index.documents.keys[doc]
-            row = rows[len(hits)] if len(hits) < len(rows) else b""
-            hits.append((page.ranking.numbers[at], text, key, distance, result.hits.scores[at], row))
+            numbers.append(page.ranking.numbers[at])
+            scores.append(result.hits.scores[at])
+            if page.ranking.texts:
+                texts.append(page.ranking.texts[at])
+            if result.is_knn:
+                distances.append(result.planner.nearest[result.hits.docs[at]])
+        hits = summary(result)
+        hits.keys = self.keys()
+        hits.numbers = numbers
+        hits.texts = texts
+        hits.distances = distances
+        hits.scores = scores
+        hits.rows = rows
         self.client.reply.renew()
-        return summary(result, hits)
+        return packed(hits)
 
 
 @final
@@ -345,7 +391,7 @@ class Search:
         self.request: Request = request
         self.scored: bool = is_scored(request)
 
-    def prepare(self, totals: Totals | None) -> list[Totals] | None:
+    def prepare(self, totals: Totals | None) -> Totals | None:
         """See own_statistics()."""
         request = self.request
         return own_statistics(
@@ -363,26 +409,17 @@ class Search:
         return Found(self.client, Page(self.client, self.index, request, result))
 
 
-def _hits(
-    client: Caller,
-    catalog: Catalog,
-    index: Index,
-    argv: list[bytes],
-    totals: Totals | None,
-    as_arrays: bool,
-    wants_rows: bool,
-    keys: list[bytes] | None,
-) -> object:
-    own = Search(client, catalog, index, argv, as_arrays)
-    statistics = own.prepare(totals)
+def _hits(client: Caller, catalog: Catalog, index: Index, argv: list[bytes], ask: FindHits) -> Message:
+    own = Search(client, catalog, index, argv, ask.as_arrays)
+    statistics = own.prepare(ask.totals)
     if statistics is not None:
-        return statistics
+        return {"statistics": statistics}
     page_rows = own.request.count
-    found = own.run(keys)
-    if wants_rows and keys is not None:
+    found = own.run(ask.keys)
+    if ask.wants_rows and ask.keys is not None:
         return found.summary(found.all_rows())
     is_final = not own.scored or own.request.options.scorer != NORMALIZED
-    if wants_rows and is_final and own.request.count - page_rows <= SPARE_ROWS_MAX:
+    if ask.wants_rows and is_final and own.request.count - page_rows <= SPARE_ROWS_MAX:
         return found.summary(found.first_rows())
     return found.summary([])
 
@@ -398,10 +435,14 @@ def _candidates(client: Caller, catalog: Catalog, index: Index, argv: list[bytes
     return Part(keys=keys, ranks=found.summary([]), details={_ROWS: rows})
 
 
+def find_hits(shards: Shards, share: Share, message: Message) -> Message:
+    ask = unpacked(FindHits, message)
+    return on_share(_hits, shards, share, ask.context, ask.argv, ask)
+
+
 def find_candidates(shards: Shards, share: Share, message: Message) -> Message:
     ask = unpacked(Ask, message)
     return packed(on_share(_candidates, shards, share, ask.context, ask.argv, ask))
 
 
 search: Final = partial(coordinate, search_steps)
-find_hits: Final = partial(on_share, _hits)

@@ -5,7 +5,7 @@ The coordinator is the node that the client has asked. It checks the client's ri
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, TypeVar
 
 from gossamer.base.errors import CommandError
 from gossamer.commands.table import Handler
@@ -15,15 +15,17 @@ from gossamer.modules.search.indexing.index import Index
 from gossamer.modules.search.queries.options import QueryOptions
 from gossamer.modules.search.shards.applying import Opened, applied_of, apply, selects
 from gossamer.modules.search.shards.entries import ALIAS, INDEX
+from gossamer.modules.search.shards.messages import Opening, packed, unpacked
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.encoding import decode, encode
-from gossamer.modules.shards.interfaces import BUILDING, STALE, Retry
+from gossamer.modules.shards.interfaces import Retry
+from gossamer.modules.shards.messages import BUILDING, STALE
 from gossamer.modules.shards.query import Query, retried
 from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import NO_LIMIT, Steps
 
-# Encoded, so that a shard recognizes it: the index's name; the names of the definitions that matter, and their digest;
-# the coordinator's FT.CONFIG settings and default scorer; the client's protocol.
+T = TypeVar("T")
+# An Opening (messages.py), encoded so that a shard recognizes it.
 Context: TypeAlias = bytes
 Writer: TypeAlias = Callable[[], None]  # writes a complete reply
 Coordinator: TypeAlias = Callable[[Query, Caller, list[bytes]], Steps[Writer]]
@@ -57,7 +59,7 @@ def _digest(shards: Shards, names: list[bytes]) -> bytes:
             raise CommandError(b"ERR A shard cannot apply the %b: %b" % (name, problems[name]))
     if behind:
         raise Retry(STALE, OTHER_DEFINITION)
-    return applied.digest(shards.definitions, tuple(names))
+    return applied.digest(shards.keeper.definitions, tuple(names))
 
 
 def open_everywhere(
@@ -68,7 +70,7 @@ def open_everywhere(
     name = argv[at]
     catalog = catalog_of(client)
     if catalog.find(name) is None:  # this node may have been down
-        yield from shards.exchange(shards.network.primaries(), NO_LIMIT)
+        yield from shards.keeper.exchange(shards.network.primaries(), NO_LIMIT)
         catalog = catalog_of(client)
     names = [INDEX + name, ALIAS + name, *others]
     if name in catalog.aliases:
@@ -77,7 +79,9 @@ def open_everywhere(
     index = find_index(client, argv, unknown, at)
     scorer = QueryOptions(catalog).scorer
     protocol = int(client.reply.protocol)
-    return index, encode((index.schema.name, names, digest, catalog.settings, scorer, protocol))
+    return index, encode(
+        packed(Opening(index.schema.name, names, digest, catalog.settings, scorer, protocol))
+    )
 
 
 def open_for_query(
@@ -91,14 +95,14 @@ def open_for_query(
 def _opened(shards: Shards, context: Context) -> Opened:
     """On a shard: the index, if it is the coordinator's."""
     applied = applied_of(shards)
-    opened = applied.contexts.get(context) if applied.compared == shards.definitions.digest else None
+    opened = applied.contexts.get(context) if applied.compared == shards.keeper.definitions.digest else None
     if opened is None or opened.index.dropped:
-        name, names, digest, settings, scorer, protocol = decode(context)
-        is_same = _digest(shards, names) == digest
-        index = catalog_of(shards.client).indexes.get(name)
+        opening = unpacked(Opening, decode(context))
+        is_same = _digest(shards, opening.names) == opening.digest
+        index = catalog_of(shards.client).indexes.get(opening.name)
         if index is None or not is_same:
             raise Retry(STALE, OTHER_DEFINITION)
-        opened = Opened(index, settings, scorer, protocol)
+        opened = Opened(index, opening.settings, opening.scorer, opening.protocol)
         index.version = shards.new_number()  # unlike that of any other node, or of this one before a restart
         if len(applied.contexts) >= CONTEXTS_MAX:
             applied.contexts = {}
@@ -109,9 +113,11 @@ def _opened(shards: Shards, context: Context) -> Opened:
 
 def with_settings_of(context: Context, earlier: Context) -> Context:
     """A context for the present definitions, with the settings under which a query began."""
-    name, names, digest, settings, scorer, protocol = decode(context)
-    settings, scorer = decode(earlier)[3:5]
-    return encode((name, names, digest, settings, scorer, protocol))
+    opening = unpacked(Opening, decode(context))
+    began = unpacked(Opening, decode(earlier))
+    opening.settings = began.settings
+    opening.scorer = began.scorer
+    return encode(packed(opening))
 
 
 def shards_of(client: Caller) -> Shards:
@@ -134,13 +140,13 @@ def require_built(shards: Shards, index: Index, words: list[bytes] | None) -> No
 
 
 def on_share(
-    function: Callable[..., Any],
+    function: Callable[..., T],
     shards: Shards,
     share: Share,
     context: Context,
     argv: list[bytes],
     *more: Any,
-) -> Any:
+) -> T:
     """On a shard: call `function` for a query, with the coordinator's settings and only the share's documents."""
     catalog = catalog_of(shards.client)
     opened = _opened(shards, context)

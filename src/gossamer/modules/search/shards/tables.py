@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Final
 
 from gossamer.modules.api import CommandError, Session
-from gossamer.modules.search.aggregate.cursors import Cursor, Row, load_row
+from gossamer.modules.search.aggregate.cursors import Cursor, Fields, Row, load_row
 from gossamer.modules.search.aggregate.steps import Evaluate, Group, Load, SortAndLimit, Step
 from gossamer.modules.search.aggregate.table import Table, load_values
 from gossamer.modules.search.aggregate.values import MISSING, Budget, Value
@@ -97,7 +97,11 @@ def _inputs(session: Session, index: Index, needs: Needs, key: bytes) -> bytes:
 
 
 def _fields(session: Session, index: Index, needs: Needs, key: bytes) -> bytes:
-    return encode(load_row(session, index, needs.fields, needs.loads_all, needs.dialect, key))
+    fields = load_row(session, index, needs.fields, needs.loads_all, needs.dialect, key)
+    if fields is None:
+        return encode(None)
+    named, others = fields
+    return encode({"named": named, "others": others})
 
 
 def loaders(session: Session, index: Index, needs: Needs) -> dict[str, Callable[[bytes], bytes]]:
@@ -151,7 +155,12 @@ def finished(session: Session, table: Table, steps: list[Step]) -> Table:
     return result
 
 
+def _decoded_fields(details: bytes) -> Fields | None:
+    message = decode(details)
+    return None if message is None else (message.get("named", {}), message.get("others", {}))
+
+
 def first_page(cursor: Cursor, candidates: Candidates) -> list[Row]:
     keys = cursor.keys[: cursor.page_rows] if cursor.late_sources() or cursor.table.loads_all else []
     fields = dict(zip(keys, candidates.details(FIELDS, keys) if keys else (), strict=True))
-    return cursor.rows(lambda key: decode(fields[key]))
+    return cursor.rows(lambda key: _decoded_fields(fields[key]))
