@@ -13,7 +13,9 @@ import gossamer
 DOCS = Path(__file__).parents[3] / "docs"
 
 
-@pytest.mark.parametrize("page", ["vector-search.md", "aggregation.md"])
+@pytest.mark.parametrize(
+    "page", ["vector-search.md", "aggregation.md", "hybrid-search.md", "cluster-search.md"]
+)
 def test_the_example_of_a_page_runs(page):
     (example,) = re.findall(r"^```python\n(.*?)^```$", (DOCS / page).read_text("utf-8"), re.M | re.S)
     exec(example, {})
