@@ -306,3 +306,25 @@ def test_a_restart_removes_the_definitions_that_the_source_has_dropped(is_old_ma
             assert sorted(do(target, "FT._LIST")) == [b"kept", b"own"]
             assert do(target, "FT.ALIASADD alias own", "FT.DICTDUMP words") == [b"a"]
             assert len(do(target, "FUNCTION LIST")) == 1
+
+
+@pytest.mark.parametrize(
+    ("selection", "own"),
+    [({"keys": (b"a*",)}, ["SET own 1"]), ({"db": 0}, ["SELECT 3", "SET own 1"])],
+    ids=["keys", "db"],
+)
+def test_a_restart_without_its_filter_never_deletes_the_targets_own_keys(selection, own) -> None:
+    with ServerProcess("gossamer", AT_ONCE) as source, ServerProcess("gossamer", AT_ONCE) as target:
+        do(source, "MSET a 1 b 2")
+        do(target, *own)
+        with copying(source.port, target.port, **selection):
+            marker = do(target, ["GET", MARKER])
+        do(target, ["SET", MARKER, marker])
+        before = data(target)
+        with copying(source.port, target.port, replaces=True) as running:
+            assert "holds 1 keys that the interrupted copy did not select" in str(running.problem)
+        assert data(target) == before
+        do(target, *own[:-1], "DEL own")
+        with copying(source.port, target.port, replaces=True) as running:
+            running.switch_over()
+        assert data(target) == data(source)

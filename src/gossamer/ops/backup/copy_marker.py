@@ -1,12 +1,14 @@
 """The marker: a key in the target that says that a live copy (live_copy.py) is writing there.
 
-Its value changes twice a second, so a running copy can be told from an interrupted one. The value has four lines:
-the source, a time, the replication IDs and offsets that were copied (`source_guard.py`), and the names of the target's
-own libraries and indexes (`copy_leftovers.py`). Earlier releases wrote fewer lines.
+Its value changes twice a second, so a running copy can be told from an interrupted one. The value has five lines:
+the source, a time, the replication IDs and offsets that were copied (`source_guard.py`), the names of the target's
+own libraries and indexes (`copy_leftovers.py`), and the part of the target that the copy writes. Earlier releases wrote
+fewer lines.
 """
 
 from __future__ import annotations
 
+import json
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -15,7 +17,7 @@ from typing import Final
 
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.dataset import MARKER, DataError
+from gossamer.ops.data.dataset import MARKER, DataError, Scope
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import SystemRouter
 
@@ -26,9 +28,11 @@ MISSED_HEARTBEATS: Final = 6
 class CopyMarker:
     """Reads and writes the marker key. It needs its own `router`, because the heartbeat runs in another thread."""
 
-    def __init__(self, router: SystemRouter, db_index: int, source: Target) -> None:
+    def __init__(self, router: SystemRouter, scope: Scope, source: Target) -> None:
         self.router = router
-        self.db_index = db_index
+        self.db_index = max(scope.db, 0)
+        self.scope = scope  # in the target
+        self.found_scope = scope  # that of an interrupted copy, if its marker records it
         self.text = f"copy of {source}".encode()
         self.found_record = b""  # the replication histories in an interrupted copy's marker
         self.own_names = b""
@@ -37,7 +41,8 @@ class CopyMarker:
         return self.router.call(self.db_index, MARKER, command, MARKER, *words)
 
     def value(self) -> bytes:
-        return b"%b\n%d\n%b\n%b" % (self.text, time.time_ns(), self.record(), self.own_names)
+        scope = json.dumps([self.scope.db, [pattern.hex() for pattern in self.scope.patterns]]).encode()
+        return b"\n".join([self.text, b"%d" % time.time_ns(), self.record(), self.own_names, scope])
 
     def finds_interrupted_copy(self) -> bool:
         """Whether a copy of the same source was interrupted. Raises DataError if the marker is another job's."""
@@ -52,7 +57,10 @@ class CopyMarker:
             raise DataError(
                 f"{self.router.target}: a restore, or a copy of another source, is unfinished there"
             )
-        self.found_record, _, self.own_names = b"".join(found.split(b"\n", 2)[2:]).partition(b"\n")
+        self.found_record, self.own_names, scope = [*found.split(b"\n")[2:], b"", b"", b""][:3]
+        with suppress(ValueError, TypeError):
+            db_index, patterns = json.loads(scope)
+            self.found_scope = Scope(tuple(map(bytes.fromhex, patterns)), int(db_index))
         return True
 
     @contextmanager

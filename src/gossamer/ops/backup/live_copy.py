@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from typing import Final
 
@@ -25,7 +26,7 @@ from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.data.compare import EXTRA, Comparison
-from gossamer.ops.data.dataset import MARKER, DataError, KeyTally, Name, loss_lines
+from gossamer.ops.data.dataset import MARKER, DataError, KeyTally, Name, Scope, loss_lines
 from gossamer.ops.data.destination import InfoSnapshot, check_databases
 from gossamer.ops.data.failover_check import FailoverInProgress
 from gossamer.ops.data.live_source import check_followable
@@ -53,9 +54,9 @@ class LiveCopy(CopyJob):
             if not self.options.dry_run:
                 self.writing.settle()
             target = InfoSnapshot(self.writing)
-            marker = CopyMarker(router(self.target), max(self.scope.in_target().db, 0), self.source)
+            marker = CopyMarker(router(self.target), self.scope.in_target(), self.source)
             is_restart = marker.finds_interrupted_copy()
-            if not self.admit(target, is_restart, marker.found_record):
+            if not self.admit(target, is_restart, marker):
                 return
             self.applier = Applier(router(self.source), router(self.target), self.scope)
             self.applier.needs_repair = is_restart
@@ -71,7 +72,7 @@ class LiveCopy(CopyJob):
 
     # -- before the first write -----------------------------------------------------------------------------
 
-    def admit(self, target: InfoSnapshot, is_restart: bool, record: bytes) -> bool:
+    def admit(self, target: InfoSnapshot, is_restart: bool, marker: CopyMarker) -> bool:
         """Check the source and the target before the first write. Returns whether there is anything to do.
 
         Raises DataError or Refused if the copy would fail later.
@@ -87,6 +88,11 @@ class LiveCopy(CopyJob):
                 f"{self.target}: a copy into it was interrupted; --replace restarts it, and discards anything "
                 "that was written there since"
             )
+        if is_restart and (count := self.own_key_count(marker.found_scope)):
+            raise DataError(
+                f"{self.target} holds {count:,} keys that the interrupted copy did not select, and this one would "
+                "delete; repeat its --keys, --db and --into-db"
+            )
         if not is_restart and (count := self.occupied(target)):
             if not self.options.if_empty:
                 raise DataError(f"{self.target} holds {count:,} keys; a live copy needs an empty target")
@@ -98,7 +104,7 @@ class LiveCopy(CopyJob):
             router.call(0, MARKER, "DUMP", MARKER)
         self.guard = SourceGuard(self)
         if is_restart and not self.options.allows_shrink:
-            self.guard.dropped = recorded(record, self.reading.system)
+            self.guard.dropped = recorded(marker.found_record, self.reading.system)
             self.guard.check()
         if self.source.read_only:
             self.print_line(
@@ -118,8 +124,21 @@ class LiveCopy(CopyJob):
         count = target.key_count(scope.db)
         if not count or not scope.patterns:
             return count
+        return sum(1 for _ in self.held_names())
+
+    def own_key_count(self, copied: Scope) -> int:
+        """How many keys the target has where this copy will write, but an interrupted one did not."""
+        scope = self.scope.in_target()
+        if copied.is_whole() or (copied.patterns, copied.db) == (scope.patterns, scope.db):
+            return 0
+        return sum(not copied.covers(*name) for name in self.held_names())
+
+    def held_names(self) -> Iterator[Name]:
+        """The target's keys where the copy will write."""
+        scope = self.scope.in_target()
         with live_side(self.target, scope, self.print_line, pins_replica=False) as side:
-            return sum(map(len, DataReader(side.parts, scope, KeyTally(), self.progress).batches()))
+            for batch in DataReader(side.parts, scope, KeyTally(), self.progress).batches():
+                yield from ((entry.db_index, entry.key) for entry in batch)
 
     # -- following ------------------------------------------------------------------------------------------
 
