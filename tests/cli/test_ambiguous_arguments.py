@@ -108,6 +108,7 @@ def test_a_second_keep_adds_to_the_first(tmp_path, rules):
         ("restore SERVER a.rdb --db 0 --db 1", 2, "different values"),
         ("backup SERVER SERVER", 2, "not a store"),
         ("backup SERVER @other", 2, "not a store"),
+        ("backup SERVER -", 2, "standard output"),
         ("restore SERVER .", 1, "FILE.rdb"),
         ("restore SERVER ./a.rdb.gz", 1, "FILE.rdb"),
         ("restore SERVER ./store", 1, "No such file"),
@@ -119,6 +120,24 @@ def test_a_mistake_does_not_look_like_success(line, status, reason, tmp_path, mo
         words = [{"SERVER": server, "PORT": server.port}.get(word, word) for word in shlex.split(line)]
         assert reason in fails(*words, status=status)
     assert not list(tmp_path.iterdir())
+
+
+def test_a_backup_is_not_a_store_and_a_store_is_not_a_file(tmp_path):
+    pytest.importorskip("zstandard", reason="zstandard is not installed")
+    with gossamer.Server(repl_diskless_sync_delay=0) as server:
+        assert "taken as a directory" in succeeds("backup", server, store := tmp_path / "all.rdb")
+        (backup,) = store.iterdir()
+        files = set(backup.iterdir())
+        for words in (
+            ["backup", server, backup],
+            ["backup", "follow", server, backup, "--dry-run"],
+            ["backup", "check", server, backup],
+            ["backup", "list", backup],
+            ["backup", "prune", backup, "--keep", "last=1"],
+        ):
+            assert f"is one backup, not a store; name {store}" in fails(*words)
+        assert set(backup.iterdir()) == files
+        succeeds("backup", server, tmp_path / backup.name)  # a script may name each store by the time
 
 
 @pytest.mark.parametrize("line", ["backup -h", "backup list -h", "backup -h list", "restore a b -h", "keys"])

@@ -17,13 +17,14 @@ from typing import Final
 from gossamer.base.errors import CorruptError
 from gossamer.ops.backup.archiver import ITERATION_S, Archiver
 from gossamer.ops.backup.create import Backup, BackupError, BackupOptions, summary_line
+from gossamer.ops.backup.records import open_store
 from gossamer.ops.backup.retention import remove_backup
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.data.live_source import check_followable
 from gossamer.ops.data.replica_snapshot import ReadTooSlowly, SnapshotRefused
-from gossamer.ops.stores.stores import Store, StoreError, WriteAgain, open_location
+from gossamer.ops.stores.stores import Store, StoreError, WriteAgain
 
 RETRY_S: Final = 10.0
 FAILURES: Final = (Unreachable, Refused, SnapshotRefused, StoreError, CorruptError, BackupError, DataError)
@@ -72,7 +73,7 @@ def follow(
 
 
 def stoppable(location: str, stop: threading.Event) -> Store:
-    store = open_location(location)
+    store = open_store(location)
     store.retries.stop = stop
     return store
 

@@ -24,7 +24,7 @@ from gossamer.ops.backup.drops import census_at, counted, read_census, take_cens
 from gossamer.ops.backup.evidence import read_reports
 from gossamer.ops.backup.follow import follow
 from gossamer.ops.backup.listing import list_backups
-from gossamer.ops.backup.records import Manifest, ShardRecord, backups_in, read_catalog
+from gossamer.ops.backup.records import Manifest, ShardRecord, backups_in, open_store, read_catalog
 from gossamer.ops.backup.retention import apply_retention, read_back
 from gossamer.ops.backup.states import newest_snapshot, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
@@ -40,7 +40,7 @@ from gossamer.ops.data.shards import candidates
 from gossamer.ops.data.sources import SourceError
 from gossamer.ops.files.rdb_reading import ToolError
 from gossamer.ops.stores.object_store import is_object_url
-from gossamer.ops.stores.stores import Store, StoreError, open_location
+from gossamer.ops.stores.stores import Store, StoreError
 
 UNHEALTHY: Final = 3
 OBJECTS_EVERY_S: Final = 10.0
@@ -51,7 +51,7 @@ FAILURES: Final = (
 
 
 def run_backup(source: Target, location: str, options: BackupOptions) -> int:
-    store = open_location(location)
+    store = open_store(location)
     if is_dry_run():
         return show_plan(source, store, options)
     census = read_census(store, create_backup(source, store, options, print_line))
@@ -86,7 +86,7 @@ def show_plan(source: Target, store: Store, options: BackupOptions, follows: boo
 def check(source: Target, store: str, key: bytes | None) -> int:
     """Try every step of a backup without making one, and print a line for each."""
     status = 0
-    for works, line in check_path(source, open_location(store), BackupOptions(key)):
+    for works, line in check_path(source, open_store(store), BackupOptions(key)):
         print_line(f"{'ok' if works else 'NO'}  {line}")
         status = status if works else UNHEALTHY
     return status
@@ -107,7 +107,7 @@ def follow_until(
     backup_every_s: float,
 ) -> int:
     if is_dry_run():
-        return show_plan(source, open_location(store), options, follows=True)
+        return show_plan(source, open_store(store), options, follows=True)
     if every_s is None:
         every_s = OBJECTS_EVERY_S if is_object_url(store) else 1.0
     follow(source, store, options, every_s, backup_every_s, stop, report)
@@ -115,12 +115,12 @@ def follow_until(
 
 
 def list_all(location: str, key: bytes | None, max_age_s: float | None, form: str, system: str = "") -> int:
-    return 0 if list_backups(open_location(location), key, system, max_age_s, form) else UNHEALTHY
+    return 0 if list_backups(open_store(location), key, system, max_age_s, form) else UNHEALTHY
 
 
 def prune(location: str, options: BackupOptions) -> int:
     """Apply retention without making a backup."""
-    store, now = open_location(location), datetime.now(UTC)
+    store, now = open_store(location), datetime.now(UTC)
     backups = [each for each in backups_in(store, options.key, options.system) if each.start_time() <= now]
     if not backups:
         raise StoreError(f"{location}: no backup")

@@ -123,7 +123,8 @@ def parts_of(
                 if source.unread_data == UNREAD_AOF:
                     raise DataError(f"{source.name}: {source.unread_data}")
                 if source.unread_data and not choice.allows_loss:
-                    raise DataError(f"{source.name}: {source.unread_data}; --allow-loss reads it as it is")
+                    remedy = "--allow-loss reads it as it is, except with --exact"
+                    raise DataError(f"{source.name}: {source.unread_data}; {remedy}")
                 if source.unread_data:
                     print_line(f"warning: {source.name}: {source.unread_data}")
             parts = [source.part() for source in sources]

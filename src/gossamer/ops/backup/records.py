@@ -11,6 +11,7 @@ import hmac
 import json
 import os
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field, fields, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
@@ -265,6 +266,17 @@ def backups_in(store: Store, key: bytes | None = None, system: str = "") -> list
     if catalog.backups and not backups:
         raise StoreError(f"{store.location} holds no system named {system}, only: {names}")
     return [authenticated(store, backup, key) for backup in backups]
+
+
+def open_store(word: str) -> Store:
+    """Open a whole store. Raises StoreError for STORE/NAME: retention would remove a backup made inside it."""
+    store = open_location(word)
+    location, slash, name = word.rstrip("/").rpartition("/")
+    if is_name(name):
+        with suppress(Absent):
+            store.get(MANIFEST)
+            raise StoreError(f"{store.location} is one backup, not a store; name {location or slash or '.'}")
+    return store
 
 
 def backups_at(word: str, key: bytes | None = None, system: str = "") -> tuple[Store, list[Manifest]]:

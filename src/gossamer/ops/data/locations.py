@@ -12,6 +12,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.targets import EMBEDDED_FOLDER, LocationError
 from gossamer.ops.data.aof_files import aofs_at
 from gossamer.ops.stores.object_store import is_object_url
@@ -22,6 +23,7 @@ ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[\w.-]*):\d{1,5}")
 CLEAR_ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[\w.-]*):\d{3,5}")  # not a name that ends in a time
 SNAPSHOT_SUFFIXES: Final = (".rdb", ".gz", ".zst")
 CONNECT_S: Final = 5.0
+ONE_FILE: Final = "`gossamer restore SERVER FILE.rdb` writes a single file"
 
 
 class Kind(enum.Enum):
@@ -76,7 +78,11 @@ def locate_destination(word: str) -> Location:
 
 
 def check_store_name(word: str) -> None:
-    """Raise LocationError if a server stands in place of a store: a backup would create a directory of that name."""
+    """Raise LocationError if a server or a pipe stands in place of a store: a backup would create such a directory."""
+    if word == "-" and not os.path.isdir(word):
+        raise LocationError(f"a store cannot be standard output; {ONE_FILE}")
+    if word.endswith(SNAPSHOT_SUFFIXES) and not is_remote(word) and not os.path.isdir(path_of_url(word)):
+        print_error(f"warning: {word} is taken as a directory of backups; {ONE_FILE}")
     is_named_target = word.startswith("@") and "/" not in word
     is_target = is_named_target or CLEAR_ADDRESS.fullmatch(re.split("[@,]", word)[-1])
     if is_target and not os.path.isdir(word) and "/" not in word:
