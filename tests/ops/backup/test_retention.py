@@ -1,8 +1,10 @@
 """Retention never removes the last good copy, and `backup list` notices when there is none."""
 
 import json
+import re
 import shutil
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
 
@@ -16,7 +18,7 @@ from gossamer.ops.backup.records import (
     read_catalog,
     write_manifest,
 )
-from gossamer.ops.backup.retention import leftovers, parse_keep, reasons_to_keep
+from gossamer.ops.backup.retention import kept_by_rules, leftovers, parse_keep, reasons_to_keep
 from gossamer.ops.stores.stores import Store, StoreError, open_location
 from ops.backup.released import STORES
 from support.servers import ServerProcess, wait_until
@@ -238,3 +240,15 @@ def test_the_startup_restore_does_not_mistake_a_store_error_for_an_empty_store(s
     words = [f"127.0.0.1:{server.port}", "--if-empty", "--if-backup-exists"]
     assert {name: main(["restore", str(tmp_path / name), *words]) for name in wanted} == wanted
     assert server.value("DBSIZE") == 0
+
+
+def test_the_manuals_example_policies_keep_what_it_says():
+    page = (Path(__file__).parents[3] / "docs" / "backups.md").read_text(encoding="utf-8")
+    rows = re.findall(r"^\| (hourly|nightly|weekly) \| `(\S+)` \| (\d+) \| (\S+) \|", page, re.MULTILINE)
+    assert len(rows) >= 10
+    for schedule, policy, count, oldest in rows:
+        step = timedelta(hours={"hourly": 1, "nightly": 24, "weekly": 168}[schedule])
+        times = [NOW - step * age for age in reversed(range(2000))]
+        backups = [Manifest(at.strftime(NAME_FORM), "", "", "", int(at.timestamp() * 1000)) for at in times]
+        kept = dict(kept_by_rules(backups, parse_keep(policy)))
+        assert (len(kept), min(kept)[:8]) == (int(count), oldest.replace("-", "")), (schedule, policy)
