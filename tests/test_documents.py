@@ -1,4 +1,4 @@
-"""What the documents promise is held by a test that exists, and the files that they and the sources name are there."""
+"""The documents agree with the code: the tests and files that they name exist, and their lists are complete."""
 
 import ast
 import doctest
@@ -6,6 +6,10 @@ import re
 from pathlib import Path
 
 import pytest
+
+from gossamer.cli.tools import all_subcommands
+from gossamer.config.directives import DIRECTIVES
+from gossamer.ops.admin.doctor import KINDS
 
 pytestmark = pytest.mark.sources
 
@@ -16,6 +20,7 @@ CITED = re.compile(r"`(tests/[\w/]+\.py)(?:::(\w+))?`")
 PATHS = re.compile(rf"(?<![\w./-])((?:{'|'.join(FOLDERS)})/[a-z0-9_/]+\.(?:py|lua|json))\b")
 SOURCES = sorted([*ROOT.glob("src/gossamer/**/*.py")])
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
+MANUAL = {path.name: path.read_text(encoding="utf-8") for path in ROOT.glob("docs/*.md")}
 
 SHOWN = re.compile(r"^```python\n(>>> .*?)^```$", re.MULTILINE | re.DOTALL)
 
@@ -73,3 +78,41 @@ def test_a_server_runs_in_a_process_in_the_lines_that_the_architecture_shows() -
     wrong: list[str] = []
     doctest.DocTestRunner().run(example, out=wrong.append)
     assert wrong == []
+
+
+def mentions(text: str, word: str) -> bool:
+    return re.search(rf"(?<![\w-]){re.escape(word)}(?![\w-])", text) is not None
+
+
+def undocumented_flags(name: str, pages: list[str]) -> list[str]:
+    """The flags of a subcommand that no page about its tool has. None if a page points to the tool's `--help`."""
+    tool = name.split()[0]
+    text = "\n".join(page for page in pages if mentions(page, f"gossamer {tool}"))
+    text += MANUAL["connecting.md"]  # what all tools have in common
+    if re.search(rf"gossamer {tool}( [\w-]+)? --help", text):
+        return []
+    options = [option for option in all_subcommands()[name].own_options() if not option.is_positional]
+    return [option.name for option in options if not any(mentions(text, flag) for flag in option.flags)]
+
+
+def test_every_flag_is_in_the_manual_or_the_manual_points_to_the_help() -> None:
+    found = {name: undocumented_flags(name, list(MANUAL.values())) for name in all_subcommands()}
+    assert {name: flags for name, flags in found.items() if flags} == {}
+
+
+def test_an_undocumented_flag_is_detected() -> None:
+    pages = ["`gossamer config diff --all-databases --json`", "`gossamer keys --all`"]
+    assert undocumented_flags("config diff", pages) == ["--all"]
+    assert undocumented_flags("config diff", [*pages, "See `gossamer config diff --help`."]) == []
+
+
+def test_every_kind_of_finding_of_the_doctor_has_a_row_in_the_manual() -> None:
+    pages = MANUAL["administration.md"] + MANUAL["monitoring.md"]
+    assert [kind for kind in KINDS if f"\n| `{kind}` |" not in pages] == []
+
+
+@pytest.mark.parametrize("name", ["compat", "durability", "log-format", "log-timestamp-format"])
+def test_the_manual_lists_the_values_of_a_directive(name: str) -> None:
+    (directive,) = [each for each in DIRECTIVES if each.name == name]
+    (row,) = [line for line in MANUAL["configuration.md"].splitlines() if line.startswith(f"| `{name}` |")]
+    assert [value for value, _ in directive.choices if f"`{value.decode()}`" not in row] == []
