@@ -297,7 +297,11 @@ class IncomingSnapshot(LinkBackend):
         file.close()
         self.file = None
         self.persistence.snapshots.cancel_background()
-        disk.rename(self.path, name)
+        try:
+            disk.rename(self.path, name)
+        except OSError:
+            self.persistence.snapshots.remove_temporary(self.path)  # each attempt has a new name
+            raise
         disk.sync_directory()
         return self.open_file(name)
 
@@ -317,7 +321,7 @@ class IncomingSnapshot(LinkBackend):
         if file is not None:
             self.file = None
             file.close()
-            self.persistence.disk.remove(self.path)
+            self.persistence.snapshots.remove_temporary(self.path)
 
     # -- loading the snapshot -----------------------------------------------------------------------------
 

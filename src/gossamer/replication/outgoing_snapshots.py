@@ -146,7 +146,7 @@ class OutgoingSnapshots(TransferBackend):
         try:
             self.fork(replicas, file.write, b"")
         except OSError:
-            self.persistence.disk.remove(path)
+            self.persistence.snapshots.remove_temporary(path)
             raise
         finally:
             file.close()  # the child has it too
@@ -306,7 +306,7 @@ class OutgoingSnapshots(TransferBackend):
         path = self.path
         if path:
             self.path = ""
-            self.persistence.disk.remove(path)
+            self.persistence.snapshots.remove_temporary(path)
 
     def begin_file(self, replica: Replica) -> None:
         """Start sending the finished snapshot file to this replica."""
