@@ -1,5 +1,7 @@
 """Rewrites, and turning the append only file on and off: what is listed, what is lost (nothing), what is removed."""
 
+import errno
+
 import pytest
 
 from gossamer.base.clock import ManualClock
@@ -14,12 +16,12 @@ from gossamer.engine.debug.digest import keyspace_digest
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import EngineHooks
 from gossamer.engine.observation.info_values import INFO_ALL
-from gossamer.persistence.aof_rewrite import ON
+from gossamer.persistence.aof_rewrite import ON, temporary_base
 from gossamer.persistence.info import PersistenceInfo
 from gossamer.persistence.persistence import Persistence
 from gossamer.server.command_table import all_commands
 from gossamer.server.log import NOTHING, Log
-from support.in_process.fakes import FakeBackground, FakeDisk, FakeProcesses, give_up
+from support.in_process.fakes import FakeBackground, FakeDisk, FakeOutputFile, FakeProcesses, GaveUp, give_up
 
 DIRECTORY = "appendonlydir"
 MANIFEST = f"{DIRECTORY}/appendonly.aof.manifest"
@@ -479,3 +481,119 @@ def test_the_latency_monitor_records_slow_directory_syncs() -> None:
     series = host.engine.logs.latency.series
     for event in (b"aof-rename", b"aof-fstat", b"rdb-unlink-temp-file"):
         assert series[event].latencies_ms == [7]
+
+
+# -- interruptions and failing disks -------------------------------------------------------------------------
+
+
+def temporary_files(host: Host) -> list[str]:
+    return [name for name in host.disk.files if "temp" in name]
+
+
+def refuse(*_: object) -> None:
+    raise OSError(errno.EIO, "Input/output error")
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_a_shutdown_installs_a_finished_rewrite_and_discards_a_running_one(has_ended: bool) -> None:
+    host = Host()
+    host.run(b"INCR", b"n")
+    host.run(b"BGREWRITEAOF")
+    host.disk.files[temporary_base(100)] = b"half"
+    if has_ended:
+        host.processes.run_child()
+    host.run(b"INCR", b"n")
+    assert host.persistence.before_shutdown(False, False)
+    assert host.processes.ended == {100: 0 if has_ended else -9} and not temporary_files(host)
+    assert (line("2.base.rdb", 2, "b") in host.manifest()) == has_ended
+    assert host.restarted().run(b"GET", b"n") == b"$1\r\n2\r\n"
+
+
+def test_a_shutdown_waits_for_the_first_rewrite_unless_it_is_forced() -> None:
+    host, forced = Host(appendonly=b"no"), Host(appendonly=b"no")
+    for each in (host, forced):
+        each.run(b"INCR", b"n")
+        each.run(b"CONFIG", b"SET", b"appendonly", b"yes")
+        assert not each.persistence.before_shutdown(False, False)
+    assert forced.persistence.before_shutdown(False, True) and MANIFEST not in forced.disk.files
+    host.processes.run_child()
+    host.run(b"INCR", b"n")
+    assert host.persistence.before_shutdown(False, False)
+    assert host.restarted().run(b"GET", b"n") == b"$1\r\n2\r\n"
+
+
+@pytest.mark.parametrize(
+    ("appendonly", "operation"), [(b"yes", "write"), (b"yes", "sync"), (b"no", "write"), (b"no", "sync")]
+)
+def test_a_shutdown_that_would_lose_writes_must_be_forced(
+    appendonly: bytes, operation: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host = Host(appendonly=appendonly, appendfsync=b"no")
+    host.run(b"SAVE")
+    saved = host.disk.files["dump.rdb"]
+    monkeypatch.setattr(FakeOutputFile, operation, refuse)
+    host.run(b"INCR", b"n")
+    saves = appendonly == b"no"
+    assert [host.persistence.before_shutdown(saves, force) for force in (False, False, True)] == [0, 0, 1]
+    assert host.disk.files["dump.rdb"] == saved and not temporary_files(host)
+
+
+@pytest.mark.parametrize(
+    "requests", ["MULTI;CONFIG SET appendonly yes;INCR n;EXEC", "BGSAVE;CONFIG SET appendonly yes;INCR n"]
+)
+def test_turning_it_on_waits_for_a_transaction_or_a_save_and_loses_nothing(requests: str) -> None:
+    host = Host(appendonly=b"no")
+    for request in ["INCR n", *requests.split(";")]:
+        assert not host.run(*request.encode().split()).startswith(b"-")
+    if "BGSAVE" in requests:
+        host.let_child_end()
+    host.cron()
+    host.processes.run_child()
+    host.run(b"INCR", b"n")
+    host.cron()
+    assert host.restarted().run(b"GET", b"n") == b"$1\r\n3\r\n"
+
+
+def test_history_that_cannot_be_removed_stays_listed(monkeypatch: pytest.MonkeyPatch) -> None:
+    host = Host()
+    host.run(b"INCR", b"n")
+    host.run(b"BGREWRITEAOF")
+    host.let_child_end()
+    with monkeypatch.context() as patch:
+        patch.setattr(FakeDisk, "remove", refuse)
+        host.background.work()
+        host.cron()
+    assert line("1.incr.aof", 1, "h") in host.manifest() and not host.background.tasks
+    host = host.restarted()
+    host.background.work()
+    host.cron()
+    assert not [name for name in host.disk.files if ".1." in name]
+    assert host.restarted().run(b"GET", b"n") == b"$1\r\n1\r\n"
+
+
+def test_a_write_that_waits_for_space_is_in_the_file_once() -> None:
+    host = Host()
+    host.run(b"INCR", b"n")
+    file, shortfalls = host.persistence.aof.file, [0, 2]
+
+    def wait_for_space() -> bool:
+        file.short_by = shortfalls.pop()
+        return True
+
+    host.persistence.aof.wait_for_space = wait_for_space
+    file.short_by = 5
+    assert host.run(b"INCR", b"n") == b":2\r\n" and not shortfalls
+    assert host.run(b"INCR", b"n") == b":3\r\n"
+    assert host.restarted().run(b"GET", b"n") == b"$1\r\n3\r\n"
+
+
+def test_an_unsynced_end_that_cannot_be_cut_off_is_written_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    host = Host()
+    host.run(b"INCR", b"n")
+    host.disk.fail_at = host.disk.steps + 2  # the sync finds the disk full
+    with monkeypatch.context() as patch, pytest.raises(GaveUp):
+        patch.setattr(FakeOutputFile, "truncate", refuse)
+        host.run(b"INCR", b"n")
+    host.disk.journal.clear()
+    assert host.restarted().run(b"GET", b"n") == b"$1\r\n2\r\n"
+    assert f"create {DIRECTORY}/temp-appendonly.aof.incr" in host.disk.journal

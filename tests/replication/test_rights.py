@@ -132,3 +132,10 @@ def test_allowed_peers_limits_what_is_announced_and_where_the_server_logs_in():
         assert not trap.received
         server.call("CONFIG", "SET", "allowed-peers", "127.0.0.0/8")
         wait_until(lambda: b"secret" in trap.received, 60, "a login")
+
+
+@pytest.mark.parametrize("rules", ["+replconf +ping", "+replconf +psync"])
+def test_a_user_that_cannot_follow_a_primary_is_no_quorum_member(server, rules):
+    with client_as(server, rules) as client:
+        assert client.call("REPLCONF", "listening-port", 7).raw == b"+OK\r\n"
+        assert client.call("REPLCONF", "quorum-log", "x").raw.startswith(b"-NOPERM Only a replication user")

@@ -5,13 +5,15 @@ import hashlib
 import pytest
 
 from gossamer.base.clock import ManualClock
-from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80, Compat
+from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80, VALKEY_91, Compat
 from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
 from gossamer.config.config import Config, ConfigBackend
-from gossamer.config.file import rewritten
+from gossamer.config.file import FileError, rewritten
+from gossamer.engine.access.confirming import end_revoked_logins
+from gossamer.engine.access.enforcing import log_in_by_certificate
 from gossamer.engine.access.managing import UsersRefused, start_users
-from gossamer.engine.access.users import Acl, OpenParenthesis, RuleRefused, merged_selectors
+from gossamer.engine.access.users import MEMBER_USER, Acl, OpenParenthesis, RuleRefused, merged_selectors
 from gossamer.engine.client import CLIENT_ACL_RESTRICTED, Client, ClientTransport
 from gossamer.engine.commands.config import EngineSettings
 from gossamer.engine.engine import Engine
@@ -355,3 +357,164 @@ def test_no_request_hides_a_key_from_the_key_patterns(line: str) -> None:
     allowed = guest.call(*line.replace("secret", "own:stream").split())
     assert not allowed.is_error
     assert not allowed.is_null
+
+
+# -- taking rights away --------------------------------------------------------------------------------------
+
+CURRENT = [REDIS_70, REDIS_72, VALKEY_91]
+ANYTHING = "ACL SETUSER u on nopass ~* &* +@all"
+
+
+@pytest.mark.parametrize("compat", CURRENT)
+@pytest.mark.parametrize("rule", ["-set", "resetkeys", "resetchannels", "resetdbs"])
+def test_a_right_that_is_lost_while_a_transaction_is_queued_is_refused_at_exec(compat, rule):
+    world = World(compat)
+    admin, listener = world.client(), world.client()
+    world.line(admin, ANYTHING)
+    world.line(listener, "SUBSCRIBE news")
+    listener.reply.out.truncate(0)
+    client = world.client(b"u")
+    world.line(client, "MULTI")
+    assert world.line(client, "PUBLISH news 1" if rule == "resetchannels" else "SET k 1") == b"+QUEUED\r\n"
+    assert world.line(admin, f"ACL SETUSER u {rule}") == b"+OK\r\n"
+    assert world.line(client, "EXEC").startswith(b"*1\r\n-NOPERM ACLs rules changed")
+    assert world.line(admin, "DBSIZE") == b":0\r\n" and not listener.reply.out.getvalue()
+    assert b"multi" in world.line(admin, "ACL LOG")
+
+
+@pytest.mark.parametrize("compat", CURRENT)
+@pytest.mark.parametrize(
+    ("request_", "reason"), [("flushall", b"command"), ("del k", b"key"), ("publish news 1", b"channel")]
+)
+def test_a_denial_is_the_same_for_a_client_a_script_and_a_dry_run(compat, request_, reason):
+    world = World(compat)
+    admin = world.client()
+    world.line(admin, "SET k 1")
+    world.line(admin, "ACL SETUSER u on nopass ~own* &own* +@all -flushall")
+    client = world.client(b"u")
+    for reply in (
+        world.line(client, request_),
+        world.line(client, f"EVAL return(redis.call(unpack(ARGV))) 0 {request_}"),
+    ):
+        assert reply.startswith(b"-") and reason in reply
+    assert b"no permissions" in world.line(admin, f"ACL DRYRUN u {request_}")
+    assert world.line(admin, "GET k") == b"$1\r\n1\r\n"
+    assert [entry.context for entry in world.engine.acl.log.entries] == [b"lua", b"toplevel"]
+
+
+@pytest.mark.parametrize("rule", [b"<pw", b"!" + PW])
+def test_one_password_is_removed_by_its_text_or_its_hash(rule):
+    user = acl().changed(b"u", [b"on", b">pw", b"#" + PW, b">other", rule])
+    assert user.accepts(b"other") and not user.accepts(b"pw")
+    with pytest.raises(RuleRefused):
+        acl().changed(b"u", [b">other", rule])
+
+
+@pytest.mark.parametrize("digest", [PW[1:], PW + b"0", PW.upper(), b"g" + PW[1:]])
+def test_a_hash_that_no_password_can_have_is_refused(digest):
+    with pytest.raises(RuleRefused):
+        acl().changed(b"u", [b"#" + digest])
+
+
+@pytest.mark.parametrize(
+    ("granted", "revoked"),
+    [("+get ~k", "resetkeys"), ("(+get ~k)", "clearselectors"), ("+get ~k db=1 alldbs", "resetdbs")],
+)
+def test_a_reset_applies_to_clients_that_are_logged_in(granted, revoked):
+    world = World()
+    admin = world.client()
+    world.line(admin, f"ACL SETUSER u on nopass {granted}")
+    client = world.client(b"u")
+    assert world.line(client, "GET k") == b"$-1\r\n"
+    world.line(admin, f"ACL SETUSER u {revoked}")
+    assert world.line(client, "GET k").startswith(b"-NOPERM")
+
+
+@pytest.mark.parametrize("subscribe", ["SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"])
+@pytest.mark.parametrize(("channels", "stays"), [(b"&news", True), (b"&* -get", True), (b"&other", False)])
+def test_acl_load_disconnects_a_subscriber_that_loses_its_channel(subscribe, channels, stays):
+    world = World(VALKEY_91, aclfile=b"users.acl")
+    world.files.content[b"users.acl"] = b"user u on nopass +@all &news"
+    client = world.start().client(b"u")
+    world.line(client, f"{subscribe} news")
+    world.files.content[b"users.acl"] = b"user u on nopass +@all " + channels
+    assert world.line(world.client(), "ACL LOAD") == b"+OK\r\n"
+    assert (client in world.engine.clients.values()) == stays
+
+
+@pytest.mark.parametrize(
+    ("content", "reason"),
+    [
+        (None, "No such file"),
+        (b"default on >secret", "should start with user"),
+        (b"user", "should start with user"),
+        (b"user a\0b on", "invalid characters"),
+        (b"user default on >secret\nuser default on nopass", "Duplicate user"),
+        (b"user default on >secret (+get", "Unmatched parenthesis"),
+        (b"user default on secret secret", "Word 4 is not a rule"),
+        (b"user default on\t>secret", "not tabs"),
+    ],
+)
+def test_a_server_does_not_start_open_because_its_acl_file_is_invalid(content, reason):
+    world = World(aclfile=b"users.acl")
+    if content is not None:
+        world.files.content[b"users.acl"] = content
+    with pytest.raises(UsersRefused, match=reason) as refusal:
+        world.start()
+    assert "secret" not in str(refusal.value)
+
+
+@pytest.mark.parametrize("rules", ["on >secret (+get", "on >secret %X~k"])
+def test_a_server_does_not_start_open_because_a_user_directive_is_invalid(rules):
+    with pytest.raises(FileError, match="Error in user declaration 'default'"):
+        World(users=f"user default {rules}").start()
+
+
+@pytest.mark.parametrize("outer", ["ACL DRYRUN default", "COMMAND GETKEYS", "COMMAND GETKEYSANDFLAGS"])
+def test_the_slow_log_hides_the_password_in_a_request_that_is_an_argument(outer):
+    world = World()
+    client = world.client()
+    world.line(client, "CONFIG SET slowlog-log-slower-than 0")
+    world.line(client, f"{outer} MIGRATE host 1 k 0 1 AUTH secret")
+    logged = world.line(client, "SLOWLOG GET")
+    assert b"MIGRATE" in logged and b"secret" not in logged
+
+
+# -- logins in a group ---------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("keys", "is_accepted"), [(b"new old", True), (b"new older", False), (b"", False), (PW, False)]
+)
+def test_a_member_logs_in_only_with_a_key_that_the_group_knows(keys, is_accepted):
+    world = World()
+    client = world.client()
+    assert world.ask(client, b"AUTH", MEMBER_USER, keys).startswith(b"-WRONGPASS"), "outside a group"
+    world.engine.acl.set_member_keys([hashlib.sha256(b"old").hexdigest().encode(), PW])
+    assert (world.ask(client, b"AUTH", MEMBER_USER, keys) == b"+OK\r\n") == is_accepted
+    assert (client.user.name == MEMBER_USER) == is_accepted
+    assert world.line(client, "GET k").startswith(b"-NOPERM") == is_accepted
+
+
+def test_an_unconfirmed_login_by_certificate_ends_when_the_user_is_turned_off():
+    world = World(VALKEY_91)
+    world.config.settings.tls_auth_clients_user = b"cn"
+    world.line(world.client(), "ACL SETUSER u on")
+    user, client = world.engine.acl.users[b"u"], world.client()
+    user.generation = b"1"
+    log_in_by_certificate(world.engine.acl, client, [b"u"])
+    end_revoked_logins(world.engine)
+    assert client.user is user and client in world.engine.clients.values()
+    user.apply(b"off")
+    end_revoked_logins(world.engine)
+    assert client not in world.engine.clients.values()
+
+
+def test_an_idle_connection_must_log_in_once_the_member_learns_of_a_password():
+    world = World()
+    world.engine.acl.default.generation = b"1"
+    idle = world.client()
+    world.engine.acl.set_default_password(b"pw")
+    end_revoked_logins(world.engine)
+    assert world.line(idle, "GET k").startswith(b"-NOAUTH")
+    assert world.line(idle, "AUTH pw") == b"+OK\r\n"

@@ -2,6 +2,7 @@
 
 import pytest
 
+from gossamer.engine.access.managing import start_users
 from support.in_process.engines import new_client
 from support.servers import start_gossamer, start_peer
 
@@ -38,3 +39,24 @@ def test_no_request_reaches_a_key_of_another_database(requests):
         reply = client.call(*request.split()).raw
     assert b"permissions to" in reply
     assert b"db=1" in client.call("ACL", "LIST").raw
+
+
+@pytest.mark.parametrize("request_", ["flushall", "flushdb", "swapdb 0 1", "swapdb 1 0", "swapdb 0 2"])
+def test_a_database_is_emptied_or_swapped_only_by_a_user_who_has_it(request_):
+    client = new_client()
+    start_users(client.engine, client.engine.config)
+    for request in ["set k 0", "acl setuser u on nopass ~* +@all db=1,2", "auth u x"]:
+        client.call(*request.split())
+    assert client.answer(*request_.split()) == b"-NOPERM No permissions to access database\r\n"
+    assert client.answer("swapdb", 1, 2) == b"OK"
+    client.call("acl", "setuser", "u", "db=0,1,2,3")
+    assert client.answer("get", "k") == b"0"
+    assert client.answer(*request_.split()) == b"OK" and client.answer("get", "k") is None
+
+
+@pytest.mark.parametrize("rule", ["db=", "db=x", "db=1,", "db=-1", "db=99999999999"])
+def test_an_invalid_list_leaves_the_databases_as_they_were(rule):
+    client = new_client()
+    client.call("acl", "setuser", "u", "~*", "+@all", "db=1")
+    assert client.call("acl", "setuser", "u", rule).is_error
+    assert client.answer("acl", "dryrun", "u", "select", 2).endswith(b"no permissions to access database 2")

@@ -3,11 +3,13 @@
 import json
 import re
 import shutil
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 
+from gossamer.base.copies import Copy
 from gossamer.cli.main import main
 from gossamer.ops.backup.drops import Census
 from gossamer.ops.backup.records import (
@@ -18,7 +20,15 @@ from gossamer.ops.backup.records import (
     read_catalog,
     write_manifest,
 )
-from gossamer.ops.backup.retention import kept_by_rules, leftovers, parse_keep, reasons_to_keep
+from gossamer.ops.backup.retention import (
+    apply_retention,
+    kept_by_rules,
+    leftovers,
+    may_be_growing,
+    parse_keep,
+    reasons_to_keep,
+)
+from gossamer.ops.backup.states import states_of
 from gossamer.ops.stores.stores import Store, StoreError, open_location
 from ops.backup.released import STORES
 from support.servers import ServerProcess, wait_until
@@ -252,3 +262,43 @@ def test_the_manuals_example_policies_keep_what_it_says():
         backups = [Manifest(at.strftime(NAME_FORM), "", "", "", int(at.timestamp() * 1000)) for at in times]
         kept = dict(kept_by_rules(backups, parse_keep(policy)))
         assert (len(kept), min(kept)[:8]) == (int(count), oldest.replace("-", "")), (schedule, policy)
+
+
+def reasons_later(store, days):
+    """Why each backup is kept when another one is made so many days after the newest."""
+    catalog = read_catalog(store)
+    last = catalog.backups[-1]
+    now = last.start_time() + timedelta(days=days)
+    at_ms = int(now.timestamp() * 1000)
+    shards = [replace(shard, offset=shard.offset + 1000) for shard in last.shards]
+    newest = replace(last, name=now.strftime(NAME_FORM), begun_ms=at_ms, follows=False, shards=shards)
+    return reasons_to_keep(store, catalog, newest, Census(at_ms, {}), parse_keep("last=1"), now)
+
+
+@pytest.mark.parametrize(("days", "is_pinned"), [(6, True), (8, False)])
+def test_the_archive_before_a_restart_is_pinned_for_a_week(days, is_pinned):
+    reasons = reasons_later(open_location(str(STORES / "restarted")), days)["20261227-075207"]
+    assert ["the source restarted" in reason for reason in reasons] == [True] * is_pinned
+
+
+@pytest.mark.parametrize(
+    ("history", "hours", "may_grow"), [("same", 48, True), ("other", 23, True), ("other", 25, False)]
+)
+def test_an_open_archive_is_kept_while_it_is_recent_or_follows_the_current_history(history, hours, may_grow):
+    store = open_location(str(STORES / "restarted"))
+    *_, snapshot, end = states_of(store, read_catalog(store).backups)
+    now = datetime.fromtimestamp(end.at_ms / 1000, UTC) + timedelta(hours=hours)
+    if history == "other":
+        snapshot = replace(snapshot, shards=[Copy(1, "f" * 40, 0)])
+    assert not may_be_growing(end, [snapshot], now), "a closed archive"
+    end.window.is_closed = False
+    assert may_be_growing(end, [snapshot], now) == may_grow
+
+
+def test_nothing_is_removed_for_a_backup_whose_moved_slots_cannot_be_replayed(store):
+    names = [backup_at(store, NOW - timedelta(hours=age)) for age in (2, 1)]
+    newest = replace(read_catalog(store).backups[-1], method="replay")
+    before = store.files()
+    with pytest.raises(StoreError, match=f"nothing was removed: backup {names[1]} is damaged: slots moved"):
+        apply_retention(store, newest, Census(0, {}), parse_keep("last=1"), None, print, is_checked=True)
+    assert store.files() == before
