@@ -280,12 +280,13 @@ def test_memory_held_by_lagging_replicas_is_reported_and_statistics_reset(house:
     assert info_fields[b"sync_full"] == 0
 
 
+@pytest.mark.parametrize("by_psync", [True, False])
 @pytest.mark.parametrize("is_quick", [True, False])
-def test_an_acknowledgement_before_the_end_of_the_child_starts_the_stream(
-    house: FakePrimary, is_quick: bool
+def test_after_a_diskless_snapshot_the_stream_waits_for_an_acknowledgement(
+    house: FakePrimary, is_quick: bool, by_psync: bool
 ) -> None:
     client = house.client()
-    house.replicas.synchronize(client, b"?", -1, True)
+    house.replicas.synchronize(client, b"?", -1, by_psync)
     if is_quick:
         house.replicas.acknowledge(client, 0, -1)
     replica = house.replicas.replica_of(client)

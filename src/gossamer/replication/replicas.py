@@ -363,9 +363,8 @@ class Replicas(ReplicationBackend):
             replica.state = TRANSMITTED
             return
         # A fast replica may load and acknowledge the snapshot before this server notices that its child has exited.
-        replica.awaits_acknowledgement = (
-            awaits_acknowledgement and replica.acknowledges and not replica.has_acknowledged
-        )
+        # A client that used SYNC must acknowledge too: redis-cli finds the end mark only if nothing follows it.
+        replica.awaits_acknowledgement = awaits_acknowledgement and not replica.has_acknowledged
         self.put_online(replica)
         self.log.notice(f"Synchronization with replica {replica.label()} succeeded")
 
