@@ -80,6 +80,7 @@ def test_a_hostile_name_stays_text(browser: Browser) -> None:
         served(server, keys=100) as page,
     ):
         server.client().call("SET", HOSTILE, "x" * 100)
+        server.call("CONFIG", "SET", "slowlog-log-slower-than", -1)  # or the monitor's readings displace it
         open_page(browser, page)
         browser.wait_for(shows("#keys td", "<img src=x"))
         browser.click("document.querySelector('#rows button')")

@@ -118,6 +118,7 @@ def test_metrics_are_the_fields_of_info_by_the_names_of_the_exporter() -> None:
 def test_the_slow_log_and_the_clients_of_a_member_are_shown_as_text() -> None:
     with ServerProcess("gossamer", ["--slowlog-log-slower-than", "0"]) as server, served(server) as page:
         server.client().call("SET", b"\x1b[2J<script>", "1")
+        server.call("CONFIG", "SET", "slowlog-log-slower-than", -1)  # or the monitor's readings displace it
         node = f"127.0.0.1:{server.port}"
         metrics_when_up(page)
         commands = [entry["command"] for entry in json.loads(page.get(f"/slowlog?node={node}"))]

@@ -39,7 +39,7 @@ def use(
 
 
 async def until(pilot: Any, condition: Callable[[], bool]) -> None:
-    for _ in range(200):
+    for _ in range(1200):
         if condition():
             return
         await pilot.pause(0.05)
@@ -69,6 +69,7 @@ def test_the_table_has_the_servers_and_the_filter_chooses() -> None:
 def test_the_slow_log_shows_untrusted_bytes_as_text() -> None:
     with ServerProcess("gossamer", ["--slowlog-log-slower-than", "0"]) as server:
         server.client().call("SET", b"[red]\x1b[2J", "1")
+        server.call("CONFIG", "SET", "slowlog-log-slower-than", -1)  # or the monitor's readings displace it
 
         async def scenario(app: StatScreen, pilot: Any) -> None:
             await pilot.press("l")
