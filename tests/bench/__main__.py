@@ -18,6 +18,7 @@ from bench import (
     replication,
     report,
     restarts,
+    saves,
     singles,
     speed,
     stalls,
@@ -26,7 +27,7 @@ from bench.commands import part as command_part
 from bench.loads import FURTHER_LOADS, LOADS
 from bench.machine import SUBJECT, chosen_commands
 
-USUAL_PARTS = ("production", "footprint", "restarts", "quorum", "group", "recovery")
+USUAL_PARTS = ("production", "footprint", "saves", "restarts", "quorum", "group", "recovery")
 PARTS = (
     *USUAL_PARTS,
     "commands",
@@ -113,6 +114,8 @@ def main() -> None:
         missed += run_production(chosen, commands, output)
     if "footprint" in chosen.only:
         missed += run_footprint(chosen, commands, output)
+    if "saves" in chosen.only and not chosen.rows:
+        saves.run(commands, output)
     if "restarts" in chosen.only:
         restarts.run(named(chosen.rows, restarts.DATA_SETS), commands, chosen.quick, output)
     if "quorum" in chosen.only and not chosen.rows:
@@ -161,7 +164,7 @@ def measure_loads(
         found, servers = production.measure(commands, load, depths, turns)
         rows += found
         for row in found:
-            print("{:>3} {:36} {} {:>24} {:>20} {:>20}".format(row.pipeline, *row.cells()), flush=True)
+            print("{:>3} {:36} {} {} {:>24} {:>20} {:>20}".format(row.pipeline, *row.cells()), flush=True)
     return rows, report.provenance(servers, f"medians of {turns} runs of {production.RUN_S} s")
 
 

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from statistics import geometric_mean, median
 
+from bench import ratios
 from bench.commands.scripts import SCRIPTS
 from bench.generator import Run, drive, fill
 from bench.loads import Load
@@ -26,13 +27,15 @@ class Row:
     pipeline: int
     runs: dict[str, list[Run]]  # by server
 
+    def costs(self) -> tuple[list[float], list[float]]:
+        """The CPU time per request in each run: of the better peer, and of Gossamer."""
+        by_server = {name: [run.cpu_us for run in runs] for name, runs in self.runs.items()}
+        ours = by_server.pop(SUBJECT)
+        return min(by_server.values(), key=median), ours
+
     def ratio(self) -> float:
-        """Requests per CPU second against the better peer: the median over neighbouring runs."""
-        return min(
-            median(theirs.cpu_us / ours.cpu_us for ours, theirs in zip(self.runs[SUBJECT], runs, strict=True))
-            for name, runs in self.runs.items()
-            if name != SUBJECT
-        )
+        """Requests per CPU second against the better peer."""
+        return ratios.of_medians(*self.costs())
 
     def cells(self) -> list[str]:
         def each(figure: str, scale: float, form: str) -> str:
@@ -42,6 +45,7 @@ class Row:
         return [
             self.load,
             f"{self.ratio():.2f}",
+            ratios.spread(*self.costs()),
             each("cpu_us", 1, ".2f"),
             each("per_second", 0.001, ".0f"),
             each("p99_ms", 1, ".1f"),
@@ -49,7 +53,7 @@ class Row:
 
 
 def header(pipeline: int) -> list[str]:
-    return [f"pipeline {pipeline}", "ratio", "CPU µs per request", "1,000 requests/s", "p99 ms"]
+    return [f"pipeline {pipeline}", "ratio", "spread", "CPU µs per request", "1,000 requests/s", "p99 ms"]
 
 
 @contextlib.contextmanager

@@ -14,6 +14,7 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from bench import ratios
 from bench.generator import SERIAL, UNIFORM, drive, fill, text
 from bench.machine import REFERENCE, SUBJECT, BenchmarkServer
 from support.servers import ServerProcess, wait_until
@@ -40,9 +41,10 @@ class Row:
 
 
 def rate_row(what: str, ours: list[float], reference: str, theirs: list[float], bound: float) -> Row:
-    ratio = statistics.median(a / b for a, b in zip(ours, theirs, strict=True))
+    ratio = ratios.of_medians(ours, theirs)
     our_rate, their_rate = (f"{statistics.median(each):,.0f}/s" for each in (ours, theirs))
-    return Row((what, our_rate, reference, their_rate, f"{ratio:.2f}x", f">= {bound}x"), ratio >= bound)
+    result = f"{ratio:.2f}x ({ratios.spread(ours, theirs)})"
+    return Row((what, our_rate, reference, their_rate, result, f">= {bound}x"), ratio >= bound)
 
 
 def time_row(what: str, ours: list[float], theirs: list[float]) -> Row:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
-from bench import report
+from bench import ratios, report
 from bench.loading import SMALL_VALUES, WORDS, send_all
 from bench.machine import SUBJECT, BenchmarkServer
 from bench.replication import DIRECTIVES, synchronize
@@ -169,13 +169,10 @@ def measure(
     return times
 
 
-def ratio(seconds: dict[str, list[float]]) -> float:
-    """Gossamer's time over the faster peer's: the median over neighbouring runs."""
-    return max(
-        median(own / other for own, other in zip(seconds[SUBJECT], theirs, strict=True))
-        for name, theirs in seconds.items()
-        if name != SUBJECT
-    )
+def ratio_cell(seconds: dict[str, list[float]]) -> str:
+    """Gossamer's time over the faster peer's, with its spread."""
+    theirs = min((times for name, times in seconds.items() if name != SUBJECT), key=median)
+    return f"{ratios.of_medians(seconds[SUBJECT], theirs):.2f} ({ratios.spread(seconds[SUBJECT], theirs)})"
 
 
 def cells(name: str, times: Times) -> list[str]:
@@ -183,7 +180,7 @@ def cells(name: str, times: Times) -> list[str]:
     for seconds in times.values():
         row += [
             " / ".join(f"{1000 * median(each):.0f}" for each in seconds.values()),
-            f"{ratio(seconds):.2f}",
+            ratio_cell(seconds),
         ]
     return row
 

@@ -63,3 +63,9 @@ def test_a_load_is_compared_with_the_better_peer_and_drawn() -> None:
     assert production.missed_bounds(rows) == ["<slow> at pipeline 16: 0.800 < 0.9"]
     assert production.missed_bounds([row("even", 1, 1, 1)]) == ["geometric mean at pipeline 16: 1.000 < 1.1"]
     assert {"<slow>", "0.80", "2.00"} <= set(ElementTree.fromstring(chart.svg(rows)).itertext())
+
+
+def test_a_published_ratio_is_the_quotient_of_its_columns() -> None:
+    cpu_us = {"gossamer": (1, 1, 4, 4, 4), "a": (2, 2, 2, 8, 8), "b": (9, 9, 9, 9, 9)}
+    runs = {name: [production.Run(1, us, 1) for us in series] for name, series in cpu_us.items()}
+    assert production.Row("noisy", 16, runs).cells()[1:4] == ["0.50", "2.00-2.00", "4.00 / 2.00 / 9.00"]
