@@ -1,4 +1,4 @@
-# `make` lists the targets.
+# `make` lists the everyday targets, and `make help-all` all of them.
 #
 # Every step leaves a stamp in .venv/.stamps and runs again only when what it depends on has changed.
 
@@ -18,8 +18,10 @@ DATA ?= data
 # compiled: the same, but refuse to run when it is not. interpreted: the same files, straight from src.
 MODE ?= installed
 TESTS ?= tests
-# How many processes run the whole suite side by side: many of its tests wait for real servers.
-JOBS ?= $(if $(filter file,$(origin TESTS)),6,0)
+# quick, full, timing or interpreted (tests/support/tiers.py). With TESTS=..., every test in those files runs.
+TIER ?= $(if $(filter file,$(origin TESTS)),quick)
+# How many processes run tests side by side. Most tests of the full tier wait for real servers.
+JOBS ?= $(if $(filter file,$(origin TESTS)),$(if $(filter full,$(TIER)),6,2),0)
 INPUTS ?= 1000000
 EXAMPLES ?= 1000
 STATES ?= 100000
@@ -86,10 +88,15 @@ $(STAMPS)/dist-tools: $(STAMPS)/build-tools
 	@touch $@
 
 ##@ Everyday
-.PHONY: help setup up down test check format docs peers clean distclean
+.PHONY: help help-all setup up down test test-all check format docs peers clean distclean
 
-help: ## list the targets
-	@sed -nE 's/^##@ (.*)/\1:/p; s/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 24
+list_targets = sed -nE 's/^\#\#@ (.*)/\1:/p; s/^([a-z-]+):.*\#\# (.*)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 28
+
+help: ## list the everyday targets
+	@$(list_targets) | sed -n '2,/^[A-Z]/{/^ /p;}'
+
+help-all: ## also list the simulators, fuzzers, campaigns, benchmarks and release steps
+	@$(list_targets)
 
 setup: $(STAMPS)/installed ## make .venv with the gossamer command in it, hot modules compiled
 
@@ -110,9 +117,13 @@ down: ## stop what `make up` started
 	@if [ -d $(DATA)/cluster ]; then $(BIN)/gossamer cluster down --dir $(DATA)/cluster; fi
 	@tools/down $(PORT) $(DATA)
 
-test: $(if $(filter interpreted,$(MODE)),$(STAMPS)/libraries,$(STAMPS)/installed) $(STAMPS)/test-tools ## run the suite; MODE=interpreted runs the sources, TESTS=... ARGS=... narrow it
+test: $(if $(filter interpreted,$(MODE)),$(STAMPS)/libraries,$(STAMPS)/installed) $(STAMPS)/test-tools ## run the quick tests, which need no other program; TESTS=... runs all tests in those files, MODE=interpreted the sources
 	@env GOSSAMER_TEST_MODE=$(MODE) $(if $(filter interpreted,$(MODE)),PYTHONPATH=$(CURDIR)/src) \
-		$(BIN)/python -m pytest -n $(JOBS) --dist loadfile --no-loadscope-reorder $(TESTS) $(ARGS)
+		$(BIN)/python -m pytest -n $(JOBS) --dist loadfile --no-loadscope-reorder $(if $(TIER),--tier $(TIER)) $(TESTS) $(ARGS)
+
+test-all: ## run every test; those that need Redis, Valkey or another absent program are skipped
+	@status=0; for tier in quick full timing; do $(MAKE) test TIER=$$tier || status=$$?; done; \
+		$(MAKE) test TIER=interpreted MODE=interpreted || status=$$?; exit $$status
 
 check: $(STAMPS)/libraries $(STAMPS)/test-tools ## lint, formatting, strict types, layering, mypyc pitfalls, C warnings
 	$(BIN)/ruff check .
@@ -299,7 +310,7 @@ slopes: setup $(STAMPS)/test-tools ## memory over a thousand rounds of each oper
 	@PYTHONPATH=tests $(BIN)/python -m scaling.slopes $(ARGS)
 
 ##@ Before a release
-.PHONY: dist platforms installs versions lower-bounds asan screenshots proof
+.PHONY: dist platforms installs versions lower-bounds test-interpreted asan coverage screenshots proof
 
 dist: $(STAMPS)/dist-tools ## build the source archive, the plain wheel and a compiled manylinux wheel in dist/; needs micromamba
 	@$(BIN)/python -m buildtools.dist $(ARGS)
@@ -317,8 +328,15 @@ versions: $(STAMPS)/venv ## test the kit with old and new Python, redis-py, valk
 lower-bounds: $(STAMPS)/venv ## install the oldest allowed version of every dependency, and use each once
 	@$(BIN)/python tools/try_lower_bounds.py
 
+test-interpreted: setup ## repeat the tests from the sources, as on a machine without a C compiler, Redis or Valkey
+	@for tier in quick full timing; do tools/without-peers $(MAKE) test TIER=$$tier MODE=interpreted; done
+
+asan: JOBS = $(if $(filter file,$(origin TESTS)),6,0)
 asan: $(STAMPS)/libraries $(STAMPS)/test-tools ## run the suite under AddressSanitizer (Linux, GCC); TESTS=... ARGS=... narrow it
 	@PYTHON=$(BIN)/python tools/asan -n $(JOBS) --dist loadfile --no-loadscope-reorder $(TESTS) $(ARGS)
+
+coverage: $(STAMPS)/libraries $(STAMPS)/test-tools ## measure the branch coverage of the sources; needs a .venv with Python 3.14; TESTS=... narrows it
+	@PYTHON=$(BIN)/python tools/coverage -n $(JOBS) --dist loadfile $(TESTS) $(ARGS)
 
 screenshots: setup $(STAMPS)/test-tools ## take the pictures of the monitor and the data browser in docs/images; needs chromium, redis-server, valkey-server
 	@PYTHONPATH=tests $(BIN)/python -m support.web.screenshots $(ARGS)

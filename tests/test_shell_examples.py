@@ -49,10 +49,21 @@ def run_examples(script, directory):
     )  # fmt: skip
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def script_of(page):
+    return "".join(BLOCK.findall(page.read_text(encoding="utf-8")))
+
+
+def case(page):
+    """Examples keep the timeouts that users get, which are short for a group."""
+    has_short_timeout = re.search(r"group-members|down-after-milliseconds|node-timeout", script_of(page))
+    marks = [pytest.mark.timing] if has_short_timeout else []
+    return pytest.param(page, id=str(page.relative_to(ROOT)), marks=marks)
+
+
+@pytest.mark.parametrize("page", [case(page) for page in PAGES])
 @pytest.mark.slow
 def test_every_command_of_a_page_succeeds(page, tmp_path):
-    script = "".join(BLOCK.findall(page.read_text(encoding="utf-8")))
+    script = script_of(page)
     require(*re.findall(rf"^ *({OPTIONAL.replace('.*', '[a-z-]*')}) ", script, re.MULTILINE))
     done = run_examples(script if page.stem == "tutorial" else SERVER + script, tmp_path)
     assert done.returncode == 0, done.stdout[-5000:]

@@ -26,7 +26,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [readme installs, sanitizer, interpreted, compiled]
+        stage: [readme installs, sanitizer, compiled sources]
     uses: ./.github/workflows/debian.yml
     with:
       command: bash .ci/run ${{ matrix.stage }}

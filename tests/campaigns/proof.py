@@ -22,11 +22,11 @@ from typing import Final, TypedDict
 ROOT: Final = Path(__file__).resolve().parents[2]
 OUTPUT: Final = ROOT / "build" / "proof"
 PRODUCT: Final = ("src", "setup.py", "buildtools", "pyproject.toml", "Makefile", "tests", "tools", "deploy")
-NOT_CHECKS: Final = ("proof", "screenshots")
+NOT_CHECKS: Final = ("proof", "coverage", "screenshots")
 
 
 def campaigns() -> list[str]:
-    """Every target that `make help` lists after its first group, so that a new one cannot be left out."""
+    """Every target that `make help-all` lists after its first group, so that a new one cannot be left out."""
     groups = (ROOT / "Makefile").read_text(encoding="utf-8").split("\n##@ ", 2)[2]
     return [name for name in re.findall(r"(?m)^([\w-]+):.*## ", groups) if name not in NOT_CHECKS]
 

@@ -19,7 +19,7 @@ from support.systems.clusters import ClusterOfProcesses
 
 redis = pytest.importorskip("redis", reason="redis-py is absent")
 
-pytestmark = pytest.mark.peers
+pytestmark = [pytest.mark.timing, pytest.mark.peers]
 HERE = Path(__file__).parent
 NODE_MODULES = HERE.parents[1] / "build" / "node" / "node_modules"
 LONG_S = 90.0

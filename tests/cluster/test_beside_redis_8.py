@@ -14,7 +14,7 @@ from support.tools.manager import run
 
 pytestmark = pytest.mark.peers
 REDIS = "redis-server-8.8"
-OPTIONS = ["--repl-diskless-sync-delay", "0", "--cluster-node-timeout", "5000"]
+OPTIONS = ["--repl-diskless-sync-delay", "0"]
 LONG_S = 60
 KEY = tag_of(0)
 

@@ -6,6 +6,8 @@ import pytest
 
 from support.systems.clusters import NODE_TIMEOUT_MS, ClusterOfProcesses
 
+pytestmark = pytest.mark.timing
+
 
 def test_a_slow_script_does_not_count_as_a_stall() -> None:
     options = ["--busy-reply-threshold", "10"]

@@ -43,6 +43,7 @@ def test_replica_validity_factor(factor: int, stands: bool) -> None:
     assert after_crash(simulator).state.myself.votes() is stands
 
 
+@pytest.mark.timing
 @pytest.mark.parametrize(
     ("allowed", "barrier", "moves"), [(True, 1, True), (False, 1, False), (True, 2, False)]
 )

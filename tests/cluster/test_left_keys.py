@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from gossamer.base import build
 from gossamer.cluster import epochs, gossip, left_keys, manual_failover
 from sim.cluster.moves import Moves, holds
 from sim.cluster.simulator import Observer, Simulator
 
-pytestmark = pytest.mark.skipif(build.compiled(), reason="the simulator runs interpreted")
+pytestmark = pytest.mark.interpreted
 SLOT = 7
 
 

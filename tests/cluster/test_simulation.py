@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import pytest
 
-from gossamer.base import build
 from sim.cluster.campaign import REPLAY
 from sim.cluster.exports import STATES
 from sim.cluster.migrations import AtomicRun, MigrationRun
@@ -48,7 +47,7 @@ def test_interrupted_moves_end_with_each_key_at_one_primary() -> None:
         assert run.violations == [], seed
 
 
-@pytest.mark.skipif(build.compiled(), reason="what stands in for the engine is none")
+@pytest.mark.interpreted
 def test_interrupted_atomic_migrations_need_no_repair() -> None:
     for seed in range(0, 8 * len(STATES), 5):  # every state, side and protocol, with a failover and without
         run = AtomicRun(seed)
@@ -56,7 +55,7 @@ def test_interrupted_atomic_migrations_need_no_repair() -> None:
         assert run.violations == [], seed
 
 
-@pytest.mark.skipif(build.compiled(), reason="functions of compiled modules cannot be broken from outside")
+@pytest.mark.interpreted
 @pytest.mark.parametrize("name", [*QUICKLY_DETECTED, *SCENARIO_OF])
 def test_a_broken_node_is_detected(name: str) -> None:
     assert detect(name, range(40)).seed >= 0

@@ -36,6 +36,7 @@ def founded(shards: int, replicated: int) -> Simulator:
     return simulator
 
 
+@pytest.mark.timing
 def test_two_shards_only_fail_over_manually() -> None:
     simulator = founded(2, 2)
     replica = simulator.processes[2]
@@ -48,6 +49,7 @@ def test_two_shards_only_fail_over_manually() -> None:
     assert all(process.state.is_ok for process in simulator.processes[1:])
 
 
+@pytest.mark.timing
 def test_a_third_primary_with_one_slot_gives_two_shards_a_majority() -> None:
     simulator = founded(3, 2)
     assert simulator.processes[2].state.myself.slot_count == 1
@@ -60,6 +62,7 @@ def test_a_third_primary_with_one_slot_gives_two_shards_a_majority() -> None:
 # -- cluster-voters -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.timing
 def test_the_previous_voter_list_still_applies_for_a_while() -> None:
     simulator = Simulator(1, Observer(), shards=1, replicas=2)
     simulator.start_converged()
@@ -78,6 +81,7 @@ def test_the_previous_voter_list_still_applies_for_a_while() -> None:
     assert sum(process.state.myself.votes() for process in others) == 1
 
 
+@pytest.mark.timing
 @pytest.mark.peers
 @pytest.mark.parametrize("first", ["gossamer", "redis-server"])
 def test_replicas_elect_one_of_themselves_unless_their_primary_is_another_implementation(first: str) -> None:

@@ -10,6 +10,8 @@ from support.servers import wait_until
 from support.systems.cluster_load import tag_of
 from support.tools.manager import run
 
+pytestmark = pytest.mark.timing
+
 STALL_S = 13  # longer than the source's pause, shorter than the node timeout
 
 

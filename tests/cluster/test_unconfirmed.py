@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import pytest
 
-from gossamer.base import build
 from gossamer.base.errors import ConfigError
 from gossamer.cluster import membership
 from gossamer.cluster.migration import jobs as slot_jobs
@@ -17,7 +16,7 @@ from sim.cluster.moves import holds
 from sim.cluster.rules import Rules
 from sim.cluster.simulator import Process, Simulator
 
-pytestmark = pytest.mark.skipif(build.compiled(), reason="the simulator runs interpreted")
+pytestmark = pytest.mark.interpreted
 SOURCE, TARGET, THIRD, SOURCES_REPLICA, TARGETS_REPLICA = range(5)
 MOVED, TARGETS_OWN = 7, 8000
 LONG_MS = slot_jobs.PAUSE_MS + 1000

@@ -13,6 +13,8 @@ from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.sets import Set
 from support.in_process.engines import EngineClient, new_client, new_engine
 
+pytestmark = pytest.mark.both_modes
+
 
 def forbid(monkeypatch, owner, name):
     """Compiled code takes no patch; there the tests check the results only."""

@@ -75,6 +75,7 @@ def test_a_cell_wastes_little() -> None:
         assert 0 <= cell_bytes(length) - length - HANDLE_BYTES <= max(7, length // 64)
 
 
+@pytest.mark.both_modes
 def test_no_read_leaves_its_page() -> None:
     arena = Arena()
     handle = arena.add(b"x" * 100)

@@ -26,6 +26,7 @@ def no_modules(monkeypatch):
     )
 
 
+@pytest.mark.timing
 @pytest.mark.parametrize("compat", CURRENT_PEERS)
 def test_mixed_sentinels_fail_over_to_gossamer_and_back(compat):
     kind = CURRENT_PEERS[compat]
@@ -44,6 +45,7 @@ def test_mixed_sentinels_fail_over_to_gossamer_and_back(compat):
             group.wait_following(new.port)
 
 
+@pytest.mark.timing
 def test_no_sentinel_promotes_a_diverged_replica(no_modules):
     kinds = ["gossamer", "redis-server-8.8", "valkey-server-9"]
     with SentinelGroup(kinds, ["redis-server-8.8", "gossamer"], down_after_ms=5000) as group:
@@ -105,6 +107,7 @@ def test_a_diverged_cluster_replica_starts_no_election(no_modules):
         assert b"diverged" in replica.call("CLUSTER", "FAILOVER", "FORCE").raw
 
 
+@pytest.mark.timing
 def test_an_election_skips_a_diverged_replica_that_has_restarted(no_modules):
     kinds = ["redis-server-8.8"] * 3 + ["gossamer"] + ["redis-server-8.8"] * 2
     arguments = ["--cluster-replica-validity-factor", "0", "--repl-diskless-sync-delay", "0"]

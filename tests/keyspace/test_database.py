@@ -4,7 +4,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gossamer.base.build import compiled
 from gossamer.base.errors import CommandError
 from gossamer.base.intrinsics import hash_of
 from gossamer.base.limits import Limits
@@ -276,10 +275,9 @@ CURSOR_MOVES = {
     "an insertion": lambda database: database.set_string(b"c", b"3", NO_EXPIRE, False),
     "a deletion": lambda database: database.delete(b"b"),
 }
-interpreted_only = pytest.mark.skipif(compiled(), reason="compiled code does not check the cursor")
 
 
-@interpreted_only
+@pytest.mark.interpreted  # compiled code does not check the cursor
 @pytest.mark.parametrize("by_slot", [False, True])
 @pytest.mark.parametrize("move", CURSOR_MOVES)
 @pytest.mark.parametrize("use", CURSOR_USES)
@@ -297,7 +295,7 @@ def test_using_the_cursor_after_it_has_moved_raises(use: str, move: str, by_slot
     CURSOR_USES[use](database, b"a")
 
 
-@interpreted_only
+@pytest.mark.interpreted  # compiled code does not check the cursor
 @pytest.mark.parametrize("move", CURSOR_MOVES)
 def test_inserting_at_the_position_of_another_look_up_raises(move: str) -> None:
     database = make_keyspace().databases[0]

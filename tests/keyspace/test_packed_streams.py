@@ -75,6 +75,7 @@ class Server:
         return commands
 
 
+@pytest.mark.both_modes
 @pytest.mark.parametrize(
     ("node_entries", "sizes"),
     [(100, [1, 20]), (2, [1, 1000]), (100, [20, 900]), (3, [9] * 40 + [6000, 20_000])],

@@ -4,7 +4,6 @@ import random
 
 import pytest
 
-from gossamer.base.build import compiled
 from gossamer.base.clock import ManualClock
 from gossamer.base.compat import REDIS_88
 from gossamer.config.config import Config
@@ -34,7 +33,7 @@ def run(writes, reads, check=lambda engine: None):
     return replies
 
 
-@pytest.mark.skipif(compiled(), reason="a compiled module takes no patch")
+@pytest.mark.interpreted
 def test_replies_are_those_of_values_that_are_never_packed(monkeypatch):
     reads = ["ARINFO K FULL", "ARSCAN K 0 9999"]
     packed = run(ARRAYS, reads)

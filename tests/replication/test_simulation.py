@@ -6,7 +6,6 @@ import sys
 
 import pytest
 
-from gossamer.base import build
 from sim.replication.mutants import MUTANTS
 
 SIMULATIONS = 15
@@ -37,7 +36,7 @@ def test_a_seed_is_deterministic() -> None:
     assert "all faults are over" in first.stdout
 
 
-@pytest.mark.skipif(build.compiled(), reason="a compiled class takes no patch")
+@pytest.mark.interpreted
 def test_broken_replication_is_detected() -> None:
     names = [word for name in QUICK_TO_DETECT for word in ("--only", name)]
     run = run_campaign("--mutants", *names)

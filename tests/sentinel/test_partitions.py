@@ -12,6 +12,8 @@ import pytest
 import gossamer
 from support.network import namespaces
 
+pytestmark = pytest.mark.timing
+
 TESTS = Path(__file__).resolve().parents[1]
 
 

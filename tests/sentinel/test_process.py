@@ -33,6 +33,7 @@ def leaders_of(sentinels: Sequence[SentinelProcess]) -> list[str]:
     return [each.kind for each in sentinels if each.has_logged("+elected-leader")]
 
 
+@pytest.mark.timing
 def test_three_gossamer_sentinels_fail_over_and_demote_the_old_primary() -> None:
     with group(OURS, OURS, OURS) as made:
         old = made.servers[0]
@@ -64,6 +65,7 @@ def test_three_gossamer_sentinels_fail_over_and_demote_the_old_primary() -> None
         assert len({each.state("SENTINEL", "MASTER", NAME)["config-epoch"] for each in made.sentinels}) == 1
 
 
+@pytest.mark.timing
 @pytest.mark.parametrize("leader", [OURS, THEIRS, VALKEYS])
 def test_a_mixed_quorum_fails_over_whoever_leads(leader: str) -> None:
     # With a quorum of one the Sentinel that is first to find the primary down asks for the votes of the others.
@@ -81,6 +83,7 @@ def test_a_mixed_quorum_fails_over_whoever_leads(leader: str) -> None:
         )
 
 
+@pytest.mark.timing
 @pytest.mark.parametrize("watchers", [(OURS, THEIRS), (THEIRS, THEIRS)])
 def test_gossamer_servers_are_failed_over(watchers: tuple[str, str]) -> None:
     with group(*watchers, servers=(OURS, OURS, THEIRS)) as made:
@@ -96,6 +99,7 @@ def test_gossamer_servers_are_failed_over(watchers: tuple[str, str]) -> None:
         made.wait_following(port)
 
 
+@pytest.mark.timing
 def test_no_failover_without_a_majority() -> None:
     with group(OURS, OURS, THEIRS, quorum=1) as made:
         made.sentinels[1].crash()
@@ -109,6 +113,7 @@ def test_no_failover_without_a_majority() -> None:
         made.wait_switch(made.servers[0].port, made.sentinels[:2])
 
 
+@pytest.mark.timing
 def test_a_killed_sentinel_restarts_with_its_id_and_votes() -> None:
     with group(OURS, quorum=1, servers=(THEIRS, THEIRS)) as made:
         sentinel = made.sentinels[0]
@@ -138,6 +143,7 @@ def test_a_simulated_failure_ends_the_process() -> None:
         assert not sentinel.has_logged("+promoted-slave")
 
 
+@pytest.mark.timing
 def test_scripts_receive_events_and_the_new_address(tmp_path: Path) -> None:
     told = tmp_path / "told"
     script = tmp_path / "script"
@@ -184,6 +190,7 @@ def test_passwords_and_users_of_servers_and_of_sentinels() -> None:
         made.wait_ready()
 
 
+@pytest.mark.timing
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl is absent")
 def test_gossamer_and_redis_sentinels_monitor_over_tls(tmp_path: Path) -> None:
     make_certificate(tmp_path)

@@ -10,7 +10,7 @@ from support.systems.sentinels import NAME, SentinelGroup
 redis_sentinel = pytest.importorskip("redis.sentinel")
 redis_errors = pytest.importorskip("redis.exceptions")
 
-pytestmark = pytest.mark.peers
+pytestmark = [pytest.mark.timing, pytest.mark.peers]
 
 
 @pytest.fixture

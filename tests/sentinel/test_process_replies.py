@@ -7,6 +7,7 @@ import pytest
 
 from support.servers import PEERS, ServerAbsent, wait_until
 from support.systems.sentinels import NAME, SentinelGroup, SentinelProcess
+from support.timeouts import failure_timeout_ms
 
 pytestmark = pytest.mark.peers
 
@@ -64,7 +65,7 @@ def pair(request: pytest.FixtureRequest) -> Iterator[SentinelGroup]:
     with made:
         lines = [
             f"sentinel monitor {NAME} 127.0.0.1 {made.servers[0].port} 2",
-            f"sentinel down-after-milliseconds {NAME} 500",
+            f"sentinel down-after-milliseconds {NAME} {failure_timeout_ms(500)}",
         ]
         made.add_sentinel(OURS, [*lines, f"compat {compat}"])
         made.add_sentinel(theirs, lines)
@@ -229,6 +230,7 @@ def test_names_are_resolved_and_announced(pair: SentinelGroup) -> None:
             both(pair, "SENTINEL", "CONFIG", "SET", setting, "no")
 
 
+@pytest.mark.timing
 def test_events_have_the_same_texts(pair: SentinelGroup) -> None:
     heard: list[list[Any]] = []
     listeners = [each.client() for each in pair.sentinels]

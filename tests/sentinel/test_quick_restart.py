@@ -62,6 +62,7 @@ def test_a_network_that_swallows_connections_is_tried_again_soon_after_it_heals(
     assert bench.now - healed <= 2100
 
 
+@pytest.mark.timing
 def test_a_killed_primary_that_is_back_at_once_is_not_failed_over() -> None:
     with SentinelGroup(
         ["gossamer"] * 3, ["redis-server"] * 2, 2, 1000, quick=False, server_arguments=["--appendonly", "yes"]

@@ -1,8 +1,12 @@
 """Gossamer's Sentinel over a shard with `durability quorum`."""
 
+import pytest
+
 from support.servers import wait_until
 from support.systems.quorum import Servers, await_group, restart
 from support.systems.sentinels import NAME, SentinelProcess
+
+pytestmark = pytest.mark.timing
 
 
 def test_a_replica_outside_the_group_is_not_promoted_whatever_its_priority():

@@ -128,6 +128,7 @@ def set_wall_clock(tmp_path: Path, moved_s: int) -> None:
     os.replace(tmp_path / "new", tmp_path / "seconds")
 
 
+@pytest.mark.timing
 @pytest.mark.parametrize("moved_s", [-3600, 3600])
 def test_a_sentinel_whose_wall_clock_is_set_finds_a_dead_primary(
     moved_s: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import socket
 
+import pytest
+
 from gossamer.cluster.wire import MEET, Message, encode
 from support.servers import wait_until
 from support.systems.clusters import ClusterOfProcesses
@@ -12,6 +14,7 @@ NODE_TIMEOUT_MS = 1000
 SLOW_AFTER_MS = 3000  # from here on a script can be killed
 
 
+@pytest.mark.timing
 def test_a_node_that_runs_a_long_script_is_not_flagged_as_failed() -> None:
     options = [
         "--cluster-node-timeout", str(NODE_TIMEOUT_MS), "--busy-reply-threshold", str(SLOW_AFTER_MS),

@@ -27,11 +27,13 @@ from typing import Any, TypeVar
 import gossamer
 from gossamer.system.sockets import allow_rebinding
 from support.fork_server import ForkedProcess, ForkServer
+from support.timeouts import check_timeouts
 from support.wire import Argument, Reply, WireClient, parse_info
 
 T = TypeVar("T")
 
 START_TIMEOUT_S = 60.0
+STARTS_SERVER = "support.servers.start"  # an audit event, because a forked server causes none in this process
 # Processes run the very package that the tests import: sources or the compiled installation.
 PACKAGE_ROOT = Path(gossamer.__file__).resolve().parents[1]
 
@@ -51,17 +53,19 @@ class ServerAbsent(Exception):
 
 # Ports that may look free only because their server has not started yet, or was killed for a moment.
 GIVEN: deque[int] = deque(maxlen=500)
+FIRST_OUTGOING_PORT = 32768  # Linux's default; other systems begin higher
 PORT_SHARES = 8  # the processes of one suite take their ports from different ones
 
 
 def free_port(count: int = 1) -> int:
     """The first of `count` consecutive free ports, whose cluster bus ports (10,000 higher) are free too.
 
-    It lies below the range from which the system takes the ports of outgoing connections: one of them
+    Both lie below the range from which the system takes the ports of outgoing connections: one of them
     would else now and then take the port before the server does. GOSSAMER_TEST_PORTS keeps two runs apart.
     """
-    first, _, end = os.environ.get("GOSSAMER_TEST_PORTS", "11000-21000").partition("-")
+    first, _, end = os.environ.get("GOSSAMER_TEST_PORTS", "13000-22700").partition("-")
     ports = range(int(first), int(end))
+    assert ports.stop + 10_000 <= FIRST_OUTGOING_PORT, "GOSSAMER_TEST_PORTS must end 10,000 below 32768"
     if worker := os.environ.get("PYTEST_XDIST_WORKER"):
         share = int(worker.removeprefix("gw")) % PORT_SHARES
         ports = ports[len(ports) * share // PORT_SHARES : len(ports) * (share + 1) // PORT_SHARES]
@@ -177,6 +181,8 @@ class ServerProcess:
     def start(self) -> None:
         """Start and wait until it answers."""
         words, environment = self.command_line(), server_environment()
+        check_timeouts(words)
+        sys.audit(STARTS_SERVER, self.kind)
         with self.log.open("ab") as log:
             if self.fork_server is not None and self.fork_server.can_start(words, environment):
                 self.process = self.fork_server.start(words, environment, self.directory, log.fileno())
@@ -305,6 +311,7 @@ class ServerPool:
 
     def get(self, kind: str, compat: str, number: int = 0) -> ServerProcess:
         """A running server: `kind` is "peer" or "gossamer"; `number` tells several equal ones apart."""
+        sys.audit(STARTS_SERVER, kind)  # also if an earlier test has started it
         key = (kind, compat, number)
         if key in self._failed:
             raise RuntimeError(f"{kind} as {compat} did not start (told before)")

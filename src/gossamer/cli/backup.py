@@ -171,7 +171,7 @@ RETENTION: Final = (
 SUBCOMMANDS: Final = (
     Subcommand(
         "backup",
-        "back up a server, replication group or cluster, from replicas where possible",
+        "back up a server, group or cluster, from replicas where possible",
         run_backup,
         [
             SOURCE,

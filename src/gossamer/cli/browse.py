@@ -158,7 +158,7 @@ OPTIONS: Final = (
         "source",
         nargs="?",
         default=DEFAULT_TARGET,
-        help="a server, Sentinel group or cluster; an RDB file; a backup store; or an embedded directory "
+        help="a server, Sentinel or cluster node; an RDB file; a backup store; or an embedded directory "
         f"(default: {DEFAULT_TARGET})",
     ),
     flag(

@@ -5,7 +5,6 @@ import pytest
 from campaigns.shards.comparing import Difference
 from campaigns.shards.simulated import run_seed
 from campaigns.shards.writing import run_writes
-from gossamer.base.build import mode
 from gossamer.modules.search.shards import aggregating, searching
 from gossamer.modules.shards.interfaces import OlderRelease
 from gossamer.modules.shards.query import Query
@@ -41,7 +40,7 @@ def using_one_shards_statistics():
     return searching, "summed", lambda parts: parts[0] | {"best": 1.0}
 
 
-@pytest.mark.skipif(mode() == "compiled", reason="compiled functions cannot be replaced")
+@pytest.mark.interpreted
 @pytest.mark.parametrize("mutation", [showing_copies, using_one_shards_statistics])
 def test_a_wrong_result_is_detected_and_names_its_seed(monkeypatch, mutation):
     monkeypatch.setattr(*mutation())

@@ -27,7 +27,7 @@ from support.tools.tool_runs import Server
 from support.web.browse import Browse, cell
 
 # The tests choose the primary, so a busy machine must not.
-STEADY = ["--repl-diskless-sync-delay", "0", "--group-election-timeout", "3000"]
+STEADY = ["--repl-diskless-sync-delay", "0"]
 OF_THIS_HOST = {"same-host", "no-maxmemory", "no-password", "slow-fork", "no-room-to-fork", "short-backlog"}
 
 
@@ -163,6 +163,7 @@ def test_the_browser_follows_a_handover(group):
     assert follower.value("GET", "text") == b"new"
 
 
+@pytest.mark.timing
 def test_failover_hands_over_or_waits_for_the_election(group):
     old, (first, second) = group.primary(), group.followers()
     with Writer([first, second]) as writer:
@@ -195,6 +196,7 @@ def test_failover_hands_over_or_waits_for_the_election(group):
     assert "gossamer quorum force" in fails("failover", survivor, "--yes")
 
 
+@pytest.mark.timing
 def test_an_archive_and_a_live_copy_continue_through_failovers(group, tmp_path, stack):
     follower = group.followers()[0]
     copy, restored = (stack.enter_context(ServerProcess("gossamer")) for _ in range(2))
@@ -232,6 +234,7 @@ def test_the_pause_of_a_switch_outlasts_the_primary(stack):
         assert primary.value("KEYS", "*") == copy.value("KEYS", "*") == [b"early"]
 
 
+@pytest.mark.timing
 def test_a_live_copy_into_a_group_continues_through_failovers(group, stack):
     source, follower = stack.enter_context(ServerProcess("gossamer", STEADY)), group.followers()[0]
     do(follower, "FLUSHALL")

@@ -105,7 +105,7 @@ def test_a_replica_that_could_not_apply_a_write_is_reported_and_not_promoted(sta
 
 @pytest.mark.peers
 def test_under_sentinel_the_monitor_pauses_writes_and_promotes_the_chosen_replica():
-    with SentinelGroup(["gossamer"], quorum=1, down_after_ms=10000) as group:
+    with SentinelGroup(["gossamer"], quorum=1) as group:
         old, favorite, chosen = group.servers
         favorite.client().call("CONFIG", "SET", "replica-priority", 1)
         sentinel = group.sentinels[0]

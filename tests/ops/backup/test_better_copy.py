@@ -409,6 +409,7 @@ def test_a_shard_that_restarts_empty_pins_its_last_backup(tmp_path, capfd, count
 # -- failovers ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.timing
 def test_fix_promotes_no_replica_that_has_received_nothing(capfd):
     with ClusterOfProcesses(["redis-server"], 3, 1, AT_ONCE) as cluster:
         primary, replica = cluster.nodes[0], cluster.nodes[3]

@@ -148,6 +148,7 @@ def test_reshard_failover_and_move_in_both_directions(peer):
         assert [new.call(index, "FCALL", "one", 0) for index in (0, 1)] == [b":1\r\n"] * 2
 
 
+@pytest.mark.timing
 @pytest.mark.peers
 @pytest.mark.parametrize("peer", CURRENT_PEERS.values())
 def test_a_killed_primary_is_replaced_in_both_directions(peer):

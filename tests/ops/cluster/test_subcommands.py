@@ -62,6 +62,7 @@ def test_create_names_the_nodes_that_cannot_reach_each_other(nodes: ClusterOfPro
         assert len(lines) == len(set(lines)), "a node with two handshakes is named once"
 
 
+@pytest.mark.timing
 def test_a_cluster_grows_is_balanced_restarted_and_forgets_dead_nodes(
     nodes: ClusterOfProcesses, tmp_path: Path
 ) -> None:
@@ -160,6 +161,7 @@ def test_slots_move_between_implementations_with_their_keys() -> None:
             assert run(["check", places(mixed)[source]])[0] == 0
 
 
+@pytest.mark.timing
 def test_fix_promotes_the_replica_of_a_dead_primary_and_covers_nothing_without_its_keys() -> None:
     barred = ["--cluster-replica-no-failover", "yes"]
     with ClusterOfProcesses(["redis-server"], shards=3, replicas=1, arguments=barred) as cluster:

@@ -29,6 +29,7 @@ def epoch_of(node):
     return int(parse_info(do(node, "CLUSTER INFO"))["cluster_my_epoch"])
 
 
+@pytest.mark.timing
 @pytest.mark.peers
 @pytest.mark.parametrize("kind", ["redis-server-8.8", "valkey-server"])
 @pytest.mark.parametrize("options", [[], ["--force"]])
@@ -57,6 +58,7 @@ def test_a_delay_beyond_the_time_limit_is_reported_without_an_attempt(is_dead):
         assert (do(heir, "ROLE")[0], pauses_of(old)) == (b"slave", 1)
 
 
+@pytest.mark.timing
 @pytest.mark.peers
 def test_a_lost_election_is_repeated_once_that_is_possible(monkeypatch):
     with ClusterOfProcesses(

@@ -18,6 +18,7 @@ from support.servers import wait_until
 from support.systems.pods import SENTINELS, SERVERS
 
 
+@pytest.mark.timing
 @pytest.mark.slow
 def test_a_primary_refuses_writes_only_while_it_is_cut_off_from_a_replica_and_the_sentinels(pods):
     def takes_writes():

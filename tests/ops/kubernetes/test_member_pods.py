@@ -55,6 +55,7 @@ def test_a_group_keeps_every_write_through_a_new_password_restarts_a_lost_volume
     assert_all_have(pods, acknowledged)
 
 
+@pytest.mark.timing
 def test_a_member_is_ready_only_with_a_majority(pods):
     start_group(pods)
     primary = pods.primary()

@@ -60,10 +60,7 @@ def test_a_cluster_on_one_node_passes_with_a_warning(pods):
 @pytest.mark.parametrize("topology", ["group", "sentinel"])
 def test_a_quorum_passes_only_with_exactly_its_members(pods, topology):
     def configure(servers):
-        pods.configure(servers=servers, sentinels=len(sentinels))
-        for ip in ALL_SERVERS if sentinels else ():
-            path = f"config-{ip}/server.conf"
-            pods.write(path, (pods.directory / path).read_text() + "\ndurability quorum")
+        pods.configure(["durability quorum"] if sentinels else [], servers=servers, sentinels=len(sentinels))
 
     pods.topology, sentinels = topology, SENTINELS if topology == "sentinel" else []
     pods.nodes = dict(zip(SENTINELS, "abc", strict=True))

@@ -119,6 +119,7 @@ def test_a_replica_that_comes_later_is_found_and_a_failover_followed() -> None:
         ]
 
 
+@pytest.mark.timing
 @pytest.mark.peers
 def test_a_mixed_cluster_is_shown_right_through_kill_failover_and_reshard() -> None:
     makes = ["redis-server"] * 3 + ["valkey-server"] * 3

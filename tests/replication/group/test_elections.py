@@ -28,6 +28,7 @@ def wipe(member):
     member.directory.mkdir()
 
 
+@pytest.mark.timing
 def test_a_command_waits_through_the_election_after_a_crash(group):
     for count in (2, 3):
         primary, follower = group.primary(), group.followers()[0]
@@ -39,6 +40,7 @@ def test_a_command_waits_through_the_election_after_a_crash(group):
         group.start()
 
 
+@pytest.mark.timing
 def test_a_frozen_primary_is_replaced_and_serves_no_stale_read(group):
     primary, followers = group.primary(), group.followers()
     with primary.client() as client:
@@ -51,6 +53,7 @@ def test_a_frozen_primary_is_replaced_and_serves_no_stale_read(group):
     assert group.value(group.wait_until_whole(), "GET", "n") == b"2"
 
 
+@pytest.mark.timing
 @pytest.mark.parametrize("is_script", [False, True])
 def test_a_busy_primary_is_not_replaced(group, is_script):
     primary, follower, before = group.primary(), group.followers()[0], term(group)
@@ -66,6 +69,7 @@ def test_a_busy_primary_is_not_replaced(group, is_script):
     assert (group.primary(), term(group)) == (primary, before)
 
 
+@pytest.mark.timing
 def test_a_primary_that_is_busy_for_too_long_is_replaced(group):
     primary, followers = group.primary(), group.followers()
     for member in followers:
@@ -106,6 +110,7 @@ def test_shutdown_stops_the_member_that_the_client_chose(group):
     assert group.value(primary, "INCR", "n") == 3
 
 
+@pytest.mark.timing
 def test_a_member_without_a_majority_closes_clients_and_fails_ping(group):
     survivor, other = group.followers()
     assert group.value(survivor, "CONFIG", "SET", "quorum-timeout", 1) == b"OK"
@@ -138,6 +143,7 @@ def test_a_member_that_lost_its_disk_returns_and_two_need_a_force(group):
     assert group.value(group.wait_until_whole(), "INCR", "n") == 3
 
 
+@pytest.mark.timing
 def test_a_member_that_missed_megabytes_and_failovers_needs_no_full_sync(group):
     group.wait_until_whole()
     absent = group.followers()[0]
@@ -168,6 +174,7 @@ def test_only_listed_servers_become_members(group):
     assert group.value(group.primary(), "INCR", "n") == 3
 
 
+@pytest.mark.timing
 def test_five_members_outlast_two_crashes():
     with GroupOfProcesses(5, PATIENT) as group:
         for count in (1, 2):
@@ -183,6 +190,7 @@ def test_all_members_stop_at_once_and_start_again(group):
     assert group.value(group.members[0], "INCR", "n") == 2
 
 
+@pytest.mark.timing
 def test_a_primary_whose_every_iteration_outlasts_the_lease_is_not_replaced(group):
     primary, follower, before = group.primary(), group.followers()[0], term(group)
     with primary.client() as first, primary.client() as second:
@@ -196,6 +204,7 @@ def test_a_primary_whose_every_iteration_outlasts_the_lease_is_not_replaced(grou
     assert (group.primary(), term(group)) == (primary, before)
 
 
+@pytest.mark.timing
 def test_a_busy_follower_keeps_its_forwarded_clients(group):
     follower = group.followers()[0]
     with follower.client() as client:

@@ -50,6 +50,7 @@ def campaign(*arguments):
     return done.stdout
 
 
+@pytest.mark.timing
 def test_nothing_is_lost_under_cluster_and_under_sentinel():
     topologies = ["--topology", "one-shard", "--topology", "sentinel"]
     faults = ["--fault", "isolate-primary", "--fault", "promote-stale-replica"]

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from support.servers import ServerProcess, free_port, wait_until
+from support.timeouts import failure_timeout_ms
 from support.wire import Argument, parse_info
 
 SLOTS = 16384
@@ -47,7 +48,8 @@ class ClusterOfProcesses:
         self.nodes: list[ServerProcess] = []
         self.bus_ports: list[int] = []  # chosen separately: port + 10000 may not be free
         self.tls_ports: list[int] = []  # with `certificates` the bus and replication speak TLS
-        options = ["--cluster-enabled", "yes", "--cluster-node-timeout", str(NODE_TIMEOUT_MS), *arguments]
+        timeout = ["--cluster-node-timeout", str(failure_timeout_ms(NODE_TIMEOUT_MS))]
+        options = ["--cluster-enabled", "yes", *timeout, *arguments]
         try:
             for index in range(shards * (1 + replicas)):
                 self.bus_ports.append(free_port())

@@ -126,7 +126,7 @@ class MembersAsProcesses:
     """With an election timeout that a busy machine does not reach."""
 
     def __init__(self, directives: dict[str, str]) -> None:
-        directives = {**directives, "group-election-timeout": "10000", "quorum-timeout": "60"}
+        directives = {**directives, "group-election-timeout": "15000", "quorum-timeout": "60"}
         arguments = [word for name, value in directives.items() for word in (f"--{name}", value)]
         self.group = GroupOfProcesses(arguments=arguments, start=False)
         self.nodes = self.group.members

@@ -6,7 +6,10 @@ from collections.abc import Sequence
 from typing import Any, Self
 
 from support.servers import ServerProcess, free_port, wait_until
+from support.timeouts import failure_timeout_ms
 from support.wire import WireClient
+
+ELECTION_TIMEOUT_MS = 1000  # the default
 
 
 class GroupOfProcesses:
@@ -16,7 +19,8 @@ class GroupOfProcesses:
         self, size: int = 3, arguments: Sequence[str] = (), password: str = "", start: bool = True
     ) -> None:
         self.password = password
-        self.arguments = [*arguments, *(["--requirepass", password] if password else [])]
+        timeout = ["--group-election-timeout", str(failure_timeout_ms(ELECTION_TIMEOUT_MS))]
+        self.arguments = [*timeout, *arguments, *(["--requirepass", password] if password else [])]
         ports = [free_port() for _ in range(size)]
         self.listed = ",".join(f"127.0.0.1:{port}" for port in ports)
         self.members: list[ServerProcess] = []

@@ -15,10 +15,11 @@ from gossamer.base.info import info_fields
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.targets import Access, Address
 from support.servers import PACKAGE_ROOT, free_port, wait_until
+from support.timeouts import failure_timeout_ms
 
 AWKWARD = "a \"b\\ #'é"
-SENTINEL_CONF = """sentinel monitor mymaster PRIMARY {} 2
-sentinel down-after-milliseconds mymaster 5000
+SENTINEL_CONF = """sentinel monitor mymaster PRIMARY {port} 2
+sentinel down-after-milliseconds mymaster {down_after_ms}
 sentinel failover-timeout mymaster 6000
 """
 ALL_SERVERS = [f"127.0.0.1{number}" for number in range(5)]
@@ -43,12 +44,15 @@ class Pods:
         path.with_suffix(".new").write_text(text, encoding="utf-8")
         path.with_suffix(".new").rename(path)
 
-    def configure(self, **changes):
+    def configure(self, directives=(), **changes):
+        """Write the ConfigMap. The pods watch it, so each file changes in one step."""
+        server = "\n".join(["appendonly yes", "repl-diskless-sync-delay 0", *directives])
+        sentinel = SENTINEL_CONF.format(port=self.port, down_after_ms=failure_timeout_ms(5000))
         settings = {"servers": 3, "sentinels": 3, "users": {}, "primaryGraceSeconds": 600} | changes
         for ip in ALL_SERVERS + SENTINELS:
             self.write(f"config-{ip}/pod.json", json.dumps(settings))
-            self.write(f"config-{ip}/server.conf", f"bind {ip}\nappendonly yes\nrepl-diskless-sync-delay 0")
-            self.write(f"config-{ip}/sentinel.conf", f"bind {ip}\n{SENTINEL_CONF.format(self.port)}")
+            self.write(f"config-{ip}/server.conf", f"bind {ip}\n{server}")
+            self.write(f"config-{ip}/sentinel.conf", f"bind {ip}\n{sentinel}")
 
     def start(self, *ips):
         for ip in ips:

@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterable, Sequence
 
 from support.servers import ServerProcess, program_of, wait_until
+from support.timeouts import PATIENT_MS, FailureDetection, check_timeouts, failure_timeout_ms
 from support.wire import Argument, Reply, WireClient
 
 NAME = "mymaster"
@@ -36,6 +37,7 @@ class SentinelProcess(ServerProcess):
         self.credentials: tuple[str, str] | None = None
         self.file = self.directory / "sentinel.conf"
         text = "\n".join([f"port {self.port}", f"bind {bind}", f"dir {self.directory}", *lines, ""])
+        check_timeouts(lines)
         self.file.write_text(text)
 
     def command_line(self) -> list[str]:
@@ -78,7 +80,7 @@ class SentinelGroup:
         sentinels: Iterable[str],
         servers: Iterable[str] = ("redis-server", "redis-server", "redis-server"),
         quorum: int = 2,
-        down_after_ms: int | Sequence[int] = 500,
+        down_after_ms: int | Sequence[int] | None = None,
         lines: Sequence[str] = (),
         server_arguments: Sequence[str] = (),
         sentinel_lines: Sequence[str] = (),
@@ -90,6 +92,7 @@ class SentinelGroup:
         self.sentinels: list[SentinelProcess] = []
         self.server_arguments = list(server_arguments)
         self.quick = quick
+        down_after_ms = down_after_ms or failure_timeout_ms(500)
         try:
             for kind in servers:
                 self.add_server(kind)
@@ -134,11 +137,12 @@ class SentinelGroup:
 
     # -- waiting ------------------------------------------------------------------------------------------
 
-    def wait_ready(self, timeout_s: float = 30.0) -> None:
+    def wait_ready(self, timeout_s: float = 60.0) -> None:
         """Wait until every Sentinel knows all replicas and all other Sentinels."""
         if self.quick:
+            no_tilt = () if FailureDetection.is_tested else ("tilt-trigger", PATIENT_MS)
             for sentinel in self.sentinels:
-                assert sentinel.call("SENTINEL", "DEBUG", *QUICK_TIMINGS).raw == b"+OK\r\n"
+                assert sentinel.call("SENTINEL", "DEBUG", *QUICK_TIMINGS, *no_tilt).raw == b"+OK\r\n"
         wait_until(self.is_ready, timeout_s, "Sentinels that know one another")
 
     def tolerate_pauses(self) -> None:

@@ -10,7 +10,6 @@ from support.systems.sentinels import NAME, SentinelProcess
 from support.tools.data_path import add_empty_primary, do
 
 QUICK = ["--repl-diskless-sync-delay", "0", "--hz", "100"]
-NODE_TIMEOUT_MS = "3000"  # every node pings every other within half of it
 
 
 def strings_of(server):
@@ -141,9 +140,6 @@ class Grouped(Replicated):
         self.attach()
 
     def attach(self):
-        self.group.wait_until_whole()
-        for member in self.group.members:  # so that a pause of a busy machine starts no election
-            do(member, "CONFIG SET group-election-timeout 30000")
         primary = self.group.members.index(self.group.wait_until_whole())
         self.shards = [self.group.members[primary:] + self.group.members[:primary]]
 
@@ -164,13 +160,7 @@ class Grouped(Replicated):
 
 class Sharded(Replicated):
     def __init__(self, stack, kind="redis-server", replicas=1):
-        options = [
-            *QUICK,
-            "--cluster-node-timeout",
-            NODE_TIMEOUT_MS,
-            "--cluster-allow-replica-migration",
-            "no",
-        ]
+        options = [*QUICK, "--cluster-allow-replica-migration", "no"]
         options += ["--cluster-replica-no-failover", "yes", "--cluster-require-full-coverage", "no"]
         self.cluster = stack.enter_context(ClusterOfProcesses([kind], 3, replicas, options))
         self.shards = [[self.cluster.nodes[i] for i in self.cluster.members(shard)] for shard in range(3)]
