@@ -293,7 +293,7 @@ class ServerRestore:
             if not options.allows_shrink:
                 plan.check_source(str(self.target), options.is_exact and is_half_restored(reader))
             if plan.is_most:
-                write = partial(write_live_keys, self.router, plan.log)
+                write = partial(write_live_keys, self.router, plan.log, self.print_line)
                 save_removed(options.removed_directory, plan.reason_to_save(), write, self.print_line)
             for db_index, keys in plan.log.by_database():
                 if not options.dry_run:

@@ -17,16 +17,17 @@ from typing import Final
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.whole_file import WholeFile
-from gossamer.ops.data.dataset import DataError, KeyTally, PrintLine, loss_lines
+from gossamer.ops.data.dataset import DataError, KeyTally, PrintLine, label, loss_lines
 from gossamer.ops.data.key_reader import BATCH_KEYS, KeyReader
 from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.series_rules import recover_rules
 from gossamer.ops.data.snapshot_file import PIECE_BYTES, SnapshotFile
-from gossamer.rdb.format import TYPE_MODULE_2, VERSION_OLDEST_WRITTEN
+from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
 
 NOWHERE: Final = "none"
 PRIVATE: Final = 0o600
+WITHOUT_RULES: Final = "saved time series may lack their compaction rules"
 
 
 def default_directory() -> str:
@@ -58,7 +59,7 @@ def save_removed(directory: str, reason: str, write: Callable[[str], None], prin
     print_line(f"warning: {reason}, so they are saved in {path}")
 
 
-def write_live_keys(router: Router, keys: KeyLog, path: str) -> None:
+def write_live_keys(router: Router, keys: KeyLog, print_line: PrintLine, path: str) -> None:
     reader, tally = KeyReader(router), KeyTally()
     entries = (entry for names in keys.batches(BATCH_KEYS) for _, entry in reader.read(names) if entry)
     now_ms = min(router.clocks()).now_ms()
@@ -67,12 +68,14 @@ def write_live_keys(router: Router, keys: KeyLog, path: str) -> None:
         file.at_ms = now_ms
         file.writer.aux(b"ctime", b"%d" % (now_ms // 1000))
         for entry in chain(first, entries):
-            if entry.value_type == TYPE_MODULE_2:
-                recover_rules(router, entry)
+            if not recover_rules(router, entry):  # it may have no rules, so this only warns
+                tally.notes.add(WITHOUT_RULES, label(entry.db_index, entry.key))
             file.add(entry, tally)
         if tally.losses.counts:
             raise DataError("; ".join(loss_lines(tally.losses)))
         file.finish()
+    for line in loss_lines(tally.notes):
+        print_line(f"warning: {line}")
 
 
 def write_copy(original: str, path: str) -> None:
