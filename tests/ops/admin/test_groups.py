@@ -250,6 +250,7 @@ def test_a_live_copy_into_a_group_continues_through_failovers(group, stack):
     assert not writer.lost_on(primary) and data(primary) == data(source)
 
 
+@pytest.mark.timing
 def test_the_doctor_is_silent_until_members_differ_or_fail(group):
     primary, (first, second) = group.primary(), group.followers()
     for member in group.members:
@@ -280,8 +281,13 @@ def test_the_doctor_is_silent_until_members_differ_or_fail(group):
     }
     primary.crash()
     wait_until(lambda: "no majority" in first.info().get("quorum_problem", ""))
-    assert "o majority of the members is reachable" in problems(first)["quorum-isolated"]["why"]
-    fails("quorum", "status", first, status=3)
+    found = problems(first)
+    assert "o majority of the members is reachable" in found["quorum-isolated"]["why"]
+    assert "gossamer quorum force" in found["quorum-isolated"]["remedy"]
+    assert "cluster forget" not in found["down"]["remedy"] and "for 0 s" not in str(found)
+    report = fails("quorum", "status", first, status=3)
+    assert "1 of 3 members answer, and 2 are needed" in report and "gossamer quorum force" in report
+    assert "lacks durability quorum" not in report
 
 
 def test_members_are_added_removed_and_forced(stack):

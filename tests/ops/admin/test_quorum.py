@@ -4,7 +4,10 @@ import re
 
 import pytest
 
+from gossamer.ops.admin.doctor import remedy_for
+from gossamer.ops.monitor.alerts import CRITICAL, Alert
 from gossamer.ops.monitor.metrics import exposition
+from gossamer.ops.monitor.samples import NodeSample, Sample, SystemSample
 from ops.admin.readings import findings, reading_of
 from support.systems.quorum import AOF, QUORUM, Servers, Writer, await_group, await_log, restart
 from support.systems.sentinels import NAME, SentinelGroup
@@ -53,7 +56,8 @@ def test_the_tools_follow_a_group_that_loses_its_members(servers):
     primary.wait_for_info(quorum_members_online=2)
     found = findings(primary)
     assert quorum_kinds(found) == {"at-risk"} and f"{at(second)} is absent" in found["quorum-at-risk"]["why"]
-    assert "one more failure stops writes" in fails("quorum", "status", primary, status=3)
+    report = fails("quorum", "status", primary, status=3)
+    assert "one more failure stops writes" in report and "quorum force" not in report
 
     primary.value("CONFIG", "SET", "quorum-timeout", 3)
     first.crash()
@@ -63,7 +67,9 @@ def test_the_tools_follow_a_group_that_loses_its_members(servers):
     reading = reading_of(primary)
     assert reading.rows[0].state == "no quorum"
     assert {"up": 1, "quorum_serving": 0}.items() <= metrics(reading, primary).items()
-    assert "1 of 3 members are attached" in fails("quorum", "status", primary, status=3)
+    report = fails("quorum", "status", primary, status=3)
+    assert "1 of 3 members are attached" in report
+    assert "gossamer quorum force" in report and "gossamer quorum force" in found["quorum-lost"]["remedy"]
     assert "No quorum: 1 of 3" in fails("keys", "count", primary, "*")
     assert "gossamer quorum force" in fails("failover", primary, "--yes", "--force")
     assert "gossamer quorum force" in fails("config", "set", primary, "durability", "async", "--yes")
@@ -75,6 +81,13 @@ def test_the_doctor_reports_a_dead_primary_that_it_knows_only_from_a_replica(ser
     primary.crash()
     down = findings(replica)["down"]
     assert (down["severity"], down["where"]) == ("critical", at(primary))
+
+
+@pytest.mark.parametrize("kind", ["cluster", "replication"])
+def test_the_doctor_suggests_forgetting_a_dead_node_only_in_a_cluster(kind):
+    sample = Sample(0, [SystemSample("shop", kind)], [NodeSample("127.0.0.1:1", "shop")])
+    remedy = remedy_for(Alert(CRITICAL, "down", "127.0.0.1:1", "", ""), sample)
+    assert ("cluster forget --dead" in remedy) == (kind == "cluster")
 
 
 def test_the_doctor_finds_settings_that_undermine_the_quorum(servers):

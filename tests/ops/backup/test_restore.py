@@ -269,7 +269,8 @@ def test_an_interrupted_selective_restore_resumes(source, target, monkeypatch):
 
 def test_libraries_are_carried_without_keys_or_reported_as_omitted(source, target):
     do(source, library())
-    assert "left out because of --keys: lib" in succeeds("restore", source, target, "--keys", "*")
+    output = succeeds("restore", source, target, "--keys", "*")
+    assert "1 function library is left out because of --keys: lib" in output
     for options in ([], ["--db", 0]):
         do(target, "FUNCTION FLUSH")
         succeeds("restore", source, target, *options)

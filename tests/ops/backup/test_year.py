@@ -168,6 +168,22 @@ def test_new_keys_do_not_hide_an_accident(site, capfd, name, count):
     assert site.night(keep) == 0 and len(names(site.store)) == 1
 
 
+@pytest.mark.parametrize("count", [60, 400])
+def test_an_emptied_database_does_not_hide_the_flush_of_a_refilled_one(site, capfd, count):
+    site.hold("user", 503)
+    site.hold("order", 50, db=2)
+    site.night()
+    do(site.server, "FLUSHALL")
+    site.hold("other", count)
+    assert site.night() == 0 and site.night() == 0
+    capfd.readouterr()
+    assert run("backup", "list", site.store) == 0
+    assert (
+        "database 2 fell from 50 to 0 after a flush, and other keys may be missing: "
+        f"the source had 553, and now has {count}; the last"
+    ) in capfd.readouterr().err
+
+
 def test_a_clean_restart_with_several_databases_pins_nothing(site):
     site.hold("user", 50)
     site.hold("order", 50, db=1)

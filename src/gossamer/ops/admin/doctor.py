@@ -18,6 +18,7 @@ from gossamer.ops.admin.finding import Finding
 from gossamer.ops.admin.host_findings import crowded_primaries, shared_hosts
 from gossamer.ops.admin.powerful_users import powerful_users
 from gossamer.ops.admin.quorum_findings import QUORUM_KINDS, quorum_findings
+from gossamer.ops.admin.quorum_group import LAST_RESORT
 from gossamer.ops.admin.replication_login import StaleLogin, refused_by_shards, stale_logins
 from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
@@ -29,10 +30,10 @@ from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.targets import Access, Address, Target, parse_address
 from gossamer.ops.data import mixed_releases
 from gossamer.ops.data.server_info import ACROSS_SHARDS
-from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, SEVERITIES, WARNING, size
+from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, SEVERITIES, WARNING, Alert, kind_of, size
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import Reading, Readings, version_of
-from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample
+from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, Sample
 
 SAMPLE_INTERVAL_S: Final = 2.0  # between the two samples, to measure the rate of writes
 BACKLOG_MIN_S: Final = 60.0  # enough for a replica that restarts, or a network switch that reboots
@@ -41,7 +42,7 @@ SENTINELS_MIN: Final = 3
 CLOCK_SKEW_S: Final = 1.0
 UNHEALTHY: Final = 3
 REMEDIES: Final = {
-    "down": "Start it, or check its log; `gossamer cluster forget --dead` removes dead cluster nodes.",
+    "down": "Start it, or check its log.",
     "login": "Check the user and the password; for tokens that expire, use `password-command`.",
     "two-primaries": "Demote the one with the older data with REPLICAOF, then find out why that was not automatic.",
     "slots": "Run `gossamer cluster fix`.",
@@ -56,14 +57,14 @@ REMEDIES: Final = {
     "backlog": "`gossamer config set TARGET repl-backlog-size ...`",
     "diverged": "Fix the cause in its log, force a full resynchronization, and check with `gossamer compare`.",
     "sync-failed": "Upgrade the replica, or remove what it cannot load from the primary.",
-    "quorum-lost": "Start the missing members. `gossamer quorum status` shows who answers.",
+    "quorum-lost": f"Start the missing members. `gossamer quorum status` shows who answers. {LAST_RESORT}",
     "quorum-conflict": "Promote a member with `gossamer failover`, or start this server empty to fetch their data.",
     "quorum-pending": "`gossamer config set TARGET durability quorum`, with two replicas attached.",
     "quorum-at-risk": "Start the missing members, or add a replica.",
     "quorum-absent": "Start it. If it is gone for good: `gossamer quorum remove`.",
     "quorum-refused": "Promote a member. To give this replica's writes up, set durability async and then quorum on it.",
     "quorum-isolated": "Start the missing members, and check the network and the logins between them. "
-    "`gossamer quorum status` shows who answers.",
+    f"`gossamer quorum status` shows who answers. {LAST_RESORT}",
     "quorum-lag": "Check the members' disks and network.",
 }
 KINDS: Final = (
@@ -204,10 +205,18 @@ def is_open(address: Address, access: Access, connect: Connect) -> bool:
 # -- checks -------------------------------------------------------------------------------------------------
 
 
+def remedy_for(alert: Alert, sample: Sample) -> str:
+    remedy = REMEDIES.get(alert.kind, "No action is needed.")
+    kinds = (kind_of(node, sample) for node in sample.nodes if node.address == alert.where)
+    if alert.kind == "down" and "cluster" in kinds:
+        return f"{remedy} `gossamer cluster forget --dead` removes dead cluster nodes."
+    return remedy
+
+
 def examine(evidence: Evidence) -> list[Finding]:
     """All findings, the most severe first. A finding that several servers share names them all."""
     findings = [
-        Finding(a.severity, a.kind, a.where, a.text, a.why, REMEDIES.get(a.kind, "No action is needed."))
+        Finding(a.severity, a.kind, a.where, a.text, a.why, remedy_for(a, evidence.reading.sample))
         for a in evidence.reading.alerts
     ]
     nodes = [node for node in evidence.reading.sample.nodes if node.fields and node.role != SENTINEL]

@@ -12,7 +12,7 @@ from typing import Final
 from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.admin.failover import agreed, declined, save_role
 from gossamer.ops.admin.group_members import GROUP_NAME, connect_member, set_list, wait_until_online
-from gossamer.ops.admin.quorum_group import Participant, QuorumGroup, groups_in
+from gossamer.ops.admin.quorum_group import LAST_RESORT, Participant, QuorumGroup, groups_in
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, require_status, wait_for_status
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.quorum import QuorumMember, QuorumStatus
@@ -55,7 +55,9 @@ def report_group(session: Session, group: QuorumGroup) -> dict[str, object]:
         status.is_serving and not status.offline() and not any(twin.is_refused for twin in status.twins)
     )
     if not primaries:
-        session.print_line(f"[ERR] The primary of {best.server} does not answer, or lacks durability quorum")
+        answers = any(each.server.is_primary and not each.status.state for each in group.participants)
+        fault = "lacks durability quorum" if answers else "does not answer"
+        session.print_line(f"[ERR] The primary of {best.server} {fault}")
     else:
         mark = "[OK]" if is_healthy else "[ERR]" if status.is_unavailable else "[WARNING]"
         session.print_line(f"{mark} {best.server}: {status.summary()}")
@@ -64,6 +66,10 @@ def report_group(session: Session, group: QuorumGroup) -> dict[str, object]:
         elif not status.failures_tolerated:
             session.print_line("    one more failure stops writes")
         session.print_line(f"    commit lag: {status.lag_bytes} bytes, {status.lag_ms} ms")
+    if group.missing() and not status.is_serving:
+        session.print_line(f"    {group.describe_majority()}")
+        if not group.has_majority():
+            session.print_line(f"    Start the missing members. {LAST_RESORT}")
     answering = {each.status.member_id: each.status for each in group.participants}
     members = []
     for member in status.members:
@@ -241,9 +247,7 @@ def force_group(session: Session, group: QuorumGroup, is_cluster: bool) -> int:
     survivor = choose_survivor(group).server
     missing = [member.address for member in group.missing()]
     session.document.setdefault("abandoned", missing)
-    session.print_line(
-        f"*** {len(group.members())} of {len(longest.members)} members answer, and {longest.majority()} are needed."
-    )
+    session.print_line(f"*** {group.describe_majority()}.")
     session.print_line(
         "*** The longest log ends at term {}, offset {}. ".format(*longest.position)
         + f"Acknowledged writes after that are LOST. Only these members can have any: {', '.join(missing)}."

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import Final
 
 from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.common.client import Refused, Unreachable
@@ -17,6 +18,11 @@ from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, address_named
 from gossamer.ops.common.targets import Address, Target
+
+LAST_RESORT: Final = (
+    "If a majority is gone for good, the last resort is `gossamer quorum force`, "
+    "which can lose acknowledged writes."
+)
 
 
 @dataclass
@@ -56,6 +62,10 @@ class QuorumGroup:
 
     def has_majority(self) -> bool:
         return len(self.members()) >= self.best().status.majority()
+
+    def describe_majority(self) -> str:
+        status = self.best().status
+        return f"{len(self.members())} of {len(status.members)} members answer, and {status.majority()} are needed"
 
     def find(self, address: Address) -> Participant | None:
         found = address_named(address, [each.server.address for each in self.participants])

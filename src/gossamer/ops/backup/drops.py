@@ -310,6 +310,15 @@ def hidden_drops(snapshot: State, count: int, after: Census, cause: str) -> Iter
         yield Drop(snapshot.backup.name, False, REFILLED, 0, after.at_ms, text, False, False)
 
 
+def with_hidden_keys(drop: Drop, count: int, after: Census, cause: str) -> Drop:
+    """A flush or an empty restart may have taken more than the database or the slots whose count shows it."""
+    if not cause or drop.is_routine or drop.part in (TOTAL, REFILLED) or drop.at_ms != after.at_ms:
+        return drop
+    when = "" if drop.text.endswith(cause) else f" after {cause}"
+    totals = f"{TOTAL} had {count:,}, and now has {after.keys[TOTAL]:,}"
+    return replace(drop, text=f"{drop.text}, and other keys may be missing{when}: {totals}")
+
+
 def take_census(
     store: Store,
     earlier: Sequence[State],
@@ -343,4 +352,5 @@ def take_census(
     census = replace(census, drops=[*census.drops, *drops_inside(earlier[-1], census)])
     cause = emptying_cause(earlier[-1], before.flushes, census.age_ms(before), reports)
     hidden = hidden_drops(snapshot, before.keys[TOTAL], census, cause)
-    return replace(census, drops=[*census.drops, *hidden])
+    drops = [with_hidden_keys(drop, before.keys[TOTAL], census, cause) for drop in census.drops]
+    return replace(census, drops=[*drops, *hidden])

@@ -97,8 +97,9 @@ def carry_libraries(
     Libraries are shared by all databases, so a job for one database replaces none, and a job with --keys loads none.
     """
     if scope.patterns:
+        subject = "function library is" if len(libraries) == 1 else "function libraries are"
         for name in libraries:
-            tally.notes.add("function libraries are left out because of --keys", name)
+            tally.notes.add(f"{subject} left out because of --keys", name)
     elif scope.is_whole():
         load_libraries(router, libraries, replaces, tally.losses)
     else:

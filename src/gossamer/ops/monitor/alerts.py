@@ -316,7 +316,11 @@ def cut_off(node: NodeSample, sample: Sample) -> Iterator[Alert]:
         why = f"safe-start-guard on {primary.address} is in the state {primary.status.guard}."
         yield Alert(WARNING, "guarded", node.address, text, why)
     else:
-        why = f"{status.primary} has been unreachable for {status.unlinked_s} s. Reads return stale data."
+        # A member of a quorum always reports 0, and a Redis replica that was never linked reports -1.
+        state = (
+            f"has been unreachable for {status.unlinked_s} s" if status.unlinked_s > 0 else "is unreachable"
+        )
+        why = f"{status.primary} {state}. Reads return stale data."
         yield Alert(WARNING, "cut-off", node.address, text, why)
 
 
