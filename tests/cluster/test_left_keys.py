@@ -5,8 +5,11 @@ from __future__ import annotations
 import pytest
 
 from gossamer.cluster import epochs, gossip, left_keys, manual_failover
+from gossamer.cluster.nodes import bitmap_of
+from gossamer.cluster.wire import FAILED
 from sim.cluster.moves import Moves, holds
 from sim.cluster.simulator import Observer, Simulator
+from support.in_process.engines import new_engine
 
 pytestmark = pytest.mark.interpreted
 SLOT = 7
@@ -108,3 +111,56 @@ def test_a_setslot_in_a_partition_does_not_undo_a_failover(seed: int) -> None:
     replica.write(8000, 1)
     simulator.run_until(simulator.now + 4 * simulator.node_timeout_ms)
     assert replica.serves(8000) and holds(replica, 8000)
+
+
+@pytest.mark.parametrize("doubt", ["", "no owner", "failed owner", "not claimed", "importing", "own slot"])
+def test_leftover_keys_are_deleted_only_if_another_node_serves_their_slot(doubt: str) -> None:
+    simulator = Simulator(1, Observer(), shards=3, replicas=0)
+    simulator.start_converged()
+    process = simulator.processes[0 if doubt == "own slot" else 1]
+    core, state = process.machine.core, process.state
+    process.write(SLOT, 1)
+    owner = state.owners[SLOT]
+    if doubt == "no owner":
+        state.owners[SLOT] = None
+    elif doubt == "failed owner":
+        owner.flags |= FAILED
+    elif doubt == "not claimed":
+        state.not_claimed.add(SLOT)
+    elif doubt == "importing":
+        state.importing[SLOT] = owner
+    core.left_slots = {SLOT}
+    left_keys.delete(core)
+    assert holds(process, SLOT) == bool(doubt) and not core.left_slots
+
+
+@pytest.mark.parametrize(
+    ("write", "left"),
+    [
+        ("DEL {06S}a", {SLOT}),
+        ("unlink {06S}a", {SLOT}),
+        ("RESTORE {06S}a 0 payload", {SLOT}),
+        ("RESTORE-ASKING {06S}a 0 payload", {SLOT}),
+        ("FLUSHALL", set()),
+        ("FLUSHDB", set()),
+        ("SET {06S}a 1", {0, SLOT}),
+    ],
+)
+def test_a_slot_has_no_leftovers_once_the_primary_deletes_or_imports_in_it(
+    write: str, left: set[int]
+) -> None:
+    simulator = Simulator(1, Observer(), shards=3, replicas=0)
+    simulator.start_converged()
+    core = simulator.processes[0].machine.core
+    core.left_slots = {0, SLOT}  # the tag 06S is in slot 0
+    left_keys.StreamWatch(core, new_engine().effects).feed(0, write.encode().split())
+    assert core.left_slots == left
+
+
+def test_a_slot_has_no_leftovers_once_the_primary_stops_claiming_it() -> None:
+    simulator = Simulator(1, Observer(), shards=3, replicas=0)
+    simulator.start_converged()
+    core = simulator.processes[0].machine.core
+    core.left_slots = {0, 7, 8, 16383}
+    left_keys.keep_claimed(core, bitmap_of([1, 7, 16383]))
+    assert core.left_slots == {7, 16383}

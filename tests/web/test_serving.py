@@ -62,3 +62,21 @@ def test_without_a_password_a_malformed_name_is_not_local(headers, status):
 def test_a_body_needs_a_length_within_the_limit(length):
     assert status_of({**LOGIN, "Content-Length": "10"}) == 200
     assert status_of(LOGIN if length is None else {**LOGIN, "Content-Length": length}) == 400
+
+
+@pytest.mark.parametrize("is_given", [False, True])
+def test_only_a_generated_password_is_printed(monkeypatch, capsys, is_given):
+    if not is_given:
+        monkeypatch.setenv(serving.PASSWORD_VARIABLE, "")
+    site = Site(PageOptions(port=0), Request)
+    with site.open() as server:
+        site.announce(server)
+    assert site.password == "secret" if is_given else len(site.password) >= 16
+    assert (site.password in capsys.readouterr().err) != is_given
+
+
+def test_a_port_in_use_is_not_shared():
+    with Site(PageOptions(port=0), Request).open() as server:
+        port = server.server_address[1]
+        with pytest.raises(serving.PageError, match=f"127.0.0.1:{port}: "):
+            Site(PageOptions(port=port), Request).open()

@@ -359,6 +359,27 @@ def test_no_request_hides_a_key_from_the_key_patterns(line: str) -> None:
     assert not allowed.is_null
 
 
+def test_an_acl_file_may_separate_its_words_by_tabs():
+    world = World(aclfile=b"users.acl")
+    world.files.content[b"users.acl"] = b"user\tu\ton\t>pw ~a\t+get\n"
+    client = world.start().client(b"u", b"pw")
+    assert world.line(client, "GET a") == b"$-1\r\n" and world.line(client, "GET b").startswith(b"-NOPERM")
+
+
+def test_a_declared_user_with_a_blank_in_its_name_stops_the_start():
+    world = World()
+    world.config.users.append((1, b'user "a b" on', [b"user", b"a b", b"on"]))
+    with pytest.raises(UsersRefused, match="Spaces not allowed"):
+        world.start()
+
+
+@pytest.mark.parametrize("command", ["ACL LOAD", "ACL SAVE"])
+def test_without_an_acl_file_no_user_is_lost_and_no_file_written(command):
+    world = World(users="user u on nopass").start()
+    assert b"not configured to use an ACL file" in world.line(world.client(), command)
+    assert b"u" in world.engine.acl.users and not world.files.content
+
+
 # -- taking rights away --------------------------------------------------------------------------------------
 
 CURRENT = [REDIS_70, REDIS_72, VALKEY_91]
@@ -518,3 +539,12 @@ def test_an_idle_connection_must_log_in_once_the_member_learns_of_a_password():
     end_revoked_logins(world.engine)
     assert world.line(idle, "GET k").startswith(b"-NOAUTH")
     assert world.line(idle, "AUTH pw") == b"+OK\r\n"
+
+
+def test_a_relayed_client_of_a_deleted_user_stays_connected_without_a_login():
+    world = World(users="user u on nopass ~* +@all").start()
+    admin, client = world.client(), world.client(b"u")
+    world.engine.acl.set_default_password(b"pw")
+    client.is_relayed = True
+    assert world.line(admin, "AUTH pw") == b"+OK\r\n" and world.line(admin, "ACL DELUSER u") == b":1\r\n"
+    assert client in world.engine.clients.values() and world.line(client, "GET k").startswith(b"-NOAUTH")
