@@ -13,6 +13,7 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from collections.abc import Generator
+from pathlib import Path
 
 import pytest
 
@@ -26,6 +27,7 @@ STARTS_PROCESS = {"subprocess.Popen", "os.fork", "os.forkpty", "os.system", STAR
 
 started: list[str] = []  # by the current test
 other_tiers: Counter[str] = Counter()
+files_with_timing: set[Path] = set()  # of the tests that run
 
 
 def markers_of(item: pytest.Item) -> set[str]:
@@ -71,6 +73,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             others.append(item)
             other_tiers[tier] += 1
     items[:] = chosen
+    files_with_timing.update(item.path for item in chosen if tier_of(item) == "timing")
     config.hook.pytest_deselected(items=others)
     if hasattr(config, "workeroutput"):
         config.workeroutput["other_tiers"] = dict(other_tiers)
@@ -85,7 +88,7 @@ def pytest_testnodedown(node) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    FailureDetection.is_tested = "timing" in markers_of(item)
+    FailureDetection.is_tested = item.path in files_with_timing  # the tests of a file may share their servers
     started.clear()
 
 

@@ -48,6 +48,7 @@ def test_a_group_keeps_every_write_through_a_new_password_a_handover_and_a_lost_
         wait_until(lambda ip=ip: set(acknowledged) <= set(pods.call(ip, "SMEMBERS", "numbers")), 60, ip)
 
 
+@pytest.mark.smoke
 def test_users_and_passwords_follow_the_files_without_a_restart(pods):
     pods.topology, ip = "standalone", SERVERS[0]
     pods.configure(servers=1, sentinels=0)
