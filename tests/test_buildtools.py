@@ -107,6 +107,7 @@ def test_mypyc_runs_again_only_if_its_output_can_change(tmp_path, file, old, new
     assert (after != before) == translated
 
 
+@pytest.mark.slow
 def test_the_tools_and_the_test_kit_are_not_inputs_of_mypyc():
     packages = {name.split("/")[2] for name in collect_inputs(SOURCES, hot_modules()) if "/" in name}
     assert "engine" in packages
@@ -123,17 +124,20 @@ def test_the_libraries_whose_types_are_read_are_build_requirements():
     assert set(TYPED_LIBRARIES) <= {requirement.partition(">")[0] for requirement in required}
 
 
+@pytest.mark.processes
 def test_a_new_function_and_literal_change_only_their_own_unit(tmp_path, units):
     added = 'return default_size()\ndef added() -> str:\n    return "a new literal"'
     edited = units_of(tmp_path, "app/core/store.py", "return default_size()", added)
     assert {name for name in units if edited[name] != units[name]} == {"app.core.store", "gossamer"}
 
 
+@pytest.mark.processes
 def test_a_new_attribute_changes_the_units_that_use_the_class(tmp_path, units):
     edited = units_of(tmp_path, "app/core/store.py", "self.name =", "self.first = 1; self.name =")
     assert edited["app.front.commands"] != units["app.front.commands"]
 
 
+@pytest.mark.processes
 def test_every_rewrite_matches_what_mypyc_writes(units):
     store, commands = units["app.core.store"], units["app.front.commands"]
     assert "= import_native(" in commands and commands.count("CPyImport_ImportNative(") == 1
@@ -160,6 +164,7 @@ def test_an_interrupted_step_runs_again(tmp_path):
     assert build_if_stale(target, "first", target.touch)
 
 
+@pytest.mark.processes
 @needs_compiler
 def test_a_warning_in_an_uncalled_inline_function_fails_the_check(tmp_path):
     (tmp_path / "own.h").write_text("static inline int f(void) { int unset; return unset; }\n")
@@ -167,6 +172,7 @@ def test_a_warning_in_an_uncalled_inline_function_fails_the_check(tmp_path):
         check_c.check(tmp_path / "own.h")
 
 
+@pytest.mark.processes
 @needs_compiler
 @pytest.mark.skipif(shutil.which("objdump") is None, reason="needs objdump")
 @pytest.mark.parametrize(("flags", "fused"), [([], False), (["-ffp-contract=fast"], True)])
@@ -178,6 +184,7 @@ def test_a_multiplication_is_not_fused_with_an_addition(tmp_path, flags, fused):
     assert (b"fmadd" in subprocess.check_output(["objdump", "-d", compiled])) == fused
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(("refused", "chosen"), [("-flto=*", ["-flto"]), ("-flto*", [])])
 def test_a_compiler_that_refuses_a_number_of_jobs_still_optimizes_at_link_time(refused, chosen):
     linker = ["sh", "-c", f"for word; do case $word in {refused}) exit 1;; esac; done", "cc"]
@@ -195,6 +202,7 @@ def test_the_linker_is_not_given_the_directory_of_this_python():
     assert without_run_paths(words) == ["cc", "-shared", "-Wl,-rpath-link,/opt/python/lib"]
 
 
+@pytest.mark.processes
 @needs_compiler
 @pytest.mark.skipif(sys.platform != "linux", reason="needs a linker for ELF files")
 def test_a_release_finds_the_builders_paths_in_a_wheel(tmp_path):

@@ -36,6 +36,7 @@ def call(server):
         yield call
 
 
+@pytest.mark.processes
 def test_the_server_itself(call):
     assert call("EVAL", "return redis.call('INCRBY', 'n', cjson.decode('[7]')[1])", 0) == 7
     call("RESTORE copy 0", call("DUMP n"))
@@ -47,22 +48,26 @@ def test_extra_ops_decodes_browsed_values():
     assert decode(zstd_frame + b"\x91\x07", True)["tree"] == ["array", [["number", "7"]]]
 
 
+@pytest.mark.processes
 def test_extra_regex(call):
     call("ARSET array 0 apple pear")
     assert call("ARGREP array - + RE ^p.*r$") == [1]
 
 
+@pytest.mark.processes
 def test_extra_json(call):
     call("JSON.SET doc $", '[{"a":"apple","n":1.5},{"a":"pear","n":2}]')
     assert call("JSON.GET doc", '$[?(@.a =~ "^ap")].n') == b"[1.5]"
 
 
+@pytest.mark.processes
 def test_extra_vectorsets(call):
     call("VADD v VALUES 2 1 0 east")
     call("VADD v VALUES 2 0 1 north")
     assert call("VSIM v VALUES 2 0.1 0.9 COUNT 1") == [b"north"]
 
 
+@pytest.mark.processes
 def test_extra_search_with_extra_hnsw_and_extra_phonetic(call):
     vector = "VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2"
     call(f"FT.CREATE i SCHEMA text TEXT name TEXT PHONETIC dm:en shape GEOSHAPE FLAT v {vector}")
@@ -83,6 +88,7 @@ def test_extra_testing():
         assert client.set("a", 1) and client.get("a") == b"1"
 
 
+@pytest.mark.processes
 def test_extra_embedded(tmp_path):
     with gossamer.open(tmp_path / "store") as client:
         assert client.incr("n") == 1
@@ -105,6 +111,7 @@ def server_address(server):
     return f"127.0.0.1:{server.port}"
 
 
+@pytest.mark.processes
 def test_extra_ops_edits_a_line(server, tmp_path):
     from cli.terminal import at_terminal
 

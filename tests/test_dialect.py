@@ -63,6 +63,7 @@ def extended_classes(source: str) -> Iterator[str]:
             yield from [imported[name] for name in map(ast.unparse, node.bases) if name in imported]
 
 
+@pytest.mark.slow
 def test_no_interpreted_class_extends_a_closed_one() -> None:
     compiled = {path for path in compiled_sources() if module_of(path) not in COLD_MODULES}
     closed = {name for path in compiled for name in closed_classes(module_of(path), path.read_text("utf-8"))}
@@ -74,6 +75,7 @@ def test_no_interpreted_class_extends_a_closed_one() -> None:
     assert {name: classes for name, classes in found.items() if classes} == {}
 
 
+@pytest.mark.slow
 def test_no_name_is_bound_to_exceptions_of_different_types() -> None:
     found = {str(path): traps(path.read_text(encoding="utf-8")) for path in compiled_sources()}
     assert len(found) > 200

@@ -49,6 +49,7 @@ def missing_paths(text: str) -> list[str]:
     return [path for path in PATHS.findall(text) if not any((place / path).exists() for place in places)]
 
 
+@pytest.mark.slow
 def test_every_file_that_a_document_or_a_source_names_is_there() -> None:
     found = {str(path): missing_paths(path.read_text(encoding="utf-8")) for path in [*DOCUMENTS, *SOURCES]}
     assert {path: gone for path, gone in found.items() if gone} == {}
@@ -95,6 +96,7 @@ def undocumented_flags(name: str, pages: list[str]) -> list[str]:
     return [option.name for option in options if not any(mentions(text, flag) for flag in option.flags)]
 
 
+@pytest.mark.slow
 def test_every_flag_is_in_the_manual_or_the_manual_points_to_the_help() -> None:
     found = {name: undocumented_flags(name, list(MANUAL.values())) for name in all_subcommands()}
     assert {name: flags for name, flags in found.items() if flags} == {}

@@ -286,6 +286,7 @@ def test_every_package_has_a_layer() -> None:
     assert parts <= set(LAYERS)
 
 
+@pytest.mark.slow
 def test_imports_point_down_only(uses: list[Use]) -> None:
     assert upward_imports(uses) == []
 

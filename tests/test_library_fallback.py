@@ -13,6 +13,8 @@ import pytest
 import gossamer
 from gossamer import client_internals
 
+pytestmark = pytest.mark.processes
+
 TOUR = Path(__file__).parent / "support" / "plain_library_tour.py"
 CRASH = """
 import asyncio, os, signal, sys, time, redis, gossamer

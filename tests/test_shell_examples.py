@@ -16,6 +16,8 @@ from support.network import namespaces
 from support.programs import OPTIONAL, require
 from support.servers import PACKAGE_ROOT
 
+pytestmark = pytest.mark.processes
+
 ROOT = Path(__file__).resolve().parents[1]
 BLOCK = re.compile(r"^```bash\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 PAGES = [

@@ -75,6 +75,7 @@ def classes_of_the_package() -> dict[str, tuple[ast.ClassDef, list[str]]]:
     return found
 
 
+@pytest.mark.slow
 def test_a_compiled_class_with_interpreted_subclasses_allows_them() -> None:
     """Nothing but a compiled run would notice: Python refuses to make such an object there."""
     classes = classes_of_the_package()

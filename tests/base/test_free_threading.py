@@ -21,6 +21,7 @@ STEMMER = (
 )
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("source", [SCRIPT, STEMMER], ids=["lupa", "stemmer"])
 def test_a_library_loads_with_warnings_as_errors(source):
     subprocess.run([sys.executable, "-W", "error", "-c", source], env=server_environment(), check=True)

@@ -15,7 +15,7 @@ from buildtools.toolchain import linker_command, python_flags, reason_not_to_com
 from gossamer.base import simd
 from support.sanitizer import ROUNDS, SANITIZED, SEED
 
-pytestmark = pytest.mark.sources
+pytestmark = [pytest.mark.processes, pytest.mark.sources]
 
 FUNCTIONS = {
     name: inspect.signature(function)

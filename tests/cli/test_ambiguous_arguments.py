@@ -38,6 +38,7 @@ def value_after(name, option, values):
     return getattr(alone.parse([word for value in values for word in (option.flags[0], value)]), option.dest)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SUBCOMMANDS)
 def test_a_repeated_option_accumulates_or_is_refused_or_is_harmless(name, capsys):
     for option in SUBCOMMANDS[name].all_options():
@@ -87,6 +88,7 @@ def test_a_later_option_overrides_the_form_of_a_report():
     assert (arguments.command, arguments.escape, arguments.largest) == ("memory", "utf8", 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rules", [("last=10", "weekly=4"), ("last=10", "last=1"), ("last=1", "last=10")])
 def test_a_second_keep_adds_to_the_first(tmp_path, rules):
     pytest.importorskip("zstandard", reason="zstandard is not installed")

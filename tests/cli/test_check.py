@@ -42,6 +42,7 @@ def test_a_failure_prints_one_clear_line(words: list[str], capsys: pytest.Captur
     assert said.err.startswith(f"gossamer {words[0]}: ")
 
 
+@pytest.mark.processes
 def test_fix_prompts_on_standard_input_and_treats_eof_as_no(tmp_path: Path):
     path = tmp_path / "appendonly.aof"
     path.write_bytes(SET + b"*3\r\n")

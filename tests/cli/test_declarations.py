@@ -26,6 +26,7 @@ def parse(name, words):
     return shell.split(words) if name == "cli" else SUBCOMMANDS[name].parse(words)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", RELEASED)
 def test_every_released_option_is_still_accepted(name, capsys):
     required, options = RELEASED[name]
@@ -110,6 +111,7 @@ def test_acl_grants_what_an_option_needs_only_with_that_option():
     assert run_tool(["acl", "stat", "--nosuch"])[0] == run_tool(["acl", "nosuch"])[0] == 2
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(
     "kind",
     [

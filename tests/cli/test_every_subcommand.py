@@ -170,6 +170,7 @@ def test_a_writing_subcommand_obeys_both_guards_and_works_as_its_user(stage, tem
     assert stage.state() != before, "this line changes nothing, so it proves nothing about the guards"
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("template", READING)
 def test_a_reading_subcommand_works_as_its_user_and_changes_nothing(stage, template):
     line = template.format_map(stage)

@@ -31,6 +31,7 @@ def test_an_unknown_subcommand_is_a_usage_error(capsys):
     assert main(["--port"]) == 2
 
 
+@pytest.mark.processes
 def test_version_imports_nothing_heavy():
     code = (
         "import sys; from gossamer.cli.main import main; main(['--version']); print(*sys.modules, sep='\\n')"
@@ -47,6 +48,7 @@ def end_with_output(words, output):
     return done.returncode, done.stderr
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("words", [["--version"], ["--help"], ["check-rdb", "--help"], ["cli", "--help"]])
 def test_a_closed_pipe_prints_no_traceback(words):
     reader, writer = os.pipe()
@@ -56,6 +58,7 @@ def test_a_closed_pipe_prints_no_traceback(words):
     assert (status != 0, said) == (True, "")
 
 
+@pytest.mark.processes
 def test_a_full_disk_is_reported():
     with open("/dev/full", "wb") as full:
         assert end_with_output(["--version"], full) == (

@@ -39,6 +39,7 @@ def said(program: Path, *words: str) -> str:
     return subprocess.run([program, *words], capture_output=True, text=True, check=True).stdout
 
 
+@pytest.mark.processes
 def test_the_version_is_one_that_other_programs_can_read(links: Path) -> None:
     form = r"(\w+) server v=([\d.]+) sha=[0-9a-f]+:\d malloc=\S+ bits=(32|64) build=\S+\n"
     for name, words, expected in (
@@ -53,6 +54,7 @@ def test_the_version_is_one_that_other_programs_can_read(links: Path) -> None:
     assert said(links / "valkey-cli", "--version").startswith("valkey-cli 8.0.1 ")
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(("name", "server"), [("redis-server", b"redis"), ("valkey-server", b"valkey")])
 def test_a_symlink_starts_the_server_that_its_name_selects(
     links: Path, tmp_path: Path, name: str, server: bytes
@@ -82,12 +84,14 @@ def test_symlinks_are_recreated_but_nothing_else_is_replaced(
     assert main(["link"]) == 2
 
 
+@pytest.mark.processes
 def test_a_link_named_rdb_is_the_program_of_rdbtools(links: Path) -> None:
     (links / "rdb").symlink_to(links.parent / "gossamer")
     dump = old_file(links, "databases")
     assert said(links / "rdb", "-c", "justkeys", "-n", "2", str(dump)) == "third\n"
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("name", ["redis-trib.rb", "redis-trib"])
 def test_a_link_that_the_user_makes_for_redis_trib_manages_clusters(links: Path, name: str) -> None:
     (links / name).symlink_to(links.parent / "gossamer")
@@ -97,6 +101,7 @@ def test_a_link_that_the_user_makes_for_redis_trib_manages_clusters(links: Path,
     assert (done.returncode, done.stderr[:30]) == (1, "Could not connect to Redis at ")
 
 
+@pytest.mark.processes
 def test_gossamer_server_reports_its_version_as_redis_server_does(links: Path) -> None:
     (links / "gossamer-server").symlink_to(links.parent / "gossamer")
     assert said(links / "gossamer-server", "--version") == said(links / "redis-server", "--version")

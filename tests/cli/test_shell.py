@@ -138,6 +138,7 @@ def test_options_before_cluster_do_not_become_arguments_of_a_called_command(monk
     assert handed == [["-a", "secret", "call", "127.0.0.1:7000", "ping"]]
 
 
+@pytest.mark.processes
 def test_a_read_only_target_rejects_writes(servers, tmp_path, monkeypatch):
     names = tmp_path / "targets.toml"
     names.write_text(f'[orders]\nseeds = ["127.0.0.1:{servers[0].port}"]\nread-only = true\n')
@@ -153,6 +154,7 @@ def test_a_read_only_target_rejects_writes(servers, tmp_path, monkeypatch):
         assert ours(["@orders", *words_of(line)], tmp_path)[::2] == (0, b""), line
 
 
+@pytest.mark.processes
 def test_a_complete_snapshot_is_fetched(servers, tmp_path):
     port = str(servers[0].port)
     status, _, err = ours(["-p", port, "--rdb", str(tmp_path / "dump.rdb")], tmp_path)
@@ -161,6 +163,7 @@ def test_a_complete_snapshot_is_fetched(servers, tmp_path):
     assert not (tmp_path / "dump.rdb.part").exists()
 
 
+@pytest.mark.processes
 def test_bigkeys_output_matches_redis_cli(servers, tmp_path):
     port = str(servers[0].port)
     for mode in ("--bigkeys", "--memkeys"):
@@ -168,6 +171,7 @@ def test_bigkeys_output_matches_redis_cli(servers, tmp_path):
         assert sorted(own[1].splitlines()) == sorted(real[1].splitlines())
 
 
+@pytest.mark.processes
 def test_redirections_are_followed_as_redis_cli_follows_them(tmp_path):
     with ClusterOfProcesses(["redis-server"], 2) as cluster:
         first, second = cluster.nodes
@@ -183,6 +187,7 @@ def test_redirections_are_followed_as_redis_cli_follows_them(tmp_path):
         assert b"asked" in theirs(other, given)[1]
 
 
+@pytest.mark.processes
 def test_the_document_shows_what_is_printed(servers, tmp_path):
     """Every example of docs/cli.md, run by a shell on a server with the keys that it speaks of."""
     empty(servers[0])
@@ -210,6 +215,7 @@ def test_the_document_shows_what_is_printed(servers, tmp_path):
         assert done.stdout == shown.replace(":6379", f":{port}"), command
 
 
+@pytest.mark.processes
 def test_a_byte_order_mark_is_no_part_of_a_script_or_of_the_first_command(servers, tmp_path):
     port, script = ["-p", str(servers[0].port)], tmp_path / "script.lua"
     script.write_text("return redis.call('INCR', 'marked')", "utf-8-sig")

@@ -58,6 +58,7 @@ def run(*words: str, **environment: str) -> subprocess.CompletedProcess[str]:
     )  # fmt: skip
 
 
+@pytest.mark.processes
 def test_csv_has_the_columns_of_redis_stat_and_the_numbers_of_the_server() -> None:
     with ServerProcess("gossamer", ["--requirepass", "secret"]) as server, server.client() as client:
         client.call("AUTH", "secret")
@@ -70,6 +71,7 @@ def test_csv_has_the_columns_of_redis_stat_and_the_numbers_of_the_server() -> No
         assert lines[0]["cmd/s"] == "" and float(lines[1]["cmd/s"]) > 0
 
 
+@pytest.mark.processes
 def test_lines_name_the_servers_and_what_is_wrong() -> None:
     with ServerProcess("gossamer", ["--maxmemory", "1gb"]) as server:
         done = run(f"127.0.0.1:{server.port}", f"127.0.0.1:{free_port()}", "0.2", "2", "--style=ascii")
@@ -78,6 +80,7 @@ def test_lines_name_the_servers_and_what_is_wrong() -> None:
         assert done.stdout.count("critical:") == 1, "an alert is told once, not in every line"
 
 
+@pytest.mark.processes
 def test_unreachable_and_refusing_servers_are_named() -> None:
     port = free_port()
     done = run(f"127.0.0.1:{port}", "1", "1")
@@ -90,6 +93,7 @@ def test_unreachable_and_refusing_servers_are_named() -> None:
         assert done.returncode == 1 and "NOAUTH" in done.stderr
 
 
+@pytest.mark.processes
 def test_a_recording_is_replayed_as_the_same_lines(tmp_path) -> None:
     with ServerProcess("gossamer") as server:
         record = str(tmp_path / "night.gz")
@@ -97,12 +101,14 @@ def test_a_recording_is_replayed_as_the_same_lines(tmp_path) -> None:
     assert run("--replay", record, "--csv").stdout == live.stdout
 
 
+@pytest.mark.processes
 def test_a_recording_of_release_0_4_0_is_replayed_as_the_lines_that_it_printed() -> None:
     released = Path(__file__).parents[1] / "data/released/monitor"
     replayed = run("--replay", str(released / "0.4.0.jsonl"), "--csv")
     assert replayed.stdout == (released / "0.4.0.csv").read_text()
 
 
+@pytest.mark.processes
 def test_a_daemon_keeps_serving_the_page() -> None:
     import base64
     import urllib.request
@@ -121,6 +127,7 @@ def test_a_daemon_keeps_serving_the_page() -> None:
             os.kill(process, 15)
 
 
+@pytest.mark.processes
 def test_it_never_uses_monitor_and_sends_few_commands(tmp_path) -> None:
     with ServerProcess("gossamer") as server, server.client() as client:
         assert run(f"127.0.0.1:{server.port}", "0.2", "3").returncode == 0

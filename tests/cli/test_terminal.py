@@ -40,6 +40,7 @@ def completed(shell, line):
     return [completion.text for completion in found]
 
 
+@pytest.mark.processes
 def test_commands_options_keys_and_fields_are_completed(shell):
     assert "getrange" in completed(shell, "getr")
     assert "GETRANGE" in completed(shell, "GETR")
@@ -57,6 +58,7 @@ def test_the_next_argument_is_hinted():
     assert help_line("nosuch ") == ""
 
 
+@pytest.mark.processes
 def test_destructive_commands_ask_for_confirmation(shell):
     questions = []
 
@@ -87,6 +89,7 @@ def test_values_are_formatted_by_their_content():
     assert explain(b"plain") == explain(b"{no") == explain(b"\x1f\x8bxx") == ""
 
 
+@pytest.mark.processes
 def test_the_first_prompt_appears_before_the_editor_loads_and_keeps_typed_keys(shell, tmp_path):
     gate, opener = os.pipe()
     person = at_terminal(shell, tmp_path / "history", gate)
@@ -100,6 +103,7 @@ def test_the_first_prompt_appears_before_the_editor_loads_and_keeps_typed_keys(s
     assert (tmp_path / "history").read_text() == "echo early-and-whole\n"
 
 
+@pytest.mark.processes
 def test_there_is_a_prompt_without_the_editor(shell, tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "gossamer.ops.shell.terminal", None)
     person = at_terminal(shell, tmp_path / "history")
@@ -110,6 +114,7 @@ def test_there_is_a_prompt_without_the_editor(shell, tmp_path, monkeypatch):
     assert person.status() == 0
 
 
+@pytest.mark.processes
 def test_ctrl_c_interrupts_only_the_current_command(shell, tmp_path):
     person = at_terminal(shell, tmp_path / "history")
     prompt = f":{shell.address.port}"
@@ -141,6 +146,7 @@ def test_ctrl_c_interrupts_only_the_current_command(shell, tmp_path):
     assert person.status() == 0
 
 
+@pytest.mark.processes
 def test_a_ctrl_d_typed_between_two_prompts_is_not_lost(shell, tmp_path):
     person = at_terminal(shell, tmp_path / "history")
     person.wait_for(f":{shell.address.port}> ")

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import os
 
+import pytest
+
 from bench.cluster_routes import read_cached
+
+pytestmark = pytest.mark.processes
 
 READS = int(os.environ.get("GOSSAMER_EXAMPLES", "0")) * 100 or 600
 

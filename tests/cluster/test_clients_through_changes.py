@@ -24,6 +24,8 @@ from support.servers import wait_until
 from support.systems.cluster_load import tag_of
 from support.systems.clusters import ClusterOfProcesses
 
+pytestmark = pytest.mark.processes
+
 
 def test_no_transaction_is_half_applied_while_its_slot_moves() -> None:
     halves, done, refused = race(OURS, 20)

@@ -10,6 +10,8 @@ from support.servers import CURRENT_PEERS, ServerProcess, free_port, wait_until
 from support.systems.cluster_load import tag_of
 from support.systems.clusters import ClusterOfProcesses
 
+pytestmark = pytest.mark.processes
+
 OK = b"+OK\r\n"
 LONG_S = 60
 OPTIONS = [

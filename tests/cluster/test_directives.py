@@ -115,6 +115,7 @@ def test_link_sendbuf_limit(monkeypatch: pytest.MonkeyPatch) -> None:
         assert node.machine.core.links_over_limit == closed
 
 
+@pytest.mark.processes
 def test_a_link_to_a_stopped_node_never_keeps_more_than_its_limit() -> None:
     limit = 1 << 20
     options = ["--cluster-link-sendbuf-limit", str(limit), "--cluster-node-timeout", "60000"]

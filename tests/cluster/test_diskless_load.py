@@ -1,7 +1,11 @@
 """A replica that loaded its snapshot beside the old data set still finds keys by slot, as a reshard needs."""
 
+import pytest
+
 from support.servers import wait_until
 from support.systems.clusters import ClusterOfProcesses
+
+pytestmark = pytest.mark.processes
 
 
 def test_keys_are_found_by_slot_after_a_swapdb_sync():

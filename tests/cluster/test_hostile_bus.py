@@ -91,6 +91,7 @@ def test_a_primary_hands_over_to_the_replica_that_has_most_data(simulator: Simul
     assert primary.state.myself.primary is seen(replica, primary)
 
 
+@pytest.mark.slow
 def test_damaged_packets_do_no_harm_and_unknown_nodes_change_nothing() -> None:
     assert fuzz(4000, 5) > 2000
 

@@ -7,6 +7,8 @@ import pytest
 from support.servers import free_port, wait_until
 from support.systems.clusters import ClusterOfProcesses
 
+pytestmark = pytest.mark.processes
+
 KEY = "{06S}a"  # in slot 0
 NO_FAILOVER = ("--cluster-replica-no-failover", "yes")
 

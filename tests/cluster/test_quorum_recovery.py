@@ -42,6 +42,7 @@ def primary_port(node):
     return node.client().info("replication").get("master_port")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", ["primary", "replica"])
 def test_a_node_without_its_log_rejoins_its_shard_although_it_missed_a_slot_move(role):
     with three_shards(compat="redis:7.0") as (cluster, first, second):
@@ -83,6 +84,7 @@ def test_a_primary_that_only_its_replicas_cannot_reach_is_failed_over():
         assert primary_port(old) == successor.port
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("other_is_dead", [False, True])
 def test_a_minority_that_cannot_reach_the_primary_does_not_replace_it(other_is_dead):
     with three_shards() as (cluster, (primary, cut_off, other), _):

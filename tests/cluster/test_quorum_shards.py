@@ -8,6 +8,8 @@ from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.systems.quorum import AOF, QUORUM, await_group, lose_disk
 
+pytestmark = pytest.mark.processes
+
 SLOT = 3300  # of {b}, in the first shard
 OPTIONS = ("--repl-diskless-sync-delay", "0", "--cluster-require-full-coverage", "no")
 

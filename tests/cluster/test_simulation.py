@@ -21,6 +21,7 @@ SEEDS = 12
 QUICKLY_DETECTED = ("needs one vote", "does not save", "does not learn addresses")
 
 
+@pytest.mark.slow
 def test_no_simulator_breaks_a_rule() -> None:
     elections = 0
     for seed in range(SEEDS):
@@ -30,16 +31,19 @@ def test_no_simulator_breaks_a_rule() -> None:
     assert elections > SEEDS // 3  # simulations in which nothing is decided would prove nothing
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [3158, 4572, 6083, 7080, 9387])
 def test_a_simulator_that_once_broke_a_rule(seed: int) -> None:
     assert Run(seed).violations == []
 
 
+@pytest.mark.slow
 def test_a_seed_is_deterministic() -> None:
     once, again = Run(7), Run(7)
     assert (once.story(), once.rules.trace) == (again.story(), again.rules.trace)
 
 
+@pytest.mark.slow
 def test_interrupted_moves_end_with_each_key_at_one_primary() -> None:
     for seed in range(0, 40, 4):  # every step, on either side, with a failover and without
         run = MigrationRun(seed)
@@ -61,6 +65,7 @@ def test_a_broken_node_is_detected(name: str) -> None:
     assert detect(name, range(40)).seed >= 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_the_correct_node_passes_a_scenario(scenario: Scenario) -> None:
     run = ScenarioRun(scenario, 0)

@@ -48,6 +48,7 @@ def test_short_numbers_are_the_canonical_ones_of_up_to_eight_digits():
                     assert short_number(text) == (int(text) if is_short else -1), text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("share", [1, 0.9, 0.02])
 def test_sums_and_scans_cover_exactly_their_range(share):
     client, rng = new_client(REDIS_88), random.Random(1)
@@ -61,6 +62,7 @@ def test_sums_and_scans_cover_exactly_their_range(share):
         assert client.call("ARSCAN", *ends) == client.call("ARSCAN", *ends, "LIMIT", 1000)
 
 
+@pytest.mark.processes
 def test_the_directives_shape_the_slices():
     with start_gossamer("redis:8.8") as server, server.client() as client:
         assert client.call("CONFIG", "SET", "array-sparse-kmax", 3).is_error
@@ -80,6 +82,7 @@ def test_digest_and_payload_are_those_of_redis():
     assert client.answer("SCAN", 0, "TYPE", "array")[1] == [b"k"]
 
 
+@pytest.mark.processes
 def test_an_older_mode_takes_newer_data_only_if_allowed():
     source = new_client(REDIS_88)
     source.call("ARSET", "k", 1, "a")

@@ -2,9 +2,12 @@
 
 import random
 
+import pytest
+
 from fuzz.payload_fuzz import Fuzzer, campaign, real_bodies
 
 
+@pytest.mark.slow
 def test_damaged_payloads_are_refused_or_give_valid_values() -> None:
     fuzzer = campaign(3000, seed=1)
     assert fuzzer.refused > 500

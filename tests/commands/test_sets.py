@@ -134,6 +134,7 @@ def test_spop_of_most_members_rebuilds_the_set(
 MEMBERS = st.lists(st.one_of(st.integers(0, 12).map(str), st.sampled_from("abcdef")), min_size=1, max_size=12)
 
 
+@pytest.mark.slow
 @given(st.lists(MEMBERS, min_size=1, max_size=4), st.sampled_from([REDIS_70, REDIS_72]), st.booleans())
 def test_set_operations_match_python_sets(groups: list[list[str]], compat: Compat, store: bool) -> None:
     caller = Caller(GROUPS, compat)

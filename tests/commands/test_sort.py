@@ -25,6 +25,7 @@ def test_elements_are_ordered_by_number_and_then_by_their_bytes(
     assert caller.line("SORT l DESC" if descending else "SORT l") == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("others", [[], [b"3.5"]])
 @pytest.mark.parametrize("options", ["", " DESC", " BY nosort", " BY nosort DESC"])
 def test_limit_returns_a_slice_of_the_full_result(others: list[bytes], options: str) -> None:

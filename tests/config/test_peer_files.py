@@ -8,6 +8,8 @@ import pytest
 
 from support.servers import CURRENT_PEERS, ServerProcess, free_port, program_of
 
+pytestmark = pytest.mark.processes
+
 RELEASED = Path(__file__).parents[1] / "data" / "released" / "config"
 SETTINGS = (
     "masterauth",

@@ -93,6 +93,7 @@ def test_users_after_a_zero_byte_are_not_dropped_silently():
     assert users_of(b"user app on\n\0user default off\n")[1]
 
 
+@pytest.mark.processes
 def test_a_directive_without_effect_is_logged():
     with start_gossamer("redis:7.2", "--io-threads", "4", "--hz", "20") as server, server.client() as client:
         client.call("CONFIG", "SET", "activedefrag", "yes", "timeout", "100")

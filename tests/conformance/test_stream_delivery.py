@@ -5,6 +5,8 @@ import pytest
 from support.servers import start_gossamer, start_peer, wait_until
 from support.systems.replicas import attach, catch_up, pairs
 
+pytestmark = pytest.mark.processes
+
 STARTERS = [start_gossamer, pytest.param(start_peer, marks=pytest.mark.peers)]
 
 

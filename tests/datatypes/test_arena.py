@@ -13,6 +13,7 @@ def page_bytes(arena: Arena) -> int:
     return sum(map(len, arena.pages)) + sum(len(row.spare or b"") for row in arena.classes if row)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "sizes", [range(97, 110), range(97, 3000), range(VALUE_MAX_BYTES - 5, VALUE_MAX_BYTES + 1)]
 )

@@ -62,6 +62,7 @@ def test_a_hash_is_a_mapping(entries: int, steps: list[tuple[bool, bytes, bytes]
     assert as_dict(Hash.from_pairs(value.items(), value.limits)) == model
 
 
+@pytest.mark.slow
 @given(
     st.sampled_from([3, 128]),
     st.dictionaries(st.one_of(SHORT, TEXT), st.one_of(SHORT, TEXT), min_size=1, max_size=12),

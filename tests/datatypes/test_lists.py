@@ -168,6 +168,7 @@ class Walk:
                 assert size == node.size
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compat", [REDIS_70, REDIS_72, VALKEY_80])
 @pytest.mark.parametrize("fill", FILLS)
 def test_a_list_holds_what_a_python_list_would(compat: Compat, fill: int) -> None:

@@ -14,6 +14,7 @@ def table_of(keys: list[bytes]) -> PackedTable:
     return table
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [0, 1, 9, 60, 500, 1700])
 @pytest.mark.parametrize("other_size", [0, 3, 17, 64, 130, 777, 2500])
 def test_intersection_matches_python_sets(size: int, other_size: int) -> None:

@@ -194,6 +194,7 @@ def test_an_empty_table_is_charged_as_a_new_one() -> None:
     assert table.bytes_used == EMPTY_BYTES
 
 
+@pytest.mark.slow
 @given(st.integers(0, 400), st.lists(st.integers(-60, 60), max_size=60), st.randoms(use_true_random=False))
 @settings(max_examples=60, deadline=None)
 def test_a_scan_sees_every_stable_key_during_inserts_and_deletes(

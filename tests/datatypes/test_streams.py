@@ -184,6 +184,7 @@ OPERATIONS = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(OPERATIONS)
 def test_a_stream_is_an_ordered_list(operations: list[tuple[str, int]]) -> None:

@@ -169,6 +169,7 @@ def test_the_chart_has_this_version_and_the_current_alert_rules():
     assert yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] == gossamer.__version__
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", KUSTOMIZATIONS)
 def test_the_manifests_are_valid(name):
     resources = yaml.safe_load((MANIFESTS / name / "kustomization.yaml").read_text())["resources"]
@@ -180,6 +181,7 @@ def test_the_manifests_are_valid(name):
             kubernetes_validate.validate(document, release, strict=True)
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("name", KUSTOMIZATIONS)
 def test_a_name_prefix_reaches_every_name(name, tmp_path):
     if shutil.which("kubectl") is None:

@@ -13,6 +13,8 @@ import pytest
 import gossamer
 from support.servers import free_port, wait_until
 
+pytestmark = pytest.mark.processes
+
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 PACKAGE = str(Path(gossamer.__file__).resolve().parents[1])
 

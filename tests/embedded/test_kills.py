@@ -1,6 +1,10 @@
 """A short run of `make embedded`."""
 
+import pytest
+
 from campaigns.embedded_kills import run
+
+pytestmark = pytest.mark.processes
 
 
 def test_no_acknowledged_write_is_lost(tmp_path):

@@ -40,6 +40,7 @@ def run_tool(*words, **options):
     return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False, **options)
 
 
+@pytest.mark.processes
 def test_short_runs_compact_the_aof(tmp_path):
     for run in range(4):
         with gossamer.open(tmp_path, auto_aof_rewrite_min_size="100kb") as db:
@@ -48,6 +49,7 @@ def test_short_runs_compact_the_aof(tmp_path):
         assert aof_bytes(tmp_path) < 110_000
 
 
+@pytest.mark.processes
 def test_the_last_close_waits_for_a_rewrite_and_a_snapshot(tmp_path):
     with gossamer.open(tmp_path, rdb_key_save_delay=300_000) as db:
         db.set("large", KB * 60)
@@ -69,6 +71,7 @@ def test_a_server_that_is_still_saving_does_not_look_like_a_client(tmp_path, mon
     assert was_free == [True] and not host.is_ending
 
 
+@pytest.mark.processes
 def test_a_server_finishes_a_due_rewrite_before_it_serves(tmp_path):
     with gossamer.Server(dir=tmp_path, appendonly=True) as server:
         for n in range(5):
@@ -83,6 +86,7 @@ def test_a_server_finishes_a_due_rewrite_before_it_serves(tmp_path):
         assert server.client().get("large") == KB * 60 + b"4"
 
 
+@pytest.mark.processes
 def test_an_unzipped_store_of_the_last_release_is_whole_and_private(tmp_path):
     shutil.unpack_archive(RELEASED, tmp_path)
     folder = tmp_path / EmbeddedDirectory.NAME
@@ -97,6 +101,7 @@ def test_an_unzipped_store_of_the_last_release_is_whole_and_private(tmp_path):
     assert not list(tmp_path.glob("temp-*"))
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(
     "code", ["db = gossamer.open(path); db.set('a', 1)", "gossamer.open(path).set('a', 1)"]
 )
@@ -107,6 +112,7 @@ def test_a_store_can_be_copied_once_a_script_has_exited(tmp_path, code):
         assert db.get("a") == b"1"
 
 
+@pytest.mark.processes
 def test_the_tools_accept_the_directory(tmp_path):
     pytest.importorskip("zstandard")
     with gossamer.open(tmp_path / "data") as db:
@@ -120,6 +126,7 @@ def test_the_tools_accept_the_directory(tmp_path):
     assert closed.returncode and "no program has this embedded store open" in closed.stderr
 
 
+@pytest.mark.processes
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_root_leaves_a_store_to_its_owner_and_others_are_shown_the_owner(tmp_path, monkeypatch):
     gossamer.open(tmp_path).close()
@@ -150,6 +157,7 @@ def on_small_disk(tmp_path):
     return mount
 
 
+@pytest.mark.processes
 def test_a_store_that_is_reopened_without_a_free_byte_can_delete(tmp_path):
     code = """
         import contextlib, gossamer, pytest, redis, sys
@@ -174,6 +182,7 @@ def test_a_store_that_is_reopened_without_a_free_byte_can_delete(tmp_path):
     run_python(code, tmp_path, prefix=on_small_disk(tmp_path))
 
 
+@pytest.mark.processes
 def test_a_full_disk_is_named_and_the_store_recovers(tmp_path):
     code = """
         import gossamer, pytest, redis, sys
@@ -196,6 +205,7 @@ def test_a_full_disk_is_named_and_the_store_recovers(tmp_path):
     run_python(code, tmp_path, prefix=on_small_disk(tmp_path))
 
 
+@pytest.mark.processes
 def test_a_server_whose_installation_was_deleted_is_replaced(tmp_path):
     package = Path(gossamer.__file__).parent
     release = tmp_path / "release"
@@ -222,6 +232,7 @@ def test_a_server_whose_installation_was_deleted_is_replaced(tmp_path):
         assert db.execute_command("BF.ADD", "b", 1)
 
 
+@pytest.mark.processes
 def test_the_application_s_modules_do_not_shadow_the_server_s(tmp_path):
     for name in ("resource", "anycrc", "lupa"):
         (tmp_path / f"{name}.py").write_text("raise RuntimeError('of the application')")
@@ -229,6 +240,7 @@ def test_the_application_s_modules_do_not_shadow_the_server_s(tmp_path):
     assert run_python(code, cwd=tmp_path) == "7\n"
 
 
+@pytest.mark.processes
 def test_the_pool_s_arguments_can_be_copied_to_another_process(tmp_path):
     with gossamer.open(tmp_path) as db:
         db.set("a", 1)
@@ -263,6 +275,7 @@ def test_an_argument_that_means_something_else_is_refused(tmp_path, monkeypatch,
     assert not os.listdir(tmp_path)
 
 
+@pytest.mark.processes
 def test_a_tilde_is_the_home_directory_and_passwords_are_explained(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
     with pytest.raises(ValueError, match="use requirepass="):
@@ -281,6 +294,7 @@ def test_a_tilde_is_the_home_directory_and_passwords_are_explained(tmp_path, mon
         assert asyncio.run(read()) == b"1"
 
 
+@pytest.mark.processes
 def test_a_rewrite_at_the_start_keeps_the_replication_history(tmp_path):
     options = {"appendonly": True, "safe_start_guard": True, "safe_start_delay": 0}
     with gossamer.Server(dir=tmp_path, **options) as server:

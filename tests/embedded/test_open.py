@@ -36,6 +36,7 @@ def serve(path, *words):
     return subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
 
 
+@pytest.mark.processes
 def test_openers_share_a_private_server_that_ends_after_the_last(tmp_path):
     path = tmp_path / ("long and ünusual " * 8) / "data"
     with gossamer.open(path, decode_responses=True) as first:
@@ -57,6 +58,7 @@ def test_openers_share_a_private_server_that_ends_after_the_last(tmp_path):
     assert not is_served(tmp_path / "copy")
 
 
+@pytest.mark.processes
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_client_survives_forks_and_a_crash_and_may_be_dropped(tmp_path):
     client = gossamer.open(tmp_path)
@@ -76,6 +78,7 @@ def test_a_client_survives_forks_and_a_crash_and_may_be_dropped(tmp_path):
     wait_until(lambda: not is_served(tmp_path), 60, "the end of the server")
 
 
+@pytest.mark.processes
 def test_serve_takes_over_the_directory_and_releases_it(tmp_path):
     with gossamer.open(tmp_path, databases=32, db=20, compat="valkey:8.0") as client:
         client.set("a", 1)
@@ -101,6 +104,7 @@ def test_serve_takes_over_the_directory_and_releases_it(tmp_path):
         assert server.client(db=20).get("a") == b"2"
 
 
+@pytest.mark.processes
 def test_a_snapshot_is_imported_and_directives_cannot_conflict(tmp_path):
     with gossamer.Server(dir=tmp_path, save=(60, 1)) as server:
         server.execute("SET", "a", 1)
@@ -121,6 +125,7 @@ def test_a_wrong_option_is_named_and_creates_nothing(tmp_path, option):
     assert not os.listdir(tmp_path)
 
 
+@pytest.mark.processes
 def test_damaged_data_is_reported_and_left_alone(tmp_path):
     with gossamer.Server(dir=tmp_path, appendonly=True) as server:
         server.execute("SET", "a", 1)
@@ -132,6 +137,7 @@ def test_damaged_data_is_reported_and_left_alone(tmp_path):
     assert file.read_bytes() == damaged
 
 
+@pytest.mark.processes
 def test_directives_with_which_no_server_starts_are_not_remembered(tmp_path):
     with gossamer.open(tmp_path, databases=32, db=20) as client:
         client.set("a", 1)
@@ -153,6 +159,7 @@ def test_a_fixed_directive_is_refused_in_any_spelling(tmp_path, name):
         gossamer.open(tmp_path, **{name: "yes"})
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("options", [{"process": True, "save": (60, 1)}, {"appendonly": True}])
 def test_the_directory_of_a_running_server_is_not_adopted(tmp_path, options):
     with gossamer.Server(dir=tmp_path, **options) as server:
@@ -164,6 +171,7 @@ def test_the_directory_of_a_running_server_is_not_adopted(tmp_path, options):
         assert client.get("a") == b"1"
 
 
+@pytest.mark.processes
 def test_a_client_keeps_the_server_of_a_directory_that_was_created_again(tmp_path):
     path = tmp_path / "data"
     with gossamer.open(path) as old:
@@ -179,6 +187,7 @@ def test_a_client_keeps_the_server_of_a_directory_that_was_created_again(tmp_pat
         assert server_id(old) == second
 
 
+@pytest.mark.processes
 def test_the_server_of_a_moved_directory_leaves_its_successor_alone(tmp_path):
     path, moved = tmp_path / "data", tmp_path / "moved"
     old = gossamer.open(path)
@@ -191,6 +200,7 @@ def test_the_server_of_a_moved_directory_leaves_its_successor_alone(tmp_path):
             assert third.get("a") == b"1"
 
 
+@pytest.mark.processes
 def test_settings_are_compared_by_their_effect(tmp_path):
     with gossamer.open(tmp_path, maxmemory="50mb", hash_max_ziplist_entries=7, hz=10) as first:
         for same in (
@@ -209,6 +219,7 @@ def test_settings_are_compared_by_their_effect(tmp_path):
                 gossamer.open(tmp_path, maxmemory="50mb", **{name: value})
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu"])
 def test_a_cache_remembers_which_keys_were_used(tmp_path, policy):
     with gossamer.open(tmp_path, maxmemory="20mb", maxmemory_policy=policy, lfu_log_factor=0) as db:
@@ -221,6 +232,7 @@ def test_a_cache_remembers_which_keys_were_used(tmp_path, policy):
         assert sign * (used - unused) > 0
 
 
+@pytest.mark.processes
 def test_many_calls_at_once_wait_for_a_connection(tmp_path):
     async def scenario():
         async with gossamer.open_async(tmp_path) as client:
@@ -263,6 +275,7 @@ def test_two_closers_do_not_mistake_each_other_for_a_client(tmp_path, monkeypatc
     assert try_acquire(FileLock(server.path))
 
 
+@pytest.mark.processes
 def test_a_frozen_program_is_its_own_server(tmp_path):
     program = tmp_path / "program"
     program.write_text(f"""#!{sys.executable}
@@ -282,6 +295,7 @@ with gossamer.open("data", aclfile="missing.acl" if "refused" in sys.argv else N
     assert (tmp_path / "program.runs").read_text() == "run\n" * 3
 
 
+@pytest.mark.processes
 @pytest.mark.skipif(sys.platform == "win32", reason="it has no unix sockets")
 @pytest.mark.parametrize("is_embedded", [True, False])
 def test_a_refusal_by_a_running_server_means_a_full_backlog(tmp_path, monkeypatch, is_embedded):
@@ -306,6 +320,7 @@ def test_a_refusal_by_a_running_server_means_a_full_backlog(tmp_path, monkeypatc
         assert next(refusals, None) is None
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("start", [gossamer.open, lambda path: gossamer.Server(process=True)])
 def test_a_server_does_not_inherit_a_monitoring_agent(tmp_path, monkeypatch, start):
     agent, mark = tmp_path / "agent", tmp_path / "started"

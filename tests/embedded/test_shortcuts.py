@@ -21,6 +21,8 @@ import gossamer
 from gossamer.embedded.shortcuts import commands
 from support.servers import wait_until
 
+pytestmark = pytest.mark.processes
+
 PROTOCOLS = [{}] if redis.VERSION < (5,) else [{"protocol": 2}, {"protocol": 3}]
 OPTIONS = [
     {},

@@ -9,6 +9,7 @@ from buildtools.sources import LUA_BRIDGE, source_of
 from buildtools.toolchain import compiler_command, reason_not_to_compile
 
 pytestmark = [
+    pytest.mark.processes,
     pytest.mark.sources,
     pytest.mark.skipif(reason_not_to_compile() is not None, reason="needs a C compiler"),
 ]

@@ -82,6 +82,7 @@ def random_pattern(rng: random.Random) -> bytes:
     return text.encode("latin-1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["find", "match", "gmatch", "gsub"])
 def test_patterns_match_as_in_the_library(name: str) -> None:
     runtime, bounds = bounded_strings()

@@ -158,6 +158,7 @@ def test_scripts_in_two_threads_are_both_ended():
     assert [KILLED in reply for reply in replies] == [True, True]
 
 
+@pytest.mark.processes
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_a_forked_process_watches_its_own_scripts():
     engine = watched_engine()

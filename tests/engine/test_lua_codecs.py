@@ -141,6 +141,7 @@ def damaged(rng, data, alphabet):
     return rng.choice((data[:at], data[:at] + piece + data[at + rng.randrange(2) :]))
 
 
+@pytest.mark.slow
 def test_json(compare):
     rng = random.Random(SEED + 1)
     body = CONVERT % ("cjson.decode", "cjson.decode")
@@ -153,6 +154,7 @@ def test_json(compare):
         compare(body, bytes(rng.choices(b"-+0019.eE", k=rng.randrange(1, 8))))
 
 
+@pytest.mark.slow
 def test_msgpack(compare):
     rng = random.Random(SEED + 2)
     body = CONVERT % ("cmsgpack.unpack", "cmsgpack.unpack")
@@ -175,6 +177,7 @@ def test_struct(compare):
         compare(STRUCT, "".join(chosen), data, position, *values[: rng.choice((9, 9, 9, 1))])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "setup",
     [

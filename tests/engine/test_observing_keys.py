@@ -2,6 +2,8 @@
 
 import subprocess
 
+import pytest
+
 from gossamer.base.clock import ManualClock
 from gossamer.base.compat import REDIS_88
 from gossamer.engine.observation.hot_key_commands import stop_hot_keys_if_due
@@ -59,6 +61,7 @@ def test_a_blocked_command_counts_when_it_ends():
     assert b" tot-cmds=1 " in client.answer("CLIENT", "LIST", "ID", waiter.client_id)
 
 
+@pytest.mark.processes
 def test_info_names_the_certificate_and_when_it_expires(tmp_path):
     make_certificates(tmp_path)
     arguments = ["--tls-port", str(free_port())]

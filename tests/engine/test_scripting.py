@@ -177,6 +177,7 @@ def test_a_script_leaves_no_state_for_the_next() -> None:
     assert run(engine, b"EVAL", probe, b"0").startswith(b"*0")
 
 
+@pytest.mark.slow
 def test_a_script_cannot_take_all_memory() -> None:
     engine = new_engine()
     body = b"local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 1e7) .. i end"

@@ -89,6 +89,7 @@ def change(server: Server, model: dict, key: bytes, rng: random.Random) -> None:
         del model[key]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by_slot", [False, True])
 def test_keys_that_were_copied_moved_and_restored_never_change_together(by_slot: bool) -> None:
     rng = random.Random(by_slot)
@@ -122,6 +123,7 @@ def everything(server: Server) -> dict:
     return {key: (server.content(key), server("PEXPIRETIME", key)) for key in keys}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by_slot", [False, True])
 def test_defragmentation_between_commands_changes_no_data(by_slot: bool) -> None:
     servers = [Server(by_slot), Server(by_slot)]

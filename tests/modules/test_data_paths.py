@@ -15,6 +15,8 @@ from support.tools.archiving import archived_until, bring, following, settle
 from support.tools.data_path import AT_ONCE, SLOT, do, fails, move_slot, succeeds, tool
 from support.tools.live_copies import copying
 
+pytestmark = pytest.mark.processes
+
 
 def empty(server):
     do(server, "REPLICAOF NO ONE", "FLUSHALL", "FT.DICTDEL words one two three")

@@ -38,6 +38,7 @@ def test_directives_are_the_defaults_of_a_new_value(line):
     assert changed.answer("DUMP", "x") == plain.answer("DUMP", "x") is not None
 
 
+@pytest.mark.processes
 def test_a_replica_with_other_directives_gets_the_same_values():
     theirs = "--bf-initial-size 50 --cf-bucket-size 3 --ts-retention-policy 7".split()
     with (

@@ -47,6 +47,7 @@ def filled():
     return client
 
 
+@pytest.mark.processes
 def test_a_server_that_uses_no_module_imports_only_declarations():
     imported = run_python(f"""
         import sys, gossamer
@@ -63,6 +64,7 @@ def test_a_server_that_uses_no_module_imports_only_declarations():
     } == {"declarations"}
 
 
+@pytest.mark.processes
 def test_without_extras_the_error_names_them_and_nothing_is_lost(tmp_path):
     run_python(f"""
         import sys
@@ -84,6 +86,7 @@ def test_without_extras_the_error_names_them_and_nothing_is_lost(tmp_path):
             assert server.execute("FT.SEARCH", "al", "run", "NOCONTENT") == [1, b"doc:1"]
 
 
+@pytest.mark.processes
 def test_an_index_that_needs_a_further_library_stops_the_load(tmp_path):
     with gossamer.Server(dir=tmp_path) as server:
         server.execute(*"FT.CREATE i SCHEMA t TEXT PHONETIC dm:en".split())
@@ -137,6 +140,7 @@ def test_the_directive_turns_them_off():
             server.client().restore("k", 0, filled().answer("DUMP", "{b}bf"))
 
 
+@pytest.mark.processes
 def test_loadmodule_lines_of_redis_stack_are_accepted():
     lines = "--loadmodule /opt/lib/redisbloom.so --loadmodule ./redisearch.so MAXSEARCHRESULTS 5"
     with ServerProcess("gossamer", lines.split()) as server:
@@ -316,6 +320,7 @@ def test_fakeredis_clients_share_no_index():
         gc.collect()
 
 
+@pytest.mark.processes
 def test_an_embedded_directory_keeps_its_indexes(tmp_path):
     with gossamer.open(tmp_path) as client:
         client.execute_command(*"FT.CREATE i ON JSON SCHEMA $.n AS n NUMERIC".split())

@@ -64,6 +64,7 @@ def comparable(words, reply):
     return reply.raw
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("writes", "reads"),
     [
@@ -131,6 +132,7 @@ def test_a_rename_reaches_a_packed_partner_without_touching_it():
     assert server("TS.GET", "sums").plain() == [0, b"7"]
 
 
+@pytest.mark.processes
 def test_packed_values_survive_a_snapshot():
     writes = """TS.ADD s# # # CHUNK_SIZE 48 LABELS a b n #; TS.CREATE d# CHUNK_SIZE 48
         ; TS.CREATERULE s# d# AGGREGATION max 10; TS.ADD s# 500 1; BF.INSERT b# CAPACITY 2 ITEMS x y #

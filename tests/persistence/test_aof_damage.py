@@ -49,6 +49,7 @@ def recording(request: pytest.FixtureRequest) -> Recording:
     return record(FILE_BYTES, 1_850 if request.param else COMMANDS, checksums=request.param)
 
 
+@pytest.mark.slow
 def test_every_cut_ends_at_the_longest_complete_prefix(
     recording: Recording, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -88,6 +89,7 @@ def contents(data: bytes, ends: set[int]) -> dict[int, bytes]:
     return found
 
 
+@pytest.mark.slow
 def test_every_cut_loads_to_the_longest_complete_prefix(
     recording: Recording, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -116,6 +118,7 @@ def four_kilobytes() -> Recording:
     return recording
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_is_found(capsys: pytest.CaptureFixture[str]) -> None:
     data = four_kilobytes().data()
     bits = 8 * len(data)

@@ -193,6 +193,7 @@ def test_a_value_that_looks_like_a_checksum_line_is_a_value() -> None:
         assert scan(data + sums.line()).checksum_lines == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [1, 17, 100_000])
 def test_the_running_checksum_is_that_of_the_complete_prefix(step: int) -> None:
     recording = record(8192, 150, checksums=True)

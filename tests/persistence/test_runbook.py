@@ -4,11 +4,15 @@ import shutil
 import time
 from pathlib import Path
 
+import pytest
+
 from gossamer.ops.files.check_aof import CheckAofOptions
 from gossamer.ops.files.check_aof import run as check_aof
 from gossamer.ops.files.check_rdb import run as check_rdb
 from support.servers import ServerProcess, wait_until
 from support.wire import WireClient
+
+pytestmark = pytest.mark.processes
 
 # With `always` a killed server leaves all that it answered; with `everysec` a late sync may hold some of it back.
 ON = ["--appendonly", "yes", "--appendfsync", "always"]

@@ -13,6 +13,8 @@ from support.programs import require
 from support.servers import ServerProcess, wait_until
 from support.wire import WireClient
 
+pytestmark = pytest.mark.processes
+
 ALWAYS = ("--appendonly", "yes", "--appendfsync", "always")
 
 

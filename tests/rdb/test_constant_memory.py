@@ -51,6 +51,7 @@ def pieces() -> Iterator[bytes]:
     yield b"\xff" + bytes(8)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_memory_does_not_grow_with_the_file(way: str) -> None:
     data = pieces()

@@ -30,6 +30,7 @@ def refused(data: bytes) -> bool:
     return False
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_is_refused() -> None:
     """Version 11 is the harder one: one bit makes it version 1, which knows no checksum."""
     data = small_file(11)
@@ -51,6 +52,7 @@ def test_every_cut_is_refused() -> None:
         assert refused(data[:length])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", LEGACY)
 def test_a_damaged_file_without_a_checksum_never_raises_anything_else(name: str) -> None:
     """Before version 5 nothing shows that a value's bytes changed; the structure must hold anyway."""
@@ -84,6 +86,7 @@ def test_damage_with_a_right_checksum_never_raises_anything_else() -> None:
         refused(resealed(damaged))
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=200), st.integers(0, 25), st.booleans())
 @settings(max_examples=2000, deadline=None)
 def test_a_payload_of_any_bytes_gives_a_value_or_is_refused(
@@ -225,6 +228,7 @@ ELEMENTS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(ELEMENTS, max_size=12), st.sampled_from([1, 2]))
 @settings(max_examples=1000, deadline=None)
 def test_duplicates_are_found_and_nothing_else(elements: list[bytes], stride: int) -> None:
@@ -237,6 +241,7 @@ def test_duplicates_are_found_and_nothing_else(elements: list[bytes], stride: in
         assert filter_.has_duplicates(listpack.encode(twice), stride)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.floats(allow_nan=False), st.binary(max_size=4)), max_size=12))
 @settings(max_examples=500, deadline=None)
 def test_the_order_of_pairs_follows_float_comparison(pairs: list[tuple[float, bytes]]) -> None:

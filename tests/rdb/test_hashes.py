@@ -160,6 +160,7 @@ def test_a_mutated_payload_is_refused_or_a_valid_value(version: int) -> None:
                 assert value.length() == value.expiring() == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [12, 80])
 def test_every_flipped_bit_and_every_cut_of_a_file_is_refused(version: int) -> None:
     collector = Collector()

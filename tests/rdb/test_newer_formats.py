@@ -82,6 +82,7 @@ def ours():
         yield server
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("name", WHOLE)
 def test_the_server_starts_on_a_snapshot_or_an_aof(name, tmp_path):
     data, expected = WHOLE[name]
@@ -94,6 +95,7 @@ def test_the_server_starts_on_a_snapshot_or_an_aof(name, tmp_path):
         assert content(server) == expected | {b"later": b"1"}
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("load", ["disabled", "swapdb"])
 def test_full_sync(ours, load):
     do(ours, ["CONFIG", "SET", "repl-diskless-load", load])
@@ -107,6 +109,7 @@ def test_full_sync(ours, load):
             do(ours, "REPLICAOF NO ONE")
 
 
+@pytest.mark.processes
 def test_restore_command(ours):
     for type_byte in (29, 31):
         payload = with_footer(bytes([type_byte]) + new.TEMPLATED[type_byte], 15)
@@ -125,6 +128,7 @@ def test_restore_command(ours):
     assert do(ours, "GET b") == new.BITMAP_STRING
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("name", WHOLE)
 def test_restore_compare_and_convert(name, target, tmp_path):
     data, expected = WHOLE[name]
@@ -136,6 +140,7 @@ def test_restore_compare_and_convert(name, target, tmp_path):
     succeeds("compare", tmp_path / "old.rdb", target)
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("name", [*WHOLE, *LOSSY])
 def test_file_tools_and_backups_keep_everything(name, tmp_path):
     data = (WHOLE | LOSSY)[name][0]
@@ -182,6 +187,7 @@ def test_what_the_server_cannot_hold_is_exported(name, value, command, tmp_path)
     assert stream_of(command) in (tmp_path / "commands").read_bytes()
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("name", LOSSY)
 def test_the_server_loses_nothing_unless_that_is_allowed(name, tmp_path):
     data, _, loss = LOSSY[name]
@@ -194,6 +200,7 @@ def test_the_server_loses_nothing_unless_that_is_allowed(name, tmp_path):
         assert loss.encode() in do(server, "INFO persistence")
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("name", LOSSY)
 def test_the_tools_name_a_loss(name, target, tmp_path):
     data, _, loss = LOSSY[name]
@@ -206,6 +213,7 @@ def test_the_tools_name_a_loss(name, target, tmp_path):
     succeeds("compare", old, target)
 
 
+@pytest.mark.processes
 def test_protection_from_eviction_is_kept_or_named(target, tmp_path):
     data, loss = file(17, b"\xf1", PLAIN, key(0, b"other", text(b"x"))), "no longer protected from eviction"
     path = written(tmp_path, data)
@@ -318,6 +326,7 @@ def test_a_zstd_stream_of_many_blocks_is_read_or_its_library_named(has_checksum,
         read(path.read_bytes())
 
 
+@pytest.mark.processes
 def test_the_keys_of_databases_may_alternate(tmp_path):
     keys = [(db, f"k{n}") for n, db in enumerate([2, 0, 1, 0, 2, 1, 0])]
 

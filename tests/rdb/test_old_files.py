@@ -40,6 +40,7 @@ def test_expiry_is_read_in_both_units():
     assert collect(FILES["seconds"]).expires == {(0, b"session"): 2000000000000}
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(
     ("name", "warning"), [("early aux", "Opcode"), ("wrong stream length", "another length")]
 )
@@ -51,6 +52,7 @@ def test_an_irregular_file_loads_with_a_warning(name, warning, tmp_path, capfd):
         assert warning in server.log_tail()
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("source", ["rdb", "aof-with-preamble", "aof-of-commands"])
 def test_files_of_the_first_release_load_whole(source, tmp_path):
     """Commit 2efbb62 wrote the files, and `content.txt` is what it served at that moment."""

@@ -124,6 +124,7 @@ def test_a_batch_has_one_database_and_ends_at_a_limit():
     assert list(map(len, batches_of(entries, 3, 100))) == [3, 1, 1, 1]
 
 
+@pytest.mark.slow
 def test_duplicates_are_found_in_stored_pages_and_after_the_filter_has_grown():
     pages = {}
     names = KeyFingerprints(

@@ -57,6 +57,7 @@ def writable(collector: Collector, version: int) -> Collector:
     return collector
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("name", DUMPS)
 def test_what_was_read_is_read_again_from_our_file(name: str, version: int) -> None:

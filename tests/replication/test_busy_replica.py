@@ -158,6 +158,7 @@ def begin_slow_script(client: WireClient, other: WireClient) -> None:
     wait_until(lambda: other.call("GET", "k").raw.startswith(b"-BUSY"), 60, "the script to be slow")
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("mode", ["disabled", "on-empty-db", "swapdb"])
 def test_no_data_set_is_replaced_under_a_script(mode: str) -> None:
     with ScriptedPrimary() as primary:
@@ -175,6 +176,7 @@ def test_no_data_set_is_replaced_under_a_script(mode: str) -> None:
                 assert other.call("DBSIZE").plain() == 7
 
 
+@pytest.mark.processes
 def test_commands_received_before_the_link_broke_apply_once_the_script_ends() -> None:
     """And the next link resumes after it: no write is lost, none is run twice."""
     with ScriptedPrimary() as primary:

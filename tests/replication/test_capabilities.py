@@ -149,6 +149,7 @@ def test_a_replica_without_the_module_is_not_emptied_by_a_full_sync(stack, write
     assert do(replica, "KEYS *").plain() == [b"own"]
 
 
+@pytest.mark.processes
 def test_redis_stack_with_a_password_receives_module_writes(stack):
     replica, primary = stack.enter_context(StackProcess()), start(stack, "gossamer")
     do(replica, "CONFIG SET requirepass secret", "AUTH secret", f"REPLICAOF 127.0.0.1 {primary.port}")

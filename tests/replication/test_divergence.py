@@ -12,6 +12,8 @@ from gossamer.rdb.writer import Writer
 from support.servers import ServerProcess, wait_until
 from support.systems.scripted_primary import REPLICATION_ID, ScriptedPrimary, full_answer, stream_of
 
+pytestmark = pytest.mark.processes
+
 MODULE_DATA = b"\x81" + module_type_id(b"nosuchmod", 1).to_bytes(8) + b"\x02\x01\x00"
 
 

@@ -15,6 +15,8 @@ from support.samples.small_snapshot import snapshot
 from support.servers import ServerProcess, wait_until
 from support.systems.scripted_primary import REPLICATION_ID, ScriptedPrimary, full_answer, stream_of
 
+pytestmark = pytest.mark.processes
+
 MODES = ["disabled", "on-empty-db", "swapdb"]
 UNPRINTABLE = b"\xff" * 40
 

@@ -13,6 +13,8 @@ from support.samples.data_set import value_of
 from support.servers import ServerProcess, wait_until
 from support.wire import WireClient
 
+pytestmark = pytest.mark.processes
+
 PACKAGED = ("redis-server-6.2", "valkey-server-9")
 
 

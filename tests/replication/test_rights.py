@@ -15,6 +15,8 @@ from support.network.password_trap import (
 from support.servers import wait_until
 from support.systems.quorum import QUORUM, Servers
 
+pytestmark = pytest.mark.processes
+
 TOOL_USERS = [RELEASED_BACKUP, RELEASED_DOWNLOAD, "+psync +replconf|ack +replconf|capa +ping"]
 HELLO = "__sentinel__:hello"
 

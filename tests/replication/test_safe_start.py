@@ -12,6 +12,8 @@ from support.servers import ServerAbsent, ServerProcess, free_port, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.systems.sentinels import NAME, QUICK_TIMINGS, SentinelProcess, read_from
 
+pytestmark = pytest.mark.processes
+
 GUARD = ("--safe-start-guard", "yes", "--safe-start-delay", "0")
 AOF = ("--appendonly", "yes", "--appendfsync", "always")
 RDB = ("--save", "3600 1000000")

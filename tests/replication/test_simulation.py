@@ -24,12 +24,14 @@ def run_campaign(*options: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300, check=False)
 
 
+@pytest.mark.processes
 def test_no_simulator_breaks_a_rule() -> None:
     run = run_campaign("--seeds", str(SIMULATIONS), "--sound-only")
     assert run.returncode == 0, run.stdout + run.stderr
     assert f"0 of {SIMULATIONS} simulations broke a rule" in run.stdout
 
 
+@pytest.mark.processes
 def test_a_seed_is_deterministic() -> None:
     first, second = (run_campaign("--seed", "3") for _ in range(2))
     assert first.stdout == second.stdout

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.sources
+pytestmark = [pytest.mark.processes, pytest.mark.sources]
 
 TESTS = Path(__file__).resolve().parents[1]
 CONTROL = "quadratic on purpose"

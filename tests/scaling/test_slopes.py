@@ -55,6 +55,7 @@ def loop() -> Iterator[Loop]:
     loop.poller.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("one_round", ROUNDS, ids=lambda one: one.__name__)
 def test_creating_and_deleting_leaks_nothing(loop: Loop, one_round: Round) -> None:
     first = InnerClient(loop)

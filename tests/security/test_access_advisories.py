@@ -123,6 +123,7 @@ def test_cve_2023_45145(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
         assert stat.S_IMODE(os.stat(path).st_mode) == 0o700
 
 
+@pytest.mark.processes
 def test_cve_2025_21605() -> None:
     """A client that has not logged in could let replies pile up without reading them."""
     with ServerProcess("gossamer", ["--requirepass", "secret", "--compat", "redis:7.4"]) as server:
@@ -194,6 +195,7 @@ def test_cve_2025_48367() -> None:
             client.close()
 
 
+@pytest.mark.processes
 def test_cve_2026_23479() -> None:
     """A blocked client that was evicted while its command ran again was used after it was freed."""
     with ServerProcess("gossamer", ["--maxmemory-clients", "200kb"]) as server:

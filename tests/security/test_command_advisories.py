@@ -266,6 +266,7 @@ def test_cve_2023_28856(increment: str) -> None:
     assert not client.call("HGETALL", "h").is_error
 
 
+@pytest.mark.slow
 def test_cve_2023_36824() -> None:
     """Counting the keys of a command with many of them wrote beyond its array."""
     client = new_client()

@@ -149,6 +149,7 @@ def test_cve_2022_24736() -> None:
     still_answers(client)
 
 
+@pytest.mark.slow
 def test_cve_2022_24834() -> None:
     """The buffers of cjson and cmsgpack overflowed when a script let them encode gigabytes."""
     client = new_client()

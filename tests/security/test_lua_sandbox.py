@@ -73,6 +73,7 @@ def test_an_error_of_the_log_is_no_object_of_the_host() -> None:
         assert client.answer("EVAL", f"return pcall(redis.log, {level}, 'x')", "0") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", [
     "while true do pcall(function() while true do end end) end",
     "while true do pcall(pcall, pcall, function() while true do end end) end",
@@ -104,6 +105,7 @@ def test_what_runs_for_ever_can_be_killed(body: str) -> None:
     still_answers(client)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("subject, pattern", [
     ("string.rep('a', 100000)", "'.-.-.-b'"), ("string.rep('a', 100000)", "string.rep('a*', 30) .. 'b'"),
     ("string.rep('a', 400000)", "string.rep('a?', 400000) .. 'b'"), ("string.rep('(', 100000)", "'.*%b()x'"),
@@ -123,6 +125,7 @@ def test_patterns_of_lua_can_be_killed_and_do_not_end_the_process(
     still_answers(client)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", [
     "local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 1e7) .. i end",
     "local s = 'x' while true do s = s .. s end",
@@ -141,6 +144,7 @@ def test_a_script_that_fills_its_memory_fails_alone(body: str) -> None:
     assert client.answer("EVAL", "return #redis.call('GET', 'k')", "0") == 20_000_000
 
 
+@pytest.mark.slow
 def test_the_collector_is_reset_after_a_script() -> None:
     client = new_client()
     client.call("EVAL", "collectgarbage('stop') collectgarbage('setpause', 10000) return 1", "0")

@@ -9,6 +9,8 @@ from gossamer.ops.common.client import Connection, Refused
 from gossamer.ops.common.targets import Access, Address
 from support.servers import start_gossamer, wait_until
 
+pytestmark = pytest.mark.processes
+
 PASSWORD = "correct-horse"
 
 

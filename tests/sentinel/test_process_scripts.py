@@ -11,6 +11,8 @@ from gossamer.sentinel.interfaces import ScriptJob
 from gossamer.server.sentinel.scripts import QUEUE_MAX, RUNNING_MAX, SentinelScripts
 from support.servers import wait_until
 
+pytestmark = pytest.mark.processes
+
 
 class Stage:
     """Scripts with a clock of their own and a list of events."""

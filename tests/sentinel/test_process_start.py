@@ -24,11 +24,13 @@ def gossamer(*words: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.processes
 def test_help_and_version_are_printed() -> None:
     assert "sentinel.conf" in gossamer("sentinel", "--help").stdout
     assert gossamer("sentinel", "--version").stdout.startswith("Gossamer sentinel v=")
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("words", [("sentinel",), ("serve", "--sentinel")])
 def test_a_config_file_is_required(words: tuple[str, ...]) -> None:
     ended = gossamer(*words)
@@ -36,6 +38,7 @@ def test_a_config_file_is_required(words: tuple[str, ...]) -> None:
     assert "Sentinel needs config file on disk to save state. Exiting..." in ended.stdout
 
 
+@pytest.mark.processes
 def test_a_file_that_is_not_there_is_named(tmp_path: Path) -> None:
     ended = gossamer("sentinel", f"{tmp_path}/nothing.conf")
     assert ended.returncode == 1
@@ -54,6 +57,7 @@ def test_a_directory_that_cannot_be_written_is_found_at_the_start(tmp_path: Path
     assert (ended.returncode, "is not writable" in ended.stdout) == (1, True)
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(("compat", "who"), [("redis:7.0", "Redis 7.0.15"), ("valkey:8.0", "Version 8.0.1")])
 def test_a_bad_line_is_reported_like_the_real_sentinels(tmp_path: Path, compat: str, who: str) -> None:
     file = tmp_path / "sentinel.conf"
@@ -69,6 +73,7 @@ def test_a_bad_line_is_reported_like_the_real_sentinels(tmp_path: Path, compat: 
     ]
 
 
+@pytest.mark.processes
 def test_a_server_refuses_the_lines_of_a_sentinel(tmp_path: Path) -> None:
     file = tmp_path / "redis.conf"
     file.write_text(MONITOR)
@@ -77,6 +82,7 @@ def test_a_server_refuses_the_lines_of_a_sentinel(tmp_path: Path) -> None:
     assert "sentinel directive while not in sentinel mode" in ended.stderr
 
 
+@pytest.mark.processes
 def test_command_line_options_combine_with_the_file() -> None:
     sentinel = SentinelProcess("gossamer", [MONITOR])
     port = free_port()

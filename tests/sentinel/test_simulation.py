@@ -22,6 +22,7 @@ QUICKLY_DETECTED = (
 )
 
 
+@pytest.mark.slow
 def test_no_simulator_breaks_a_rule() -> None:
     elections = 0
     for seed in range(SEEDS):

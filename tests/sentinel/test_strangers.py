@@ -4,6 +4,8 @@ behind.
 
 from __future__ import annotations
 
+import pytest
+
 from gossamer.resp.writer import ReplyWriter
 from gossamer.sentinel import commands
 from gossamer.sentinel.config import SentinelConfig
@@ -68,6 +70,7 @@ def test_a_real_sentinel_is_admitted_among_fake_ones() -> None:
     assert met.link.has_ever_answered and known_in_file(bench) == 1
 
 
+@pytest.mark.slow
 def test_epochs_and_configurations_of_unknown_sentinels_write_the_file_once_a_second() -> None:
     bench = Bench()
     bench.pass_ms(1200)

@@ -90,6 +90,7 @@ def test_no_address_outside_allowed_peers_gets_a_password(bench):
     assert list(bench.primary.replicas) == [b"10.0.0.2:6379"]
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("directives", [[], ["requirepass"], ["requirepass", "sentinel sentinel-pass"]])
 def test_sentinels_of_redis_find_each_other_and_ignore_an_application(directives):
     password = "secret-of-sentinels" if directives else ""

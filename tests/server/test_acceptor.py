@@ -6,6 +6,8 @@ import pytest
 
 from support.servers import ServerProcess
 
+pytestmark = pytest.mark.processes
+
 
 @pytest.mark.parametrize("keepalive_s", [1, 32768, 86400, 2147483647])
 def test_a_keepalive_that_the_system_rejects_does_not_refuse_clients(keepalive_s: int) -> None:

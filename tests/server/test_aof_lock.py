@@ -10,6 +10,7 @@ def serve(directory, process, **directives):
     return gossamer.Server(process=process, dir=directory, **{"appendonly": True, **directives})
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(("first", "second"), [(False, False), (True, False), (False, True)])
 def test_a_second_server_is_refused_until_the_first_is_dead(tmp_path, first, second):
     # Under everysec, a write waits in memory while a sync runs, and the rewrite starts one.

@@ -1,7 +1,11 @@
 """DEBUG LOADAOF, as other clients see it."""
 
+import pytest
+
 from support.servers import start_gossamer, wait_until
 from support.wire import encode
+
+pytestmark = pytest.mark.processes
 
 # Runs until the other client has been refused.
 SLOW = "redis.call('SET', 'a', 'b') while not redis.call('INFO', 'errorstats'):find('errorstat_') do end"

@@ -10,6 +10,8 @@ import trustme
 
 from support.servers import free_port, start_gossamer, wait_until
 
+pytestmark = pytest.mark.processes
+
 AUTHORITY = trustme.CA()
 
 

@@ -11,6 +11,8 @@ import pytest
 from support.servers import ServerAbsent, ServerProcess, wait_until
 from support.wire import WireClient
 
+pytestmark = pytest.mark.processes
+
 KINDS = ["gossamer", pytest.param("redis-server", marks=pytest.mark.peers)]
 
 

@@ -11,6 +11,8 @@ import pytest
 from support.sanitizer import SANITIZED
 from support.servers import ServerProcess, start_gossamer, wait_until
 
+pytestmark = pytest.mark.processes
+
 MB = 1 << 20
 VALUE = "x" * (MB // 4)
 COPIES = 240  # 60 MB

@@ -147,6 +147,7 @@ def test_a_sentinel_whose_wall_clock_is_set_finds_a_dead_primary(
         assert abs(int(told_us) / 1_000_000 - time.time() - moved_s) < 60
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("moved_s", [-3600, 3600])
 def test_a_server_whose_wall_clock_is_set_keeps_serving(
     moved_s: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -10,6 +10,8 @@ from gossamer.cluster.wire import MEET, Message, encode
 from support.servers import wait_until
 from support.systems.clusters import ClusterOfProcesses
 
+pytestmark = pytest.mark.processes
+
 NODE_TIMEOUT_MS = 1000
 SLOW_AFTER_MS = 3000  # from here on a script can be killed
 

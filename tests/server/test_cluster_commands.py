@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 from gossamer.cluster.commands import HANDLERS
 from gossamer.server.cluster.commands import COMMANDS, SUBCOMMANDS
 
@@ -14,6 +16,7 @@ def test_every_declared_name_has_its_handler() -> None:
     assert names == set(HANDLERS)
 
 
+@pytest.mark.processes
 def test_a_server_without_a_cluster_loads_nothing_of_it() -> None:
     code = "import sys, gossamer.server.main; print([m for m in sys.modules if m.startswith('gossamer.cluster')])"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, check=True).stdout == b"[]\n"

@@ -14,6 +14,7 @@ from support.servers import ServerProcess, wait_until
 from support.systems.sentinels import SentinelProcess
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(("how", "number"), [("SEGFAULT", signal.SIGSEGV), ("PANIC", signal.SIGABRT)])
 def test_a_crash_leaves_signal_command_stacks_version_and_mode_in_the_log(how: str, number: int) -> None:
     with ServerProcess("gossamer", ["--enable-debug-command", "yes"]) as server:
@@ -31,6 +32,7 @@ def test_a_crash_leaves_signal_command_stacks_version_and_mode_in_the_log(how: s
         assert re.search(r"\.so\S*\(.*\+0x[0-9a-f]+\)", log)
 
 
+@pytest.mark.processes
 def test_a_process_that_is_killed_from_outside_by_such_a_signal_reports_too() -> None:
     with ServerProcess("gossamer", ["--logfile", "own.log"]) as server:
         assert server.process is not None
@@ -49,6 +51,7 @@ def rotate_log(server: ServerProcess) -> None:
         client.call("PING")  # that run of the cron is over
 
 
+@pytest.mark.processes
 def test_no_report_is_written_if_it_is_disabled() -> None:
     with ServerProcess("gossamer", ["--enable-debug-command", "yes", "--logfile", "own.log"]) as server:
         with server.client() as client:
@@ -62,6 +65,7 @@ def test_no_report_is_written_if_it_is_disabled() -> None:
         assert "crashed" not in logs and "Fatal" not in logs
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("sentinel", [False, True])
 def test_a_report_goes_into_the_new_file_of_a_rotated_log(sentinel: bool) -> None:
     if sentinel:
@@ -78,6 +82,7 @@ def test_a_report_goes_into_the_new_file_of_a_rotated_log(sentinel: bool) -> Non
         assert "Fatal Python error" in log and "crashed by signal" in log
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("crash_log", ["yes", "no"])
 def test_the_watchdog_writes_the_stack_of_a_stalled_server(crash_log: str) -> None:
     directives = ["--enable-debug-command", "yes", "--crash-log-enabled", crash_log]
@@ -93,6 +98,7 @@ def command_line(server: ServerProcess) -> bytes:
     return Path(f"/proc/{server.pid}/cmdline").read_bytes().rstrip(b"\0")
 
 
+@pytest.mark.processes
 def test_ps_shows_the_title_that_the_configuration_describes() -> None:
     with ServerProcess("gossamer") as server, server.client() as client:
         assert command_line(server) == b"gossamer *:%d" % server.port
@@ -108,6 +114,7 @@ def test_ps_shows_the_title_that_the_configuration_describes() -> None:
         assert b"--set-proc-title" in command_line(server)
 
 
+@pytest.mark.processes
 def test_systemd_is_notified_of_start_restart_and_stop(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

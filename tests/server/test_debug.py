@@ -10,6 +10,8 @@ import pytest
 from support.servers import ServerProcess, program_of, start_gossamer, wait_until
 from support.wire import encode
 
+pytestmark = pytest.mark.processes
+
 
 def pid_of(server: ServerProcess) -> int:
     return int(server.info("server")["process_id"])

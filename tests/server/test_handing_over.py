@@ -12,6 +12,8 @@ import pytest
 from support.servers import ServerAbsent, wait_until
 from support.systems.clusters import ClusterOfProcesses
 
+pytestmark = pytest.mark.processes
+
 KEYS = 50
 
 

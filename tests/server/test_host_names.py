@@ -87,6 +87,7 @@ def test_only_the_resolver_asks_dns():
     assert [path.name for path in sources if asks.search(path.read_text())] == ["resolver.py"]
 
 
+@pytest.mark.processes
 def test_members_reconnect_to_the_last_address_while_dns_is_silent(scene):
     quorum = ("--appendonly", "yes", "--durability", "quorum", "--bind-source-addr", "source.test")
     primary = scene.start(*quorum)
@@ -103,6 +104,7 @@ def test_members_reconnect_to_the_last_address_while_dns_is_silent(scene):
         assert primary.value("INCR", "n") == count
 
 
+@pytest.mark.processes
 def test_commands_that_name_a_host_wait_without_stopping_the_server(scene):
     source, target = scene.start(), scene.start()
     source.value("MSET", "a", 1, "b", 2, "c", 3)
@@ -124,11 +126,13 @@ def test_commands_that_name_a_host_wait_without_stopping_the_server(scene):
     assert source.value("DBSIZE") == 3
 
 
+@pytest.mark.processes
 def test_a_cluster_node_binds_to_a_name(scene):
     node = scene.start("--cluster-enabled", "yes", "--cluster-port", free_port(), "--bind", "own.test")
     assert node.value("PING") == b"PONG" and not scene.on_loop.exists()
 
 
+@pytest.mark.processes
 def test_a_sentinel_answers_while_it_resolves_a_new_name(scene):
     primary = scene.start()
     replica = scene.start("--replica-announce-ip", "replica.test", "--replicaof", "127.0.0.1", primary.port)

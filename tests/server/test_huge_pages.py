@@ -9,6 +9,8 @@ import pytest
 
 from support.servers import PACKAGE_ROOT
 
+pytestmark = pytest.mark.processes
+
 PROGRAM = """
 import sys
 from gossamer.server.log import Log

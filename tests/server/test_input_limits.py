@@ -9,6 +9,8 @@ import pytest
 from support.servers import ServerAbsent, ServerProcess
 from support.wire import encode
 
+pytestmark = pytest.mark.processes
+
 LIMIT = 1 << 20  # the least that the directive takes
 
 

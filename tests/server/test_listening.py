@@ -9,6 +9,8 @@ import pytest
 
 from support.servers import ServerProcess, free_port
 
+pytestmark = pytest.mark.processes
+
 
 def reply_of(client, *words):
     return client.call(*words).raw

@@ -29,6 +29,7 @@ def serve(*arguments, **options):
     )
 
 
+@pytest.mark.processes
 def test_a_start_imports_nothing_that_only_rare_commands_need():
     # The crash report needs ctypes, which from Python 3.14 on imports threading. Our own import of it would still show.
     program = "import sys, ctypes; sys.modules.pop('threading', None); "
@@ -40,18 +41,21 @@ def test_a_start_imports_nothing_that_only_rare_commands_need():
     assert rare & set(result.stdout.split()) == set()
 
 
+@pytest.mark.processes
 def test_a_bad_directive_is_reported_on_standard_error_with_status_1():
     result = serve("--hz", "x")
     assert result.returncode == 1
     assert result.stderr.endswith(">>> 'hz \"x\"'\nargument couldn't be parsed into an integer\n")
 
 
+@pytest.mark.processes
 def test_a_missing_file_is_reported_in_the_log_with_status_1(tmp_path):
     result = serve("none.conf", cwd=tmp_path)
     assert result.returncode == 1
     assert f"# Fatal error, can't open config file '{tmp_path}/none.conf'" in result.stdout
 
 
+@pytest.mark.processes
 def test_a_port_in_use_ends_the_start():
     with ServerProcess("gossamer") as server:
         result = serve("--port", str(server.port))
@@ -60,12 +64,14 @@ def test_a_port_in_use_ends_the_start():
         assert f"Failed listening on port {server.port} (TCP), aborting." in result.stdout
 
 
+@pytest.mark.processes
 def test_to_listen_nowhere_is_refused():
     result = serve("--port", "0")
     assert result.returncode == 1
     assert "Configured to not listen anywhere, exiting." in result.stdout
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("word", ["--test-memory", "--check-system"])
 def test_unsupported_settings_are_rejected_clearly(word):
     result = serve(word)
@@ -73,12 +79,14 @@ def test_unsupported_settings_are_rejected_clearly(word):
     assert result.stderr.startswith(f"gossamer serve: {word}: ")
 
 
+@pytest.mark.processes
 def test_a_requirement_that_cannot_be_met_ends_the_start():
     result = serve("--loadmodule", "/m.so")
     assert result.returncode == 1
     assert "available" in result.stdout
 
 
+@pytest.mark.processes
 def test_commands_are_renamed_and_disabled(tmp_path):
     (tmp_path / "f.conf").write_text('rename-command GET fetch\nrename-command FLUSHALL ""\n')
     with (
@@ -91,6 +99,7 @@ def test_commands_are_renamed_and_disabled(tmp_path):
         assert client.call("FLUSHALL").raw.startswith(b"-ERR unknown command 'FLUSHALL'")
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(
     ("line", "reason"),
     [("rename-command nosuch x", "No such command in rename-command"),
@@ -103,6 +112,7 @@ def test_a_wrong_renaming_ends_the_start(tmp_path, line, reason):
     assert result.stderr.endswith(f"at line 1\n>>> '{line}'\n{reason}\n")
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("word", ["-v", "--version", "-h", "--help"])
 def test_help_and_version_start_nothing(word):
     result = serve(word)
@@ -110,6 +120,7 @@ def test_help_and_version_start_nothing(word):
     assert "ossamer" in result.stdout
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_ends_it_with_status_0_and_removes_the_pid_file(tmp_path, number):
     pid_file = tmp_path / "pid"
@@ -121,6 +132,7 @@ def test_a_signal_ends_it_with_status_0_and_removes_the_pid_file(tmp_path, numbe
         assert f"Received {number.name} scheduling shutdown" in server.log_tail()
 
 
+@pytest.mark.processes
 def test_a_file_is_read_and_rewritten(tmp_path):
     path = tmp_path / "r.conf"
     path.write_text("# mine\nmaxmemory 1gb\nsave 900 1\n")
@@ -138,6 +150,7 @@ def test_a_file_is_read_and_rewritten(tmp_path):
         assert 'requirepass "x y"' in lines
 
 
+@pytest.mark.processes
 def test_a_daemon_leaves_the_terminal_and_writes_its_pid(tmp_path):
     pid_file = tmp_path / "pid"
     log = tmp_path / "log"
@@ -155,11 +168,13 @@ def test_a_daemon_leaves_the_terminal_and_writes_its_pid(tmp_path):
     wait_until(lambda: not pid_file.exists(), 60, "the daemon's end")
 
 
+@pytest.mark.processes
 def test_the_logo_shows_the_process_id(tmp_path):
     with ServerProcess("gossamer", ["--always-show-logo", "yes"]) as server:
         assert f" PID: {server.pid}" in server.log_tail()
 
 
+@pytest.mark.processes
 def test_why_nothing_was_loaded_is_the_last_line_of_the_log(tmp_path):
     with ServerProcess("gossamer", start=False) as server:
         port = server.port
@@ -180,6 +195,7 @@ def test_the_log_warns_unless_the_system_overcommits_memory(mode, warned, tmp_pa
     assert ("Memory overcommit is off" in capfd.readouterr().out) == warned
 
 
+@pytest.mark.processes
 def test_a_start_checks_whether_the_system_overcommits_memory():
     setting = Path("/proc/sys/vm/overcommit_memory")
     with ServerProcess("gossamer") as server:
@@ -187,6 +203,7 @@ def test_a_start_checks_whether_the_system_overcommits_memory():
     assert warned == (setting.exists() and setting.read_text() != "1\n")
 
 
+@pytest.mark.processes
 def test_a_daemon_that_cannot_listen_is_reported_by_its_command(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         options = ["--port", str(taken.getsockname()[1]), "--dir", str(tmp_path), "--daemonize", "yes"]

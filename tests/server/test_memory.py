@@ -11,6 +11,8 @@ from gossamer.resp.requests import request_bytes
 from support.sanitizer import SANITIZED
 from support.servers import start_gossamer, wait_until
 
+pytestmark = pytest.mark.processes
+
 KEYS = 12_000  # about 100 MB: some 10 MB stay with CPython however much was freed
 WRITES = {
     "strings": lambda n, value: ("SET", n, value * 20),

@@ -9,6 +9,8 @@ import pytest
 from support.servers import ServerProcess, start_gossamer
 from support.wire import parse_info
 
+pytestmark = pytest.mark.processes
+
 LIMIT = 100_000
 
 

@@ -8,9 +8,12 @@ import pytest
 
 from support.servers import ServerProcess
 
-pytestmark = pytest.mark.skipif(
-    sys.platform != "linux" or not find_library("seccomp"), reason="needs Linux and libseccomp"
-)
+pytestmark = [
+    pytest.mark.processes,
+    pytest.mark.skipif(
+        sys.platform != "linux" or not find_library("seccomp"), reason="needs Linux and libseccomp"
+    ),
+]
 
 # Installs filters like systemd's, then runs the rest of its command line.
 LAUNCHER = """

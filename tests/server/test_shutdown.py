@@ -10,6 +10,8 @@ import pytest
 from support.servers import ServerAbsent, ServerProcess, wait_until
 from support.wire import WireClient
 
+pytestmark = pytest.mark.processes
+
 SLOW_WRITES = "redis.call('SET', 'a', 1) for i = 1, 1e8 do end redis.call('SET', 'b', 1)"
 KINDS = ["gossamer", pytest.param("redis-server", marks=pytest.mark.peers)]
 

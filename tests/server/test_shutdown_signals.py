@@ -2,7 +2,11 @@
 
 import signal
 
+import pytest
+
 from support.servers import start_gossamer, wait_until
+
+pytestmark = pytest.mark.processes
 
 
 def send_signal(server, number):

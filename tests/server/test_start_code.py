@@ -5,6 +5,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.processes
+
 PROGRAM = """
 import gossamer.server.main
 from gossamer.server.process.start_code import release_start_code

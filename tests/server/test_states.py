@@ -47,6 +47,7 @@ def look_for_leftovers(target: InProcessTarget) -> None:
     assert not engine.clients and not engine.calls.monitors.clients
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("condition", CONDITIONS)
 def test_every_state_survives_every_event(target: InProcessTarget, condition: str) -> None:
     scenarios = list(all_pairs(random.Random(SEED), list(STATES), list(EVENTS), [condition]))

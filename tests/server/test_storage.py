@@ -74,6 +74,7 @@ def test_a_directory_that_cannot_be_written_is_an_os_error() -> None:
         SystemDisk().create("none/such")
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("status", [0, 1, 7])
 def test_a_child_does_its_job_and_reports_its_status(status: int) -> None:
     processes = SystemProcesses()
@@ -82,6 +83,7 @@ def test_a_child_does_its_job_and_reports_its_status(status: int) -> None:
     assert int(Path("child").read_text()) == child != os.getpid() == processes.own_id()
 
 
+@pytest.mark.processes
 def test_a_bug_in_the_child_is_a_failure(capfd: pytest.CaptureFixture[str]) -> None:
     processes = SystemProcesses()
     assert awaited(processes, int(processes.fork(FAILS))) == 1
@@ -99,6 +101,7 @@ def changes(size: int) -> Job:
     return Job(b"a child that writes", run)
 
 
+@pytest.mark.processes
 @pytest.mark.skipif(not Path("/proc/self/smaps_rollup").exists(), reason="the system does not tell")
 def test_a_child_reports_its_copy_on_write_memory() -> None:
     processes = SystemProcesses()
@@ -112,6 +115,7 @@ def test_a_child_reports_its_copy_on_write_memory() -> None:
     assert len(os.listdir("/proc/self/fd")) == before
 
 
+@pytest.mark.processes
 def test_a_killed_child_reports_the_signal_and_is_gone() -> None:
     processes = SystemProcesses()
     child = int(processes.fork(SLEEPS))
@@ -125,6 +129,7 @@ def test_a_killed_child_reports_the_signal_and_is_gone() -> None:
     processes.kill(child)
 
 
+@pytest.mark.processes
 def test_a_child_keeps_no_port_busy() -> None:
     with socket.socket() as listening:
         listening.bind(("127.0.0.1", 0))
@@ -162,6 +167,7 @@ time.sleep(60)
 """
 
 
+@pytest.mark.processes
 @pytest.mark.skipif(sys.platform != "linux", reason="needs PR_SET_PDEATHSIG")
 def test_a_child_does_not_outlive_a_server_that_is_killed() -> None:
     with subprocess.Popen([sys.executable, "-c", PARENT], stdout=subprocess.PIPE, text=True) as parent:

@@ -13,7 +13,7 @@ import pytest
 from gossamer.system.kind import IS_WINDOWS
 from support.servers import PACKAGE_ROOT
 
-pytestmark = pytest.mark.skipif(IS_WINDOWS, reason="this is Windows")
+pytestmark = [pytest.mark.processes, pytest.mark.skipif(IS_WINDOWS, reason="this is Windows")]
 
 TESTS = Path(__file__).parents[1]
 KIT = """

@@ -18,6 +18,7 @@ def server_id(client):
     return client.info("server")["process_id"]
 
 
+@pytest.mark.processes
 def test_a_store_is_shared_and_survives_a_killed_server(tmp_path):
     path = tmp_path / "long and ünusual" / "data"
     with gossamer.open(path, requirepass="secret") as first:
@@ -42,6 +43,7 @@ def test_the_port_of_a_store_runs_no_command_without_the_secret(tmp_path):
     assert not os.path.exists(db.socket_path)
 
 
+@pytest.mark.processes
 def test_a_store_can_be_moved_as_soon_as_it_is_closed(tmp_path):
     for number in range(3):
         with gossamer.open(tmp_path / str(number)) as client:

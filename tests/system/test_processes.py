@@ -25,6 +25,7 @@ from support.servers import ServerProcess, server_environment, wait_until
 on_windows = pytest.mark.skipif(not IS_WINDOWS, reason="a limit of Windows")
 
 
+@pytest.mark.processes
 def test_asking_whether_a_process_runs_does_not_end_it():
     python, environment = python_launch(dict(os.environ))
     source = "import os, sys; print(os.getpid(), sys.prefix, flush=True); sys.stdin.read()"
@@ -35,6 +36,7 @@ def test_asking_whether_a_process_runs_does_not_end_it():
     assert child.returncode == 0 and not is_running(child.pid)
 
 
+@pytest.mark.processes
 def test_a_test_server_ends_with_its_parent_and_removes_its_directory():
     source = """
 import subprocess, sys
@@ -48,6 +50,7 @@ print(server.stdout.readline().decode())
     wait_until(lambda: not os.path.exists(details["directory"]))
 
 
+@pytest.mark.processes
 def test_a_paused_process_answers_after_one_resume():
     with gossamer.Server(process=True) as server:
         server.pause()
@@ -57,6 +60,7 @@ def test_a_paused_process_answers_after_one_resume():
         assert server.client().ping()
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("is_relayed", [False, True])
 def test_a_connected_program_gets_and_sends_bytes_unchanged(is_relayed):
     command = [sys.executable, "-c", "import sys; sys.stdout.buffer.write(sys.stdin.buffer.read()[::-1])"]
@@ -83,6 +87,7 @@ def test_command_lines_of_windows_keep_their_paths_and_take_no_unsafe_word(monke
         pytest.raises(OSError, programs.quote_word, word)
 
 
+@pytest.mark.processes
 def test_output_is_utf8_with_lf_and_ends_quietly_when_its_reader_has_gone():
     with gossamer.Server() as server:
         server.execute("SET", "ключ", "x" * 1_000_000)

@@ -63,6 +63,7 @@ def test_only_a_client_that_has_read_the_file_is_admitted(listener):
         assert_admits_its_user(listener)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("limit", "value"), [("WAITING_MAX", 1), ("HANDSHAKE_S", 0.05)])
 def test_silent_connections_are_dropped(listener, monkeypatch, limit, value):
     monkeypatch.setattr(private_ports, limit, value)

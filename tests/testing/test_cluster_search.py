@@ -37,6 +37,7 @@ def test_execute_waits_for_the_other_shards(real_time):
             first.execute("FT.SEARCH", "i", "*")
 
 
+@pytest.mark.slow
 def test_a_rollback_restores_the_definitions():
     with gossamer.Cluster() as cluster:
         node = cluster.primaries[0]

@@ -123,6 +123,7 @@ def observed(client: redis.Redis) -> list[object]:
     return [*info_fields, client.pubsub_channels(), client.set("a", 1), *(info[name] for name in counts)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "words",
     ["MOVE a 3", "GET none", "WATCH a", "MULTI", "AUTH ann x", "CONFIG SET maxmemory 1", "ACL SETUSER ann",

@@ -118,6 +118,7 @@ def test_a_follower_that_forwards_to_a_deposed_primary_gets_no_stale_reply():
         journal.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["partition", "kill", "reset"])
 def test_a_minority_fails_ping_from_the_quorum_timeout_on(fault):
     with new_group(5) as group:
@@ -152,6 +153,7 @@ def test_a_paused_primary_answers_nothing_from_its_old_term(group, journal):
     journal.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("gap_s", [0, 1.3])
 @pytest.mark.parametrize("order", list(itertools.permutations(range(3))), ids=str)
 def test_members_start_in_any_order(order, gap_s):

@@ -83,6 +83,7 @@ def run_alone(program):
     assert (done.returncode, done.stderr) == (0, "")
 
 
+@pytest.mark.processes
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_scripts_leave_no_signal_handler():
     run_alone("""if True:
@@ -93,6 +94,7 @@ def test_scripts_leave_no_signal_handler():
     """)
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("early", [False, True])
 def test_gevent_may_patch_at_any_time(early, monkeypatch):
     pytest.importorskip("gevent")
@@ -116,6 +118,7 @@ def test_gevent_may_patch_at_any_time(early, monkeypatch):
     """)
 
 
+@pytest.mark.processes
 def test_a_server_with_dir_saves_when_the_program_ends(tmp_path):
     run_alone(
         f"import gossamer; gossamer.Server(dir={str(tmp_path)!r}, save=(99, 1)).start().execute('SET', 'a', 1)"
@@ -124,6 +127,7 @@ def test_a_server_with_dir_saves_when_the_program_ends(tmp_path):
         assert server.execute("GET", "a") == b"1"
 
 
+@pytest.mark.processes
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 @pytest.mark.parametrize("durable", [False, True])
 def test_a_forked_child_leaves_the_parents_server_alone(durable, tmp_path):
@@ -147,6 +151,7 @@ def test_a_forked_child_leaves_the_parents_server_alone(durable, tmp_path):
         assert server.execute("MGET", "a", "shared") == [b"1", b"1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "patch",
     [

@@ -89,6 +89,7 @@ def use_with_every_argument(make, library, decoy, without=()):
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", FAKES)
 def test_every_argument_of_a_fake_client(name, decoy):
     library = pytest.importorskip(FAKES[name])
@@ -105,6 +106,7 @@ def test_every_argument_of_a_servers_client(library, decoy):
         asyncio.run(use(make(password="secret", **decoy.address)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", LIBRARIES)
 def test_every_argument_of_a_mocked_client(name, decoy):
     library = pytest.importorskip(name)
@@ -145,6 +147,7 @@ def test_every_factory_of_a_fake_client(name, decoy):
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "kind", [partial(gossamer.Cluster, 1, 0), partial(gossamer.SentinelGroup, 1, 0), gossamer.Group]
 )

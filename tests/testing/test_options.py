@@ -18,6 +18,7 @@ LOGINS = [
 ]
 
 
+@pytest.mark.processes
 @both_modes
 @pytest.mark.parametrize("persistence", [{"appendonly": True}, {"save": (3600, 1)}])
 def test_the_data_in_dir_outlasts_the_server(process, persistence, tmp_path, monkeypatch):
@@ -29,6 +30,7 @@ def test_the_data_in_dir_outlasts_the_server(process, persistence, tmp_path, mon
         assert server.execute("GET", "a") == b"1"
 
 
+@pytest.mark.slow
 def test_save_points_count_while_no_client_calls(tmp_path):
     with gossamer.Server(dir=tmp_path, save=(1, 1)) as server:
         server.execute("SET", "a", 1)
@@ -38,6 +40,7 @@ def test_save_points_count_while_no_client_calls(tmp_path):
         assert server.execute("GET", "a") == b"1"
 
 
+@pytest.mark.processes
 @both_modes
 def test_a_save_that_fails_at_the_end_is_an_error(process, tmp_path):
     server = gossamer.Server(process=process, dir=tmp_path / "data", save=(3600, 1)).start()
@@ -65,6 +68,7 @@ def test_data_is_loaded_in_any_form_and_overwrites_nothing(tmp_path):
         gossamer.Server(data=dump, dir=tmp_path / "new").start()
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("mode", [{}, {"process": True}, {"replicas": 1}])
 @pytest.mark.parametrize(("options", "login"), LOGINS)
 def test_a_server_with_a_password(mode, options, login):
@@ -77,6 +81,7 @@ def test_a_server_with_a_password(mode, options, login):
             server.client(retry=None).get("a")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("options", "login"), LOGINS)
 def test_topologies_with_a_password_fail_over(options, login):
     with gossamer.SentinelGroup(**options) as group:
@@ -99,6 +104,7 @@ def test_an_explicit_primary_is_followed():
             assert replica.execute("GET", "a") == b"1"
 
 
+@pytest.mark.processes
 @both_modes
 def test_a_unix_socket_answers(process, tmp_path_factory, monkeypatch):
     monkeypatch.chdir(tmp_path_factory.mktemp("u"))
@@ -107,6 +113,7 @@ def test_a_unix_socket_answers(process, tmp_path_factory, monkeypatch):
     assert process or not os.listdir()
 
 
+@pytest.mark.processes
 @both_modes
 def test_a_misspelt_option_is_named(process):
     with pytest.raises(Exception, match="maxmemroy"):
@@ -134,6 +141,7 @@ def test_another_process_has_no_clock_to_shift():
         gossamer.Server(process=True).clock.shift(1)
 
 
+@pytest.mark.processes
 def test_an_embedded_directory_is_loaded_from_its_append_only_file(tmp_path) -> None:
     with gossamer.open(tmp_path) as db:
         db.set("a", "old")

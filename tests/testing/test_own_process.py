@@ -15,6 +15,7 @@ import gossamer
 from support.servers import wait_until
 
 
+@pytest.mark.processes
 def test_a_server_process_is_really_killed_and_restarts() -> None:
     with gossamer.Server(process=True, maxmemory="10mb", users={"ann": "on >secret ~* +@all"}) as server:
         client = server.client()
@@ -35,6 +36,7 @@ def test_a_server_process_is_really_killed_and_restarts() -> None:
     assert not os.path.exists(place)
 
 
+@pytest.mark.processes
 def test_a_wrong_directive_is_reported() -> None:
     with pytest.raises(RuntimeError, match="maxmemory"):
         gossamer.Server(process=True, maxmemory="much").start()
@@ -47,6 +49,7 @@ sys.stdin.read()
 """
 
 
+@pytest.mark.processes
 def test_a_test_server_ends_with_its_parent() -> None:
     with subprocess.Popen(
         [sys.executable, "-c", STARTER], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True

@@ -52,6 +52,7 @@ def run_alone(project: pytest.Pytester, *options: str) -> pytest.RunResult:
     return project.runpytest_subprocess(*LOADED, *options)
 
 
+@pytest.mark.slow
 def test_each_test_finds_an_empty_server(project: pytest.Pytester) -> None:
     project.makepyfile("""
         import pytest, unittest
@@ -162,6 +163,7 @@ def test_clients_that_still_listen_are_named(project: pytest.Pytester) -> None:
     result.stdout.fnmatch_lines(["*test_news has ended with busy clients:*", "*name=reader*sub=1*"])
 
 
+@pytest.mark.processes
 def test_variables_are_set_before_settings_are_imported(project: pytest.Pytester) -> None:
     project.makepyprojecttoml("""
         [tool.pytest.ini_options]
@@ -184,6 +186,7 @@ def test_variables_are_set_before_settings_are_imported(project: pytest.Pytester
     run_alone(project, "-W", "error").assert_outcomes(passed=2)
 
 
+@pytest.mark.processes
 def test_nothing_is_imported_before_a_fixture_is_used(project: pytest.Pytester) -> None:
     project.makepyfile("""
         import sys
@@ -195,6 +198,7 @@ def test_nothing_is_imported_before_a_fixture_is_used(project: pytest.Pytester) 
     run_alone(project).assert_outcomes(passed=1)
 
 
+@pytest.mark.slow
 def test_the_same_tests_run_on_another_server(
     project: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -225,6 +229,7 @@ def test_the_same_tests_run_on_another_server(
             assert client.get("precious") == b"data"
 
 
+@pytest.mark.processes
 def test_workers_have_servers_of_their_own(project: pytest.Pytester) -> None:
     pytest.importorskip("xdist")
     project.makepyfile("""
@@ -285,6 +290,7 @@ MISDEEDS = """
 """
 
 
+@pytest.mark.processes
 def test_no_test_affects_the_next(project: pytest.Pytester) -> None:
     project.makepyfile(MISDEEDS)
     result = run_alone(project, "-W", "error", "--tb=line", "-rA")
@@ -292,6 +298,7 @@ def test_no_test_affects_the_next(project: pytest.Pytester) -> None:
     assert outcomes == ["PASSED"] * 18
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("forked", [False, True])
 def test_global_clients_keep_working_and_leave_no_keys(project: pytest.Pytester, forked: bool) -> None:
     if forked and pytest.version_tuple >= (9,):
@@ -316,6 +323,7 @@ def test_global_clients_keep_working_and_leave_no_keys(project: pytest.Pytester,
     run_alone(project, "-o", "gossamer_env=U", *["--forked"] * forked).assert_outcomes(passed=4)
 
 
+@pytest.mark.processes
 def test_fixtures_work_while_sockets_are_disabled(project: pytest.Pytester) -> None:
     pytest.importorskip("pytest_socket")
     project.makepyfile("""
@@ -333,6 +341,7 @@ def test_a_refused_server_is_refused_for_every_test(project: pytest.Pytester) ->
         assert decoy.execute("GET", "precious") == b"1"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_external", [False, True])
 def test_a_kept_client_cannot_write_into_the_next_test(project: pytest.Pytester, is_external: bool) -> None:
     project.makepyfile(

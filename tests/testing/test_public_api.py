@@ -36,6 +36,7 @@ fake.gett("a")  # type: ignore[attr-defined]
 """
 
 
+@pytest.mark.processes
 def test_the_examples_of_embedding_run(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     exec("\n".join(EXAMPLES), {})
@@ -52,6 +53,7 @@ def test_every_member_in_the_reference_exists():
         assert names and set(names) <= set(members)
 
 
+@pytest.mark.processes
 @pytest.mark.sources
 def test_user_code_passes_strict_mypy(tmp_path):
     (tmp_path / "user.py").write_text("\n".join([*EXAMPLES, USER_CODE]))

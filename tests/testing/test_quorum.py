@@ -16,6 +16,7 @@ def primary_of(topology):
     return topology.get_node_from_key("n") if isinstance(topology, gossamer.Cluster) else topology.primary
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", TOPOLOGIES)
 @pytest.mark.parametrize(("durability", "lost"), [("async", 1), ("quorum", 0)])
 def test_a_write_to_an_isolated_primary_is_lost_only_without_quorum(kind, durability, lost):
@@ -33,6 +34,7 @@ def test_a_write_to_an_isolated_primary_is_lost_only_without_quorum(kind, durabi
         assert topology.client().incr("n") == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", TOPOLOGIES)
 @pytest.mark.parametrize("real_time", [True, False])
 def test_every_fault_keeps_the_acknowledged_writes(kind, real_time):

@@ -33,6 +33,7 @@ def recipes() -> dict[str, list[tuple[str, str]]]:
 RECIPES = recipes()
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("title", RECIPES)
 def test_a_recipe_works_as_described(title: str, tmp_path: Path) -> None:
     for module in MODULES.get(title, []):

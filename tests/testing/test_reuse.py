@@ -140,6 +140,7 @@ def attributes(root):
     return {path: value for path, value in found.items() if not UNOBSERVABLE.search(path)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compat", ["redis:7.2", "redis:8.8", "valkey:9.1"])
 def test_a_reused_server_answers_as_a_new_one(compat):
     with gossamer.Server(compat=compat, seed=1) as used, gossamer.Server(compat=compat, seed=1) as new:
@@ -155,6 +156,7 @@ def test_a_reused_server_answers_as_a_new_one(compat):
         subscription.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compat", ["redis:7.2", "redis:8.8", "valkey:9.1"])
 def test_a_reused_server_has_the_attributes_of_a_new_one(compat):
     with gossamer.Server(compat=compat) as server:
@@ -168,6 +170,7 @@ def test_a_reused_server_has_the_attributes_of_a_new_one(compat):
         subscription.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
     [

@@ -287,6 +287,7 @@ with gossamer.Server() as server:
 """
 
 
+@pytest.mark.processes
 @pytest.mark.skipif(SANITIZED, reason="needs RTLD_DEEPBIND, which AddressSanitizer refuses")
 def test_scripts_run_beside_another_lua_that_the_program_has_loaded() -> None:
     said = subprocess.run(
@@ -295,6 +296,7 @@ def test_scripts_run_beside_another_lua_that_the_program_has_loaded() -> None:
     assert said.stdout == "b'[1,\"a\"]'\n"
 
 
+@pytest.mark.slow
 def test_users_and_directives_are_arguments() -> None:
     users = {"default": "off", "ann": "on >secret ~* +@all"}
     with gossamer.Server(
@@ -308,6 +310,7 @@ def test_users_and_directives_are_arguments() -> None:
         assert client.info("server")["server_name"] == "valkey"
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("process", [False, True])
 def test_certificates_of_trustme_are_accepted(process: bool) -> None:
     trustme = pytest.importorskip("trustme")

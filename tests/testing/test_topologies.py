@@ -15,6 +15,7 @@ import gossamer
 from gossamer.base.errors import CommandError
 
 
+@pytest.mark.slow
 def test_a_cluster_fails_over_while_a_client_uses_it() -> None:
     with gossamer.Cluster() as cluster:
         client = cluster.client(decode_responses=True)

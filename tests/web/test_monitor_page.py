@@ -17,6 +17,8 @@ from gossamer.web.serving import PageError, PageOptions
 from support.servers import ServerProcess, wait_until
 from support.web.pages import LOGIN, served
 
+pytestmark = pytest.mark.processes
+
 ASKED_BY_OUR_PAGE = {**LOGIN, "X-Gossamer-Action": "yes", "Sec-Fetch-Site": "same-origin"}
 
 

@@ -68,6 +68,7 @@ def run_passes(client, case):
     return counts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("group", part.GROUPS)
 def test_requests_succeed_and_leave_the_data_as_large_as_it_was(client, group):
     smallest = {}

@@ -188,6 +188,7 @@ def replayed(compat: str, group: Group, effects: list[Effect], clock: ManualCloc
     return content_of(engine.keyspace)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
 @pytest.mark.parametrize("group", ALL, ids=lambda group: str(group.name))
 def test_every_change_is_propagated_and_replays_to_the_same_data_set(group: Group, compat: str) -> None:

@@ -118,6 +118,7 @@ def test_the_deepest_document_can_be_used_and_restored(client):
     assert client.answer("JSON.GET", "copy") == text.replace('x"', 'xy"').encode()
 
 
+@pytest.mark.processes
 def test_freeing_a_deep_document_or_its_matches_damages_no_memory(monkeypatch):
     monkeypatch.setenv("PYTHONMALLOC", "debug")  # ends the process after a write outside an object
     with ServerProcess("gossamer") as server, server.client() as client:

@@ -9,6 +9,8 @@ from support.samples import random_json
 from support.servers import start_gossamer, wait_until
 from support.stack import StackProcess
 
+pytestmark = pytest.mark.processes
+
 
 @pytest.fixture(scope="module")
 def stack():

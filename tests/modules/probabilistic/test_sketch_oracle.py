@@ -7,6 +7,8 @@ import pytest
 from support.servers import start_gossamer
 from support.twins import check_replication
 
+pytestmark = pytest.mark.processes
+
 
 def items(rng, most=1, suffix=""):
     numbers = [rng.randrange(rng.choice([10, 150])) for _ in range(rng.randint(1, most))]

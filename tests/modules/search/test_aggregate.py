@@ -205,6 +205,7 @@ def test_cursors_are_limited_and_expire():
         assert call(*opening)[1]
 
 
+@pytest.mark.processes
 def test_random_pipelines_give_the_rows_of_redis():
     draw = random.Random(5)
     functions = [

@@ -59,6 +59,7 @@ def test_bad_shapes_are_named(shape, message):
     assert message in matching(indexed(new_client(), "SPHERICAL", []), "WITHIN", shape)
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("system", ["FLAT", "SPHERICAL"])
 def test_random_shapes_give_the_results_of_redis(system):
     draw = random.Random(4)

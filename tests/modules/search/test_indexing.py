@@ -80,6 +80,7 @@ def test_random_writes_expiry_and_swapped_databases():
         assert_equals_scan(client, rng)
 
 
+@pytest.mark.processes
 def test_restarts_full_sync_and_failover():
     rng = random.Random(2)
     with (
@@ -242,6 +243,7 @@ def test_an_index_gives_no_access_beyond_the_key_patterns(line):
     assert ask(client, line).startswith(b"NOPERM")
 
 
+@pytest.mark.processes
 def test_a_dump_of_redis_stack_loads_and_eviction_is_followed(tmp_path):
     shutil.copy(Path(__file__).parents[2] / "data/modules/stack74-hash-index.rdb", tmp_path / "dump.rdb")
     with ServerProcess("gossamer", directory=tmp_path) as server, server.client() as client:

@@ -56,6 +56,7 @@ class State(TypedDict):
     said: Annotated[list, operator.add]
 
 
+@pytest.mark.slow
 def test_langgraph_resumes_a_thread_from_its_checkpoints(saver):
     from langgraph.graph import START, StateGraph
 

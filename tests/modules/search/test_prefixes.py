@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from gossamer.modules.search.catalog import Catalog
 from support.in_process.engines import new_client
 
@@ -28,6 +30,7 @@ for count in (20, 200):
 """
 
 
+@pytest.mark.processes
 def test_a_write_does_no_work_for_other_indexes():
     output = subprocess.check_output([sys.executable, "-c", COUNT_WORK], cwd=Path(__file__).parents[2])
     few, many = map(int, output.split())

@@ -10,6 +10,8 @@ from support.samples import search_corpus as corpus
 from support.servers import ServerProcess, wait_until
 from support.stack import StackProcess
 
+pytestmark = pytest.mark.processes
+
 DOCUMENTS = [corpus.document(random.Random(seed)) for seed in range(62)]
 DEFINITIONS = [
     "FT.CREATE a PREFIX 2 doc: x FILTER @n>0 LANGUAGE german LANGUAGE_FIELD la SCORE 0.5 SCORE_FIELD s PAYLOAD_FIELD y "

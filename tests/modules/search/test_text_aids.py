@@ -20,6 +20,7 @@ def call(request):
             yield lambda line: client.call(*shlex.split(line)).plain()
 
 
+@pytest.mark.processes
 def test_suggestions(call):
     added = ["Hello 2 PAYLOAD p", "help 1", "help 2 INCR", "he 1", "yellow 1"]
     assert [call("FT.SUGADD s " + each) for each in added] == [1, 2, 2, 3, 4]
@@ -49,6 +50,7 @@ def test_fuzzy_suggestions_are_those_within_one_edit():
     assert client.answer("EXISTS", "s") == 0
 
 
+@pytest.mark.processes
 def test_spelling_with_dictionaries(call):
     call("FT.CREATE i SCHEMA t TEXT u TEXT")
     call("HSET a t 'hello help'")
@@ -65,6 +67,7 @@ def test_spelling_with_dictionaries(call):
     assert call("FT.DICTDUMP d") == b"could not open dict key"
 
 
+@pytest.mark.processes
 def test_highlights_summaries_and_phonetics(call):
     call("FT.CREATE i SCHEMA t TEXT p TEXT PHONETIC dm:en")
     filler = " ".join(f"w{n}" for n in range(10))

@@ -59,6 +59,7 @@ def hybrid(node, query, clauses):
     return node.execute("FT.HYBRID", "i", "SEARCH", query, "VSIM", "@v", "$q", *clauses.split(), *PARAMS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "wanted"),
     {
@@ -189,6 +190,7 @@ def test_an_index_keeps_the_rules_of_its_creator(tmp_path, creator, preamble):
             assert rules(server.execute) == creator
 
 
+@pytest.mark.processes
 def test_a_released_index_keeps_its_rules_when_it_is_loaded_or_restored():
     with gossamer.Server(data=RELEASED, compat="valkey:9.1") as loaded:
         assert rules(loaded.execute) == "redis"

@@ -4,8 +4,12 @@ import shlex
 import shutil
 from pathlib import Path
 
+import pytest
+
 from support.servers import ServerProcess
 from support.stack import StackProcess
+
+pytestmark = pytest.mark.processes
 
 WRITTEN_BY_REDIS = Path(__file__).parents[2] / "data/modules/stack74-vectors.rdb"
 KNN = "'*=>[KNN 1 @v $q AS d]' RETURN 1 d DIALECT 2 PARAMS 2 q"

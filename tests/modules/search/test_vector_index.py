@@ -97,6 +97,7 @@ def test_l2_is_exact_far_from_the_origin():
     assert checked.index.within(query.tobytes(), 0, {}) == ([77], [0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("metric", "element"), [("COSINE", "FLOAT32"), ("L2", "FLOAT64"), ("IP", "FLOAT32")])
 def test_a_graph_loses_nothing_while_it_is_rebuilt_under_writes(metric, element):
     checked = Checked("HNSW", metric, element).fill()
@@ -141,6 +142,7 @@ def test_a_graph_with_unchanged_identical_and_huge_vectors():
     assert len(index.within(same.tobytes(), 0, {})[0]) == 200
 
 
+@pytest.mark.slow
 def test_steady_writes_do_not_pile_up_tombstones():
     checked = Checked("HNSW").fill()
     index = checked.index
@@ -174,11 +176,13 @@ assert os.wait()[1] == 0
 """
 
 
+@pytest.mark.processes
 def test_a_host_keeps_its_thread_settings_and_may_fork():
     environment = {**os.environ, "OMP_NUM_THREADS": "3", "OMP_WAIT_POLICY": "passive"}
     subprocess.run([sys.executable, "-c", HOST, __file__], env=environment, check=True, timeout=240)
 
 
+@pytest.mark.slow
 def test_copies_of_a_vector_neither_lower_the_recall_nor_get_lost():
     pytest.importorskip("faiss")
     checked = Checked("HNSW")

@@ -113,6 +113,7 @@ def test_the_graph_is_built_between_commands_and_counts_as_used_memory():
     assert distances(client, "*=>[KNN 4 @v $q AS d]", blob([1, 7])) == {"7": 1, "56": 1, "58": 1, "107": 1}
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("metric", ["L2", "IP", "COSINE"])
 def test_random_documents_and_queries_give_the_results_of_redis(metric):
     random = np.random.default_rng(3)
@@ -139,6 +140,7 @@ def test_random_documents_and_queries_give_the_results_of_redis(metric):
                 )
 
 
+@pytest.mark.processes
 def test_tombstones_do_not_evict_the_whole_cache():
     with start_gossamer() as server:
         do(server, ["FT.CREATE", "i", "SCHEMA", "v", *field(algorithm="HNSW", dimensions=256)])

@@ -330,6 +330,7 @@ def test_an_alias_ends_with_an_index_that_another_node_has_dropped():
                 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("silent", range(6))
 def test_a_silent_node_delays_a_change_only_briefly_and_gets_it_later(silent):
     with cluster_of(replicas=1, cluster_node_timeout=60_000) as cluster:

@@ -68,6 +68,7 @@ def words(line):
     return [word.replace("~", " ") for word in line.split()] + VECTOR
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("count", "line"),
     [

@@ -116,6 +116,7 @@ def test_one_querys_error_does_not_fail_those_behind_it(links):
     assert replies[0].is_error and replies[1].plain() == [DOCUMENTS] and len(links.rounds()) == 2
 
 
+@pytest.mark.processes
 def test_a_shard_builds_no_more_parts_for_a_coordinator_that_does_not_read():
     """A real process, because the test kit's sockets never fill."""
     asked = encode(request_for(b"series", {"argv": [b"TS.QUERYINDEX", b"a=b"]}))

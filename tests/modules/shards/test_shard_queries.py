@@ -391,6 +391,7 @@ def test_the_test_kits_execute_spans_shards():
         assert cluster.nodes[1].execute("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [DOCUMENTS]
 
 
+@pytest.mark.slow
 def test_queries_leave_no_reference_cycles():
     with cluster_of() as cluster:
         client = raw_client(prepared(cluster)[0])

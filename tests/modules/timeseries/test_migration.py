@@ -1,7 +1,11 @@
 """Compaction rules while their slot moves key by key."""
 
+import pytest
+
 from support.systems.clusters import ClusterOfProcesses
 from support.tools.data_path import SLOT, do, open_slot
+
+pytestmark = pytest.mark.processes
 
 
 def test_writes_are_retried_while_the_keys_of_a_rule_are_apart():

@@ -174,6 +174,7 @@ def test_nan_and_several_aggregators(client):
     ]
 
 
+@pytest.mark.processes
 def test_blocking_reads_and_events():
     with start_gossamer() as server, server.client() as reader, server.client() as writer:
         for write, expected in (("TS.ADD a 1 5", [[1, b"5"]]), ("TS.ADD a 2 6", [[2, b"6"]]), ("DEL a", [])):

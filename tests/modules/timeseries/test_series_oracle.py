@@ -3,8 +3,12 @@
 import random
 import struct
 
+import pytest
+
 from support.servers import start_gossamer
 from support.twins import check_replication
+
+pytestmark = pytest.mark.processes
 
 REDUCERS = ["min", "max", "sum", "avg", "count", "range", "std.p", "std.s", "var.p", "var.s"]
 AGGREGATORS = [*REDUCERS, "first", "last", "twa"]

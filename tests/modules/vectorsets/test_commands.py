@@ -105,6 +105,7 @@ def test_scores_do_not_depend_on_the_order_of_insertion(client, quantization, di
     assert client.answer("VSIM", "forward", *request) == client.answer("VSIM", "backward", *request)
 
 
+@pytest.mark.slow
 def test_a_damaged_dump_is_refused_or_usable(client):
     accepted = 0
     for dump in map(bytes.fromhex, RECORDED["dumps"].values()):
@@ -148,6 +149,7 @@ def test_a_copy_is_independent_and_a_write_breaks_watch(client):
     assert client.answer("VINFO", "k")[1:14:2] == [b"int8", 16, 3, 0, 2, 0, 0]
 
 
+@pytest.mark.slow
 def test_the_graph_stays_searchable_through_replacements_and_removals(client):
     vectors = embeddings(1630, 32)
     for number in range(1600):

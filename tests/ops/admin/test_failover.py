@@ -3,12 +3,16 @@
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from gossamer.ops.admin.failover import send_with_retry
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import Access, Address
 from support.servers import start_gossamer, wait_until
 from support.systems.sentinels import NAME, SentinelGroup
 from support.tools.data_path import succeeds
+
+pytestmark = pytest.mark.processes
 
 
 def test_the_old_primary_is_demoted_although_a_sentinel_closes_the_connection() -> None:

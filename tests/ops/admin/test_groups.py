@@ -26,6 +26,8 @@ from support.tools.manager import run_tool
 from support.tools.tool_runs import Server
 from support.web.browse import Browse, cell
 
+pytestmark = pytest.mark.processes
+
 # The tests choose the primary, so a busy machine must not.
 STEADY = ["--repl-diskless-sync-delay", "0"]
 OF_THIS_HOST = {"same-host", "no-maxmemory", "no-password", "slow-fork", "no-room-to-fork", "short-backlog"}

@@ -6,6 +6,8 @@ from support.servers import ServerProcess, wait_until
 from support.tools.manager import run_tool
 from support.tools.tool_runs import Server, succeed
 
+pytestmark = pytest.mark.processes
+
 
 @pytest.mark.parametrize("kind", ["gossamer", pytest.param("valkey-server", marks=pytest.mark.peers)])
 def test_a_stale_masterauth_is_reported(kind, monkeypatch):

@@ -9,6 +9,8 @@ from support.systems.quorum import Servers, lose_disk
 from support.tools.data_path import at, data, do, fails, succeeds
 from support.tools.manager import run_tool
 
+pytestmark = pytest.mark.processes
+
 GUARD = ("--safe-start-guard", "yes", "--safe-start-delay", "0", "--save", "")
 
 

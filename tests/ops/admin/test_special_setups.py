@@ -14,6 +14,8 @@ from support.systems.sentinels import SentinelGroup
 from support.tools.manager import run_tool
 from support.tools.tool_runs import Server, Stage, succeed
 
+pytestmark = pytest.mark.processes
+
 
 @pytest.fixture
 def stage(tmp_path):

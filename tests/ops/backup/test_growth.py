@@ -49,6 +49,7 @@ def calls_of(*words):
     return sum(entry.callcount for entry in profile.getstats())
 
 
+@pytest.mark.processes
 def test_ten_times_the_backups_cost_about_ten_times_the_calls(server, tmp_path):
     calls = {}
     for count in (1, 40, 400):  # the first round imports the modules
@@ -88,6 +89,7 @@ def archived_minutes(server, path, count):
     writer.checkpoint(writer.now_ms, writer.offset)
 
 
+@pytest.mark.processes
 def test_a_replay_checks_each_minutes_key_count_without_waiting(server, tmp_path, monkeypatch):
     archived_minutes(server, tmp_path, 200)
     receive, timeouts = ReplayedSnapshot.receive, []

@@ -21,6 +21,8 @@ from support.systems.clusters import ClusterOfProcesses
 from support.tools.data_path import AT_ONCE, SLOT, add_empty_primary, data, do, library, move_slot
 from support.tools.live_copies import converges, copying
 
+pytestmark = pytest.mark.processes
+
 REDIS = "redis-server-7.4"
 
 

@@ -12,6 +12,8 @@ from support.tools.archiving import archived_until, bring, following, now_ms
 from support.tools.data_path import at, data, do, fails, succeeds
 from support.tools.live_copies import copying
 
+pytestmark = pytest.mark.processes
+
 
 @pytest.fixture
 def servers():

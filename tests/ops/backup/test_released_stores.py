@@ -10,6 +10,8 @@ from gossamer.cli.main import main
 from ops.backup.released import STORES
 from support.servers import ServerProcess
 
+pytestmark = pytest.mark.processes
+
 pytest.importorskip("zstandard", reason="zstandard is not installed")
 
 KEY = ["--key-file", str(STORES / "key.hex")]

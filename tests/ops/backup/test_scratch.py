@@ -11,6 +11,8 @@ import pytest
 from gossamer.ops.backup.scratch import ScratchServer
 from support.servers import PACKAGE_ROOT, program_of, wait_until
 
+pytestmark = pytest.mark.processes
+
 TOOL = """
 import signal, sys
 from gossamer.ops.backup.scratch import ScratchServer

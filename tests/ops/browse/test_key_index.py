@@ -57,6 +57,7 @@ def test_an_order_covers_all_keys_of_a_prefix_and_follows_changes():
     assert names("largest", 1) == b"a:1 a:b:2"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_with_stems_each_key_is_in_the_tree_once_and_counted(seed, monkeypatch):
     def listed(prefix):

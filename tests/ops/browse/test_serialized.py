@@ -172,6 +172,7 @@ def test_wrappers_are_removed_in_layers():
     assert decode(base64.b64encode(b"an ordinary text"), True)["cell"]["text"] == "an ordinary text"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SAMPLES)
 def test_a_damaged_value_gives_a_result(name):
     data, generator = SAMPLES[name], random.Random(name)
@@ -216,6 +217,7 @@ HOSTILE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", HOSTILE)
 def test_a_hostile_value_gets_a_note_in_bounded_memory(name, monkeypatch):
     monkeypatch.setattr(

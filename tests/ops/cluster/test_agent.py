@@ -23,6 +23,8 @@ from support.systems.quorum import QUORUM
 from support.tools.manager import run
 from support.wire import parse_info
 
+pytestmark = pytest.mark.processes
+
 TESTS = Path(__file__).resolve().parents[2]
 SERVICE = "_redis._tcp.redis.test"
 

@@ -45,12 +45,14 @@ def is_whole_at(nodes, owner):
     return sum(counts(nodes)) == 3 and owner.execute("MGET", *KEYS) == [key.encode() for key in KEYS]
 
 
+@pytest.mark.slow
 def test_stray_keys_move_only_with_consent(nodes):
     assert fix(nodes, answers="no\n")[0] == 1 and counts(nodes) == [1, 2, 0]
     assert fix(nodes, "--dry-run")[0] == 0 and counts(nodes) == [1, 2, 0]
     assert fix(nodes, answers="yes\n")[0] == 0 and is_whole_at(nodes, nodes[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("is_open", "decision"), [(False, "Covering slot 0 moving keys"), (True, "Making")])
 def test_a_slot_without_an_owner_goes_to_the_node_with_most_of_its_keys(nodes, is_open, decision):
     for node in nodes:
@@ -63,6 +65,7 @@ def test_a_slot_without_an_owner_goes_to_the_node_with_most_of_its_keys(nodes, i
     assert status == 0 and is_whole_at(nodes, nodes[1]), output
 
 
+@pytest.mark.slow
 def test_of_two_owners_the_one_with_more_keys_gets_all_of_them(cluster, nodes):
     cluster.partition(nodes[1])
     nodes[1].execute("CLUSTER", "DELSLOTS", 0)

@@ -163,6 +163,7 @@ class ToyCluster:
         assert all(node.known == everybody for node in self.nodes.values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_any_sequence_of_events_ends_in_one_cluster(seed: int) -> None:
     rng = random.Random(seed)
@@ -206,6 +207,7 @@ def test_no_second_cluster_is_created_while_a_first_may_exist() -> None:
     assert isinstance(step, Wait) and "may belong to a cluster" in step.why
 
 
+@pytest.mark.slow
 def test_two_clusters_are_left_alone() -> None:
     world = ToyCluster(random.Random(1))
     world.add(3)
@@ -220,6 +222,7 @@ def test_two_clusters_are_left_alone() -> None:
     assert all(set(world.nodes[name].known) == first for name in first)
 
 
+@pytest.mark.slow
 def test_a_replaced_primary_with_old_claims_is_not_drained_as_a_surplus_shard() -> None:
     world = ToyCluster(random.Random(1))
     world.add(6)
@@ -250,6 +253,7 @@ def test_a_node_with_keys_of_its_own_is_not_admitted() -> None:
     assert isinstance(step, Wait) and step.why == "5 of 6 nodes answer"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_a_scale_down_empties_the_highest_pods_and_spreads_the_rest(seed: int) -> None:
     rng = random.Random(seed)

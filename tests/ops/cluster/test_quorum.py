@@ -17,6 +17,8 @@ from support.systems.quorum import AOF, QUORUM, Writer, await_group, await_log
 from support.tools.data_path import at, fails, succeeds, tool
 from support.tools.tool_runs import Cluster, Server
 
+pytestmark = pytest.mark.processes
+
 SETTINGS = ["--repl-diskless-sync-delay", "0", "--cluster-node-timeout", "15000"]
 
 

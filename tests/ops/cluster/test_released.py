@@ -3,6 +3,8 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from gossamer.cluster.nodes_file import read_file
 from gossamer.ops.cluster.plan import Journal
 from support.servers import wait_until
@@ -13,6 +15,7 @@ from support.tools.manager import run
 DATA = Path(__file__).parents[2] / "data" / "released" / "cluster"
 
 
+@pytest.mark.processes
 def test_an_interrupted_reshard_resumes_after_an_upgrade(tmp_path):
     texts = [(DATA / f"nodes-{index}.conf").read_text() for index in (0, 1)]
     ids, places = zip(

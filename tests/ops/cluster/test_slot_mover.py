@@ -13,6 +13,8 @@ from support.systems.clusters import ClusterOfProcesses
 from support.tools.data_path import do
 from support.tools.manager import run
 
+pytestmark = pytest.mark.processes
+
 LIBRARY = "#!lua name=app\nredis.register_function('one', function() return 1 end)"
 QUICK = ["--repl-diskless-sync-delay", "0"]
 FAR_MS = 4102444800000

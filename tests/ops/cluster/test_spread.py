@@ -105,6 +105,7 @@ def settle(nodes, wanted, is_stable=True):
     raise AssertionError("no end")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("machines", "count", "zones"), LAYOUTS)
 def test_a_new_cluster_is_optimal_in_every_order(machines, count, zones):
     wanted, lowest = DesiredLayout(count, len(machines) // count - 1), optimum(machines, count, zones)
@@ -116,6 +117,7 @@ def test_a_new_cluster_is_optimal_in_every_order(machines, count, zones):
         assert measure(shards_in(nodes)) == lowest, order
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("machines", "count", "zones"), LAYOUTS)
 def test_a_repair_ends_at_the_optimum_and_moves_no_replica_there(machines, count, zones):
     wanted, lowest = DesiredLayout(count, len(machines) // count - 1), optimum(machines, count, zones)
@@ -128,6 +130,7 @@ def test_a_repair_ends_at_the_optimum_and_moves_no_replica_there(machines, count
         assert measure(shards_in(nodes))[:compared] == lowest[:compared], order
 
 
+@pytest.mark.slow
 def test_added_nodes_get_the_best_shards_that_the_others_leave():
     rng = random.Random(1)
     for _ in range(300):

@@ -1,8 +1,12 @@
 """How the client sends a request."""
 
+import pytest
+
 from gossamer.ops.common.client import Connection, LargeArgument
 from gossamer.ops.common.targets import Address
 from support.servers import ServerProcess
+
+pytestmark = pytest.mark.processes
 
 
 def test_the_length_of_a_large_argument_is_sent_with_the_start_of_its_request(monkeypatch):

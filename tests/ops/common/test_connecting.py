@@ -39,6 +39,7 @@ def tls(tmp_path_factory):
         yield cluster, str(directory / "ca.crt")
 
 
+@pytest.mark.processes
 def test_discovered_nodes_are_verified_by_the_name_of_the_seed_or_their_own(tls, monkeypatch):
     cluster, ca = tls
     monkeypatch.setenv("SSL_CERT_FILE", ca)
@@ -55,6 +56,7 @@ def test_discovered_nodes_are_verified_by_the_name_of_the_seed_or_their_own(tls,
         ]
 
 
+@pytest.mark.processes
 def test_the_name_is_checked_unless_the_ca_is_private(tls, monkeypatch):
     cluster, ca = tls
     by_address = ["keys", "count", f"127.0.0.1:{cluster.tls_ports[0]}", "*", "--cacert", ca]
@@ -80,6 +82,7 @@ def test_a_server_without_tls_gets_an_error_that_names_tls(answer):
             Connection(Address(*listener.getsockname()), Access(tls=Tls(verifies=False)), 0.5)
 
 
+@pytest.mark.processes
 def test_sentinels_may_have_no_password_or_their_own(tmp_path, capfd):
     pytest.importorskip("zstandard", reason="zstandard is not installed")
     with SentinelGroup(["gossamer"], ["gossamer"], quorum=1) as group, group.servers[0].client() as server:

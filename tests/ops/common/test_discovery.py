@@ -94,6 +94,7 @@ def test_a_sentinel_gives_its_primary_by_name() -> None:
             assert system.shards[0].primary.address == at(primary)[0]
 
 
+@pytest.mark.processes
 def test_a_password_is_used_and_a_wrong_one_is_reported_with_the_address() -> None:
     with ServerProcess("gossamer", ["--requirepass", "secret"]) as server:
         address = at(server)[0]

@@ -19,6 +19,7 @@ def address():
         yield Address("127.0.0.1", server.port)
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(
     "data",
     [
@@ -38,6 +39,7 @@ def test_a_read_only_connection_sends_no_part_of_a_write(address, data):
         assert connection.call_each([["EXISTS", encode(["DEL", "a"])], ["DBSIZE"]]) == [0, 0]
 
 
+@pytest.mark.processes
 def test_a_dry_run_covers_threads_and_files_but_not_scratch_servers(address, tmp_path):
     with Connection(address) as connection, ThreadPoolExecutor() as pool:
         with dry_run(), Connection(address, Access(is_scratch=True)) as scratch:
@@ -47,6 +49,7 @@ def test_a_dry_run_covers_threads_and_files_but_not_scratch_servers(address, tmp
         assert connection.call("DEL", "a") == 0 and not list(tmp_path.iterdir())
 
 
+@pytest.mark.processes
 def test_the_allowlist_agrees_with_the_command_table(address):
     with Connection(address) as connection:
         table = connection.call("COMMAND")

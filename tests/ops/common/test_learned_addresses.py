@@ -62,6 +62,7 @@ def hello_messages(server, rules, port):
             thread.join()
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("line", ["keys delete {} k* --yes", "failover {} --yes"])
 @pytest.mark.parametrize("rules", [APPLICATION, SENTINEL])
 def test_a_hello_message_earns_a_password_only_if_no_application_can_publish_one(redis, line, rules):
@@ -72,6 +73,7 @@ def test_a_hello_message_earns_a_password_only_if_no_application_can_publish_one
     assert redis.value("EXISTS", "k") == line.startswith("failover")
 
 
+@pytest.mark.processes
 def test_a_replica_outside_allowed_peers_is_not_contacted(redis, monkeypatch):
     monkeypatch.setenv("GOSSAMER_ALLOWED_PEERS", "127.0.0.1:1")
     with password_trap() as trap, client_as(redis, RELEASED_BACKUP) as client:
@@ -82,6 +84,7 @@ def test_a_replica_outside_allowed_peers_is_not_contacted(redis, monkeypatch):
     assert not trap.received and "not in allowed-peers" in output + errors
 
 
+@pytest.mark.processes
 def test_cli_reaches_the_addresses_that_its_user_names(redis):
     command = [
         sys.executable,
@@ -99,6 +102,7 @@ def test_cli_reaches_the_addresses_that_its_user_names(redis):
     assert redis.value("GET", "n") == b"2"
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("kind", ["gossamer", "redis-server", "valkey-server"])
 def test_printed_users_are_harmless_and_old_and_new_ones_read_a_snapshot(kind):
     with ServerProcess(kind, OPTIONS) as server:
@@ -126,6 +130,7 @@ def test_printed_users_are_harmless_and_old_and_new_ones_read_a_snapshot(kind):
                 assert "greeting" in succeed(f"rdb report {url(server, 'limited:weak')}")
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(("kind", "named"), [("gossamer", ["wide"]), ("redis-server", ["old", "wide"])])
 def test_doctor_names_only_the_users_who_are_too_powerful(kind, named, monkeypatch):
     monkeypatch.setattr("gossamer.ops.admin.doctor.SAMPLE_INTERVAL_S", 0.01)
@@ -139,6 +144,7 @@ def test_doctor_names_only_the_users_who_are_too_powerful(kind, named, monkeypat
     assert [name for name in users if f"The user {name} " in output] == named
 
 
+@pytest.mark.processes
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has /proc")
 @pytest.mark.parametrize(
     "line", ["stat redis://admin:secret@{}", "stat {} --user admin -a secret", "stat --user admin {}/secret"]
@@ -163,6 +169,7 @@ def test_a_live_copy_does_not_forward_hello_messages():
     assert forwarder.pop_batches()
 
 
+@pytest.mark.processes
 def test_migrate_carries_no_password_to_an_address_outside_allowed_peers():
     """The target is named as localhost, but the source knows it by the address from the cluster bus."""
     with ClusterOfProcesses(["gossamer"], 2, 0, OPTIONS) as cluster:

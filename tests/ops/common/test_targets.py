@@ -83,6 +83,7 @@ def write_names(tmp_path: Path, text: str) -> Path:
     return path
 
 
+@pytest.mark.processes
 def test_a_name_resolves_to_seeds_and_credentials(tmp_path: Path) -> None:
     path = write_names(
         tmp_path,
@@ -95,6 +96,7 @@ def test_a_name_resolves_to_seeds_and_credentials(tmp_path: Path) -> None:
     assert target.read_only and str(target) == "@orders"
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(
     ("text", "complaint"),
     [
@@ -197,6 +199,7 @@ def test_a_value_of_the_wrong_type_is_an_error_that_names_the_key(tmp_path, line
         named_target("a", write_names(tmp_path, f"[a]\nseeds = ['h']\n{line}"), Access())
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize(
     "line", ["password = 'sécret'", "password-file = 'pw'", "password-command = 'cat pw'"]
@@ -217,6 +220,7 @@ def test_the_file_comes_after_options_and_before_the_environment(tmp_path, monke
     assert [target.access.password for target in targets] == ["url", "option", "sécret", "environment"]
 
 
+@pytest.mark.processes
 def test_a_targets_file_of_the_first_release_keeps_its_meaning():
     path = Path(__file__).parents[2] / "data/released/targets.toml"
     orders, sessions = (named_target(name, path, Access()) for name in ("orders", "sessions"))
@@ -227,6 +231,7 @@ def test_a_targets_file_of_the_first_release_keeps_its_meaning():
     assert sessions.access == Access("", "other", Tls())
 
 
+@pytest.mark.processes
 def test_the_name_of_a_sentinel_system_is_not_masked_in_a_choice_of_systems(tmp_path):
     from support.servers import ServerProcess
     from support.tools.manager import run_tool

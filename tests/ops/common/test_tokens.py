@@ -20,6 +20,8 @@ from support.systems.clusters import ClusterOfProcesses
 from support.tools.manager import run_tool
 from support.tools.tool_runs import succeed
 
+pytestmark = pytest.mark.processes
+
 
 class Tokens:
     """A server whose password changes, and the target @service with a command that prints it."""

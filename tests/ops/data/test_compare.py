@@ -13,6 +13,8 @@ from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.tools.data_path import AT_ONCE, do, fails, library, succeeds
 
+pytestmark = pytest.mark.processes
+
 DATA = (
     "SET text a", "SET timed a PXAT 4000000000000", "RPUSH list a b", "SADD set 1 2", "ZADD zset -1 a 0.1 b",
     "HSET hash a 1 b 2", "XADD stream 1 a b", "XGROUP CREATE stream g 0", "XREADGROUP GROUP g c STREAMS stream >",

@@ -87,6 +87,7 @@ def test_a_live_copy_and_verify_on_a_fast_host_cover_all_keys(redis_pair, monkey
     assert "restored 3 keys" in succeeds("backup", "verify", tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ahead", [0, 1])
 @pytest.mark.parametrize("is_stored", [False, True])
 def test_keys_keep_their_ttls_between_servers_that_disagree(kit_pair, ahead, is_stored, tmp_path):

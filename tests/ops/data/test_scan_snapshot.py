@@ -15,6 +15,8 @@ from rdb.content import collect
 from support.servers import ServerProcess
 from support.tools.data_path import AT_ONCE, do, succeeds
 
+pytestmark = pytest.mark.processes
+
 TYPES = ("SET @s a", "RPUSH @l a b", "SADD @e 1", "ZADD @z 0.1 a", "HSET @h a 1", "XADD @x 1 a b")
 PEERS = ("redis-server-6.2", "redis-server-8.8", "valkey-server-9")
 

@@ -104,6 +104,7 @@ def pair(request, systems):
         yield fill(source), target
 
 
+@pytest.mark.processes
 def test_backup_restore_and_compare(pair, tmp_path):
     source, target = pair
     succeeds("backup", source[0], tmp_path)
@@ -120,6 +121,7 @@ def test_backup_restore_and_compare(pair, tmp_path):
     succeeds("compare", tmp_path, target[0])
 
 
+@pytest.mark.processes
 def test_a_restore_keeps_another_index_of_the_same_name(systems):
     source, target = fill(systems["single"]), systems["two"]
     do(target[0], "FT.CREATE i SCHEMA mine TEXT")
@@ -129,6 +131,7 @@ def test_a_restore_keeps_another_index_of_the_same_name(systems):
     assert seen(target) == FILLED
 
 
+@pytest.mark.processes
 def test_a_backup_during_a_change_has_the_definitions_of_its_first_shard(systems, tmp_path, monkeypatch):
     source, target = fill(systems["two"]), systems["three"]
     add = create.Backup.add
@@ -155,6 +158,7 @@ def test_a_backup_during_a_change_has_the_definitions_of_its_first_shard(systems
     succeeds("compare", file, target[0])
 
 
+@pytest.mark.processes
 def test_differing_definitions_are_a_conflict_unless_they_are_shared(systems):
     (server,) = systems["single"]
     records = []
@@ -174,6 +178,7 @@ def test_differing_definitions_are_a_conflict_unless_they_are_shared(systems):
     assert separate.conflicts and not shared.conflicts
 
 
+@pytest.mark.processes
 def test_point_in_time_recovery(systems, tmp_path):
     source, target = systems["two"], systems["three"]
     with following(source[0].port, tmp_path):
@@ -198,6 +203,7 @@ CHANGES = [
 ]
 
 
+@pytest.mark.processes
 def test_a_live_copy(pair):
     source, target = pair
     with copying(source[0].port, target[0].port) as copy:
@@ -237,6 +243,7 @@ def defining_first(copy, nodes):
     return sorted(nodes, key=lambda node: node.port != port)
 
 
+@pytest.mark.processes
 def test_a_late_copy_of_a_change_is_not_applied_again(systems, monkeypatch):
     source, target, delays = fill(systems["two"]), systems["three"], Delays(monkeypatch)
     with copying(source[0].port, target[0].port) as copy:
@@ -255,6 +262,7 @@ def test_a_late_copy_of_a_change_is_not_applied_again(systems, monkeypatch):
     assert seen(target) == wanted
 
 
+@pytest.mark.processes
 def test_a_late_creation_covers_the_documents_of_other_shards(systems, monkeypatch):
     source, target, delays = systems["two"], systems["single"], Delays(monkeypatch)
     with copying(source[0].port, target[0].port) as copy:
@@ -282,6 +290,7 @@ def test_only_the_option_that_skips_the_scan_is_removed(command, wanted):
     assert with_initial_scan(command.encode().split()) == (wanted or command).encode().split()
 
 
+@pytest.mark.processes
 def test_changes_during_a_gap_in_the_stream_are_copied(systems, monkeypatch):
     source, target, delays = fill(systems["two"]), systems["three"], Delays(monkeypatch)
     do(source[0], "FT.CREATE kept SCHEMA t TEXT", "FT.ALIASADD old kept", "FT.CREATE gone SCHEMA t TEXT")
@@ -305,6 +314,7 @@ def test_changes_during_a_gap_in_the_stream_are_copied(systems, monkeypatch):
     succeeds("compare", source[0], target[0])
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("which", [0, 1])
 def test_flushing_one_shard_drops_the_definitions_but_not_the_other_keys(systems, which):
     source, target = fill(systems["two"]), systems["three"]
@@ -318,6 +328,7 @@ def test_flushing_one_shard_drops_the_definitions_but_not_the_other_keys(systems
     assert 0 < len(wanted[0][b"after"][1]) < DOCUMENTS
 
 
+@pytest.mark.processes
 def test_flushing_a_server_drops_the_definitions_of_a_selective_copy(systems):
     source, target = fill(systems["single"]), systems["two"]
     with copying(source[0].port, target[0].port, db=0) as copy:
@@ -326,6 +337,7 @@ def test_flushing_a_server_drops_the_definitions_of_a_selective_copy(systems):
     assert seen(target) == NOTHING
 
 
+@pytest.mark.processes
 def test_another_shard_gives_the_definitions_after_the_first_has_left(systems):
     target = systems["single"]
     with ClusterOfProcesses(["gossamer"], 2, arguments=OPTIONS) as cluster:
@@ -344,6 +356,7 @@ def test_another_shard_gives_the_definitions_after_the_first_has_left(systems):
         assert seen(target) == wanted
 
 
+@pytest.mark.processes
 def test_the_browsers_console_covers_all_shards(systems):
     nodes = fill(systems["two"])
     with Browse(at(nodes[0]), "--allow-actions") as api:

@@ -62,6 +62,7 @@ def test_an_empty_file_is_valid():
     assert findings_of(b"").fault is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("checksums", [False, True])
 def test_every_cut_is_kept_up_to_its_longest_complete_prefix(checksums: bool):
     recording = recorded(checksums)
@@ -79,6 +80,7 @@ def test_every_cut_is_kept_up_to_its_longest_complete_prefix(checksums: bool):
         assert fault.lost_commands - fault.found.commands == findings.commands - fault.keep_commands
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_of_a_file_with_checksums_is_found_and_never_kept():
     data = recorded(True, 16).data()
     for index in range(len(data)):

@@ -390,6 +390,7 @@ def test_any_bytes_give_a_verdict_and_never_a_traceback(case: Case, capsys: pyte
     capsys.readouterr()
 
 
+@pytest.mark.processes
 def test_the_file_of_a_running_server_is_not_cut(case: Case):
     with ServerProcess("gossamer", ["--appendonly", "yes"], directory=case.directory.parent):
         torn = SET + timestamp(200) + SET + SET[:9]

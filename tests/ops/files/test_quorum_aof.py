@@ -12,6 +12,8 @@ from support.servers import ServerProcess, wait_until
 from support.systems.quorum import AOF, QUORUM, Servers, await_group, restart
 from support.tools.data_path import data, do, fails, succeeds
 
+pytestmark = pytest.mark.processes
+
 INCR = "appendonlydir/appendonly.aof.1.incr.aof"
 STATE = "appendonlydir-appendonly.aof.quorum"
 

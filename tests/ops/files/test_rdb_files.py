@@ -36,6 +36,7 @@ def plain(path: Path, with_times: bool = True) -> dict:
     return content
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DUMPS)
 @pytest.mark.parametrize("target", TARGETS)
 def test_a_converted_snapshot_has_the_content_or_reports_its_losses(name, target, tmp_path, capfd):

@@ -66,6 +66,7 @@ def test_sums_are_those_of_the_keys(capfd):
     assert found["largest"][0]["memory_bytes"] == largest[1][4]
 
 
+@pytest.mark.processes
 def test_shards_make_one_report_and_compressed_ones_the_same(tmp_path, capfd):
     (tmp_path / "b.rdb.gz").write_bytes(gzip.compress((DATA / "redis-6.2.rdb").read_bytes()))
     parts = [report(capfd, path) for path in (FILE, DATA / "redis-6.2.rdb")]
@@ -74,6 +75,7 @@ def test_shards_make_one_report_and_compressed_ones_the_same(tmp_path, capfd):
     assert both["server_bytes"] == sum(part["server_bytes"] for part in parts)
 
 
+@pytest.mark.processes
 def test_processes_that_share_a_file_find_what_one_finds(capfd, monkeypatch):
     alone = report(capfd, "--jobs", 1, FILE)
     monkeypatch.setattr(rdb_summary, "WORTH_SHARING_BYTES", 1)

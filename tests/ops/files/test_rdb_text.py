@@ -48,6 +48,7 @@ def test_keys_are_chosen_by_database_type_size_and_pattern(capfd, tmp_path):
     ] == ["list2"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DUMPS)
 def test_json_has_every_key_of_every_database(name, capfd):
     databases = json.loads(run(capfd, "-c", "json", DATA / f"{name}.rdb"))

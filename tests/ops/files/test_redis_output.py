@@ -37,6 +37,7 @@ def original(tool):
     return program
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("case", CASES)
 def test_check_aof_agrees_with_the_original(case, tmp_path, capsys, monkeypatch):
     base, increment, options, answer = CASES[case]

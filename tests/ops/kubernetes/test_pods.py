@@ -71,6 +71,7 @@ def test_users_and_passwords_follow_the_files_without_a_restart(pods):
     assert "rotated-secret" not in pods.log(ip) and AWKWARD not in pods.log(ip)
 
 
+@pytest.mark.processes
 def test_a_user_with_a_bad_rule_or_no_password_does_not_keep_a_server_from_starting(pods):
     pods.topology, ip = "standalone", SERVERS[0]
     pods.write("secret/USER_good", "one")
@@ -85,6 +86,7 @@ def test_a_user_with_a_bad_rule_or_no_password_does_not_keep_a_server_from_start
     wait_until(lambda: "the user bad is not updated" in pods.log(ip), 60, "the reason")
 
 
+@pytest.mark.processes
 def test_the_self_test_notices_rules_that_are_invalid_or_not_applied():
     with (
         start_gossamer("redis:7.2") as server,
@@ -100,6 +102,7 @@ def test_the_self_test_notices_rules_that_are_invalid_or_not_applied():
         assert connection.call("ACL", "USERS") == [b"default", b"shop"]
 
 
+@pytest.mark.processes
 def test_the_volume_of_a_cluster_node_is_not_used_by_another_topology(pods):
     pods.write(f"data-{SERVERS[0]}/nodes.conf", "vars currentEpoch 1\n")
     pods.start(SERVERS[0])
@@ -127,12 +130,14 @@ def test_running_servers_switch_the_durability_the_primary_first(pods, topology)
         assert pods.call(pods.primary(), "SET", "key", line) == b"OK"
 
 
+@pytest.mark.processes
 def test_a_server_waits_for_the_sentinels_and_is_not_ready(pods):
     pods.start(SERVERS[0])
     wait_until(lambda: "no majority of the 3 Sentinels" in pods.log(SERVERS[0]), 60, "the reason")
     assert not pods.is_ready(SERVERS[0]) and not pods.accepts(SERVERS[0], AWKWARD)
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(("announced", "is_added"), [(SERVERS[1], True), ("another-release-1", False)])
 def test_the_own_user_is_added_to_an_older_pod_of_this_release_only(pods, announced, is_added):
     pods.write("secret/REDISCLI_AUTH", "shared")
@@ -153,6 +158,7 @@ def test_the_own_user_is_added_to_an_older_pod_of_this_release_only(pods, announ
         wait_until(lambda: pods.accepts(SERVERS[1], "shared", "own") == is_added, 60, "the user")
 
 
+@pytest.mark.processes
 def test_a_directive_that_the_pod_sets_is_refused(pods):
     pods.topology = "standalone"
     pods.write(f"config-{SERVERS[0]}/server.conf", "RequirePass mine\n")
@@ -170,6 +176,7 @@ def reject_configuration(pods, ip, name, line):
     wait_until(lambda: "that worked" in pods.log(ip), 60, "the second start")
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("line", ["maxmemory-polizy noeviction", "databases 2", "dir /tmp"])
 def test_a_server_that_rejects_its_configuration_keeps_the_last_one_and_is_not_ready(pods, line):
     pods.topology, ip = "standalone", SERVERS[0]
@@ -191,6 +198,7 @@ def test_a_server_that_rejects_its_configuration_keeps_the_last_one_and_is_not_r
     assert pods.call(ip, "CONFIG", "GET", "maxmemory-policy")[1] == b"allkeys-lfu"
 
 
+@pytest.mark.processes
 def test_an_invalid_configuration_on_a_new_volume_ends_the_pod(pods):
     pods.topology, ip = "standalone", SERVERS[0]
     pods.configure(servers=1, sentinels=0)
@@ -217,6 +225,7 @@ def test_an_invalid_configuration_makes_only_the_first_pod_of_the_rollout_unread
     assert pods.call(pods.primary(), "APPEND", "key", "!") == 5
 
 
+@pytest.mark.processes
 def test_a_pod_whose_server_could_not_save_stops_once_it_can(pods):
     pods.topology, ip = "standalone", SERVERS[0]
     pods.configure(servers=1, sentinels=0)

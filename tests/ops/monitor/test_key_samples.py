@@ -8,6 +8,8 @@ from gossamer.ops.monitor.monitor import Monitor
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
 
+pytestmark = pytest.mark.processes
+
 
 def calls(server: ServerProcess, command: str) -> int:
     statistics = server.info("commandstats").get(f"cmdstat_{command}", "calls=0,")

@@ -10,6 +10,8 @@ from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample
 from support.servers import ServerProcess, free_port, wait_until
 from support.systems.clusters import ClusterOfProcesses
 
+pytestmark = pytest.mark.processes
+
 
 def target_of(*servers: ServerProcess) -> Target:
     return Target(tuple(Address("127.0.0.1", server.port) for server in servers))

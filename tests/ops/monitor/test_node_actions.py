@@ -14,6 +14,8 @@ from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import Readings, seconds_between
 from support.tools.tool_runs import Stage
 
+pytestmark = pytest.mark.processes
+
 
 @pytest.fixture
 def stage(tmp_path):

@@ -20,6 +20,8 @@ from textual.widgets import DataTable, Static
 
 from gossamer.ops.monitor.stat_screen import StatScreen, TableScreen
 
+pytestmark = pytest.mark.processes
+
 
 def use(
     options: StatOptions, scenario: Callable[[StatScreen, Any], Awaitable[None]], allows_actions: bool = False

@@ -66,6 +66,7 @@ def filled_folders(store: Store) -> list[str]:
     return [name for name in store.folders() if not is_seaweedfs or store.files(name)]
 
 
+@pytest.mark.processes
 def test_what_was_written_is_listed_read_and_removed(store: Store) -> None:
     assert store.folders() == []
     store.put("a/one", b"1")
@@ -82,6 +83,7 @@ def test_what_was_written_is_listed_read_and_removed(store: Store) -> None:
         store.get("a/one")
 
 
+@pytest.mark.processes
 def test_a_folder_is_claimed_once(store: Store) -> None:
     assert [store.claim("a"), store.claim("a"), store.claim("b"), store.claim("a")] == [
         True,
@@ -95,6 +97,7 @@ def test_a_folder_is_claimed_once(store: Store) -> None:
     assert filled_folders(store) == [] and store.claim("a")
 
 
+@pytest.mark.processes
 def test_an_aborted_file_never_appears(store: Store) -> None:
     for size in (1, PART_BYTES + 1):
         upload = store.begin("a/half")
@@ -110,6 +113,7 @@ def test_an_aborted_file_never_appears(store: Store) -> None:
     assert store.get("a/whole").endswith(b"\x00end")
 
 
+@pytest.mark.processes
 def test_leftovers_of_a_killed_run_are_deleted_with_their_folder(store: Store) -> None:
     store.begin("a/deep/half").write(b"x")
     store.put("a/whole", b"x")
@@ -202,6 +206,7 @@ def test_a_key_is_32_bytes_in_any_spelling(tmp_path: Path) -> None:
 # -- privacy, and stores that fail --------------------------------------------------------------------------
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("store", ["folder", "sftp"], indirect=True)
 def test_files_and_folders_are_private(store: Store, tmp_path: Path) -> None:
     store.claim("a")
@@ -319,6 +324,7 @@ def test_an_azure_address_names_account_and_container(url: str, account: str, mo
     assert urlsplit(obstore.sign(store, "GET", path, timedelta(hours=1))).path == "/nights/redis"
 
 
+@pytest.mark.processes
 def test_sftp_recovers_from_dropped_connections(sshd: tuple[int, str], tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setenv("GOSSAMER_SSH", sshd[1])
     monkeypatch.setenv("GOSSAMER_STORE_RETRY", "0")

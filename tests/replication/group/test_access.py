@@ -9,6 +9,8 @@ from support.network.certificates import make_certificates
 from support.servers import free_port, wait_until
 from support.systems.groups import GroupOfProcesses
 
+pytestmark = pytest.mark.processes
+
 PATIENT = ["--quorum-timeout", "60"]
 
 

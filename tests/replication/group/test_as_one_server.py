@@ -476,12 +476,14 @@ def compare(seed, directory, start_members, events):
             run.end_clients(list(run.clients))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", sorted({*range(SEEDS), *RARE_CASES}))
 def test_a_group_replies_as_one_server(seed, tmp_path):
     events = [Run.hand_over] * 3 + [Run.stop_or_start] * 6 + [Run.administer] * 2 + [Run.crash]
     compare(seed, tmp_path, lambda directives: MembersInKit(seed, directives), events)
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("seed", range(1, 2 + SEEDS // 20))
 def test_processes_with_different_hash_seeds_reply_as_one_server(seed, tmp_path, monkeypatch):
     monkeypatch.delenv("PYTHONHASHSEED", raising=False)

@@ -8,6 +8,8 @@ import pytest
 from support.servers import free_port, wait_until
 from support.systems.groups import GroupOfProcesses
 
+pytestmark = pytest.mark.processes
+
 PATIENT = ["--quorum-timeout", "60"]
 
 

@@ -50,6 +50,7 @@ def assert_everywhere(group, expected, *argv):
     group.wait(lambda: [group.value(each, *argv) for each in group.members] == [expected] * 3, f"{expected}")
 
 
+@pytest.mark.processes
 def test_an_edited_file_takes_effect_and_an_old_one_does_not(group):
     first, second, third = group.members
     configure(group.members, "requirepass one\nmaxmemory 1gb\nuser old on >pw\nuser dropped on >pw")
@@ -88,6 +89,7 @@ def test_an_edited_file_takes_effect_and_an_old_one_does_not(group):
     ]
 
 
+@pytest.mark.processes
 def test_a_rewritten_file_is_no_edit_but_an_edit_of_it_is(group):
     member = group.members[0]
     configure(group.members, "")
@@ -111,6 +113,7 @@ def test_a_rewritten_file_is_no_edit_but_an_edit_of_it_is(group):
     )
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(
     "edit", ["put back", "acl-pubsub-default allchannels", "-flushall", "aclfile users.acl"]
 )
@@ -166,6 +169,7 @@ EDITS = {
 }
 
 
+@pytest.mark.processes
 def test_an_edit_takes_access_away_and_adds_only_what_it_names(group):
     def lines(column):
         return "\n".join(f"user {name} {case[column]}" for name, case in EDITS.items())
@@ -187,6 +191,7 @@ def test_an_edit_takes_access_away_and_adds_only_what_it_names(group):
             assert [each.value("ACL", "GETUSER", name) for each in group.members] == [expected] * 3, name
 
 
+@pytest.mark.processes
 def test_a_file_cannot_be_rolled_back_past_a_rotation_by_command(group):
     member = group.members[0]
     configure(group.members, "user app on >1")
@@ -200,6 +205,7 @@ def test_a_file_cannot_be_rolled_back_past_a_rotation_by_command(group):
         assert [password for password in "123" if each.value("AUTH", "app", password) == b"OK"] == ["3"]
 
 
+@pytest.mark.processes
 def test_a_new_user_in_one_file_ends_any_lockout(group):
     first, second, _ = group.members
     configure(group.members, "")
@@ -213,6 +219,7 @@ def test_a_new_user_in_one_file_ends_any_lockout(group):
         assert client.pipeline([("AUTH", "rescue", "pw"), ("INCR", "n")])[1].plain() == 1
 
 
+@pytest.mark.processes
 def test_a_new_password_in_one_file_ends_a_lockout_and_a_rollout_can_be_rolled_back(group):
     member = group.members[0]
     configure(group.members, "")
@@ -225,6 +232,7 @@ def test_a_new_password_in_one_file_ends_a_lockout_and_a_rollout_can_be_rolled_b
         assert group.value(group.members[1], "INCR", "n") == count
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(
     "protection", ["requirepass one", "user default on >one ~* &* +@all", "user default off nopass"]
 )
@@ -252,6 +260,7 @@ def test_a_member_that_restarts_without_its_password_does_not_open_the_group(gro
     assert "full access without a password" in member.log.read_text()
 
 
+@pytest.mark.processes
 def test_the_groups_requirepass_does_not_replace_a_default_user_in_which_the_members_differ(group):
     member = group.members[0]
     group.password = "one"
@@ -268,6 +277,7 @@ def test_the_groups_requirepass_does_not_replace_a_default_user_in_which_the_mem
     assert member.value("ACL", "WHOAMI").startswith(b"-NOAUTH")
 
 
+@pytest.mark.processes
 def test_a_server_from_another_group_proposes_nothing(group):
     member = group.members[0]
     shared = member.directory / "appendonlydir-appendonly.aof.quorum-shared"
@@ -287,6 +297,7 @@ def test_a_server_from_another_group_proposes_nothing(group):
     assert_everywhere(group, [b"app", b"default"], "ACL", "USERS")
 
 
+@pytest.mark.processes
 def test_a_setting_that_differs_at_the_founding_is_reported_and_kept(group):
     first, second, _ = group.members
     configure(group.members, "")
@@ -298,6 +309,7 @@ def test_a_setting_that_differs_at_the_founding_is_reported_and_kept(group):
     assert_everywhere(group, [b"maxmemory", b"0"], "CONFIG", "GET", "maxmemory")
 
 
+@pytest.mark.processes
 def test_acl_load_reads_the_file_of_the_member_that_gets_it(group):
     configure(group.members, "aclfile users.acl")
     for member in group.members:
@@ -314,6 +326,7 @@ def test_acl_load_reads_the_file_of_the_member_that_gets_it(group):
     assert_everywhere(group, [b"default", b"new"], "ACL", "USERS")
 
 
+@pytest.mark.processes
 def test_a_named_administrator_gets_the_reply_to_acl_load_on_any_member(group):
     configure(group.members, "aclfile users.acl\nmasteruser admin\nmasterauth pw")
     for member in group.members:
@@ -325,6 +338,7 @@ def test_a_named_administrator_gets_the_reply_to_acl_load_on_any_member(group):
         assert member.value("INCR", "n") == count
 
 
+@pytest.mark.processes
 def test_the_replication_stream_has_no_credentials():
     with GroupOfProcesses(arguments=[*PATIENT, "--repl-diskless-sync-delay", "0"]) as group:
         primary = group.primary()
@@ -367,6 +381,7 @@ def test_a_heartbeat_of_release_0_4_0_is_read_and_written_alike():
     assert (heartbeat.state, heartbeat.identity, heartbeat.encode()) == (LEADING, None, text)
 
 
+@pytest.mark.processes
 def test_a_directory_of_release_0_4_0_opens_and_its_group_begins_to_share():
     with GroupOfProcesses(arguments=PATIENT, start=False) as group:
         first = group.members[0]

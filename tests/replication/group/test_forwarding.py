@@ -10,6 +10,8 @@ from support.servers import wait_until
 from support.systems.groups import GroupOfProcesses
 from support.wire import encode
 
+pytestmark = pytest.mark.processes
+
 
 @pytest.fixture(scope="module")
 def shared():

@@ -50,6 +50,7 @@ def test_a_bad_list_is_refused(text, reason):
         member_addresses(text)
 
 
+@pytest.mark.processes
 def test_a_cluster_node_is_no_member(group, tmp_path):
     words = [
         *program_of("gossamer"),
@@ -64,6 +65,7 @@ def test_a_cluster_node_is_no_member(group, tmp_path):
     assert ended.returncode == 1 and b"cannot be used in cluster mode" in ended.stderr
 
 
+@pytest.mark.processes
 def test_without_the_directive_its_commands_are_unknown():
     with ServerProcess("gossamer") as server:
         assert server.value("SENTINEL", "MASTERS").startswith(b"-ERR unknown command")
@@ -71,6 +73,7 @@ def test_without_the_directive_its_commands_are_unknown():
         assert not [name for name in server.info() if name.startswith("group_")]
 
 
+@pytest.mark.processes
 def test_a_command_waits_for_the_last_member_and_the_group_begins_with_its_snapshot(group):
     first, second, last = group.members
     give_snapshot(last, "n")
@@ -83,6 +86,7 @@ def test_a_command_waits_for_the_last_member_and_the_group_begins_with_its_snaps
         assert client.read().plain() == 2
 
 
+@pytest.mark.processes
 def test_no_data_is_overwritten_until_an_operator_chooses(group):
     first, second, _ = group.members
     give_snapshot(first, "first")
@@ -102,6 +106,7 @@ def test_no_data_is_overwritten_until_an_operator_chooses(group):
     assert group.value(second, "KEYS", "*") == [b"first"]
 
 
+@pytest.mark.processes
 def test_a_member_with_only_its_snapshot_left_returns(group):
     group.start()
     member = group.followers()[0]
@@ -115,11 +120,13 @@ def test_a_member_with_only_its_snapshot_left_returns(group):
     wait_until(lambda: group.own_value(member, "GET", "n") == b"2")
 
 
+@pytest.mark.processes
 def test_a_server_that_is_not_listed_says_so(group):
     with ServerProcess("gossamer", ["--group-members", group.listed]) as server:
         wait_for_problem(group, server, "at none of the addresses in group-members")
 
 
+@pytest.mark.processes
 def test_a_running_server_becomes_a_group_and_leaves_it_while_it_serves(group):
     first, *others = group.members
     file = first.directory / "server.conf"
@@ -146,6 +153,7 @@ def test_a_running_server_becomes_a_group_and_leaves_it_while_it_serves(group):
     assert f"replicaof 127.0.0.1 {primary.port}" in file.read_text()
 
 
+@pytest.mark.processes
 def test_an_old_aof_does_not_silently_replace_the_snapshot(group):
     member = group.members[0]
     with ServerProcess("gossamer", ["--appendonly", "yes"], directory=member.directory) as former:
@@ -166,6 +174,7 @@ def test_an_old_aof_does_not_silently_replace_the_snapshot(group):
         alone.wait_for_log("its append only file is NOT loaded")
 
 
+@pytest.mark.processes
 def test_members_may_announce_other_addresses_than_the_listed_ones(group):
     for member in group.members:
         member.arguments += ["--replica-announce-ip", "localhost"]
@@ -175,6 +184,7 @@ def test_members_may_announce_other_addresses_than_the_listed_ones(group):
     assert group.value(group.primary([each for each in group.members if each is not old]), "INCR", "n") == 1
 
 
+@pytest.mark.processes
 def test_members_name_the_server_whose_list_has_a_typo(group):
     first, second, last = group.members
     give_snapshot(last, "n")
@@ -186,6 +196,7 @@ def test_members_name_the_server_whose_list_has_a_typo(group):
     assert group.value(second, "INCR", "n") == 2
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("content", [b"REDIS0099" + bytes(50), b"REDIS0010\xfa", b"no snapshot"])
 def test_an_unreadable_snapshot_stops_the_start_and_is_kept(group, content):
     member = group.members[0]
@@ -196,6 +207,7 @@ def test_an_unreadable_snapshot_stops_the_start_and_is_kept(group, content):
     assert (member.directory / "dump.rdb").read_bytes() == content
 
 
+@pytest.mark.processes
 def test_an_old_aof_does_not_silently_replace_an_unreadable_snapshot(group):
     member = group.members[0]
     with ServerProcess("gossamer", ["--appendonly", "yes"], directory=member.directory) as former:
@@ -206,6 +218,7 @@ def test_an_old_aof_does_not_silently_replace_an_unreadable_snapshot(group):
     assert (member.directory / "dump.rdb").read_bytes().startswith(b"REDIS0099")
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("save", ["SAVE", "BGSAVE"])
 def test_a_member_returns_beside_an_unreadable_snapshot_and_keeps_it(group, save):
     group.start()

@@ -48,6 +48,7 @@ def assert_is_refused(member):
         assert client.read_to_end() == []
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("name", ["staging", "mymaster"])
 def test_a_wrong_address_in_the_list_of_empty_servers_leads_nowhere(production, name):
     primary = production.primary()
@@ -67,6 +68,7 @@ def test_a_wrong_address_in_the_list_of_empty_servers_leads_nowhere(production, 
     assert primary.value("GET", "order") == b"1"
 
 
+@pytest.mark.processes
 def test_a_loading_member_knows_its_group(production):
     with GroupOfProcesses(arguments=["--quorum-timeout", "60", "--rdbcompression", "no"]) as other:
         member = other.primary()
@@ -87,6 +89,7 @@ def test_a_loading_member_knows_its_group(production):
     assert production.primary().value("GET", "order") == b"1"
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("action", ["FORWARD", "STATE"])
 def test_a_link_must_name_the_group(production, action):
     primary = production.primary()

@@ -9,6 +9,8 @@ import pytest
 from support.servers import ServerProcess, wait_until
 from support.systems.groups import GroupOfProcesses
 
+pytestmark = pytest.mark.processes
+
 PATIENT = ["--quorum-timeout", "60", "--group-busy-timeout", "600000", "--rdbcompression", "no"]
 SLOW_LOADING = ["--key-load-delay", "1000", "--loading-process-events-interval-bytes", "1024"]
 

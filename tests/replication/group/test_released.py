@@ -136,6 +136,7 @@ def primary():
             listener.shutdown()
 
 
+@pytest.mark.processes
 def test_a_forwarded_client_gets_the_same_replies_and_its_session_back(primary):
     """The client has logged in, taken a name, and chosen RESP3 and database 2. It runs a transaction."""
     recorded = iter([(RELEASED / "forwarded-replies-0.4.0.bin").read_bytes()])

@@ -113,6 +113,7 @@ def test_clients_notice_only_a_delay_when_the_quorum_is_lost_for_seconds(shard):
     assert a.client().get("n") == b"2" and state(a) == "serving"
 
 
+@pytest.mark.slow
 def test_a_longer_loss_closes_connections_and_sends_no_error(shard):
     a = shard.servers[0]
     blocked, idle = send(a, "BLPOP", "queue", 0), send(a, "EXISTS", "n")
@@ -180,6 +181,7 @@ def test_delivery_counts_and_idle_consumers_survive_a_failover(compat):
         assert consumers(group.client()) == before
 
 
+@pytest.mark.processes
 @pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="needs prlimit")
 def test_a_primary_with_a_full_disk_is_silent_until_there_is_space(servers):
     def limit_files(server, size):
@@ -208,6 +210,7 @@ def test_a_primary_with_a_full_disk_is_silent_until_there_is_space(servers):
     assert a.info()["quorum_id"] == member_id
 
 
+@pytest.mark.processes
 def test_a_value_above_the_replica_buffer_limit_needs_no_full_sync(servers):
     a, _, c = servers.group()
     c.crash()
@@ -217,6 +220,7 @@ def test_a_value_above_the_replica_buffer_limit_needs_no_full_sync(servers):
     assert a.info()["sync_full"] == "2"
 
 
+@pytest.mark.processes
 def test_members_reconnect_to_a_primary_that_is_at_maxclients(servers):
     a, b, c = servers.group()
     client = servers.enter_context(a.client())
@@ -240,6 +244,7 @@ def test_members_reconnect_to_a_primary_that_is_at_maxclients(servers):
     assert client.call("INCR", "n").value == 2
 
 
+@pytest.mark.processes
 def test_the_tools_wait_out_a_loss_of_quorum_and_name_it(servers, monkeypatch):
     monkeypatch.setattr(router, "DROPS_MAX", 2)
     a, b, c = servers.group()
@@ -254,6 +259,7 @@ def test_the_tools_wait_out_a_loss_of_quorum_and_name_it(servers, monkeypatch):
     assert not isinstance(failure.value, router.Interrupted)
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize("keys", [[b"new"], []])
 def test_a_member_of_an_earlier_group_does_not_stop_a_primary_that_is_switched_on(servers, keys):
     a, b, c = servers.group()

@@ -58,6 +58,7 @@ def test_nothing_is_lost_under_cluster_and_under_sentinel():
     assert output.count("durability quorum: 2 faults; 0 lost, 0 doubled, 0 stale, 0 undone") == 2
 
 
+@pytest.mark.processes
 def test_a_group_serves_through_every_member_after_a_planned_stop_and_a_new_address():
     output = campaign(
         "--faults", "2", "--topology", "group", "--fault", "planned-stop", "--fault", "new-address"

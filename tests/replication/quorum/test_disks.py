@@ -46,6 +46,7 @@ def change_log(server, old, new):
     return content
 
 
+@pytest.mark.processes
 def test_a_damaged_member_keeps_its_files_and_is_repaired(servers):
     a, b, c = servers.group()
     c.crash()
@@ -66,6 +67,7 @@ def test_a_damaged_member_keeps_its_files_and_is_repaired(servers):
     assert "damaged" not in succeeds("quorum", "status", b)
 
 
+@pytest.mark.processes
 def test_the_operator_recovers_a_group_whose_logs_are_all_damaged(servers):
     a, b, _ = nodes = servers.group()
     assert a.value("SET", "kept", 1) == b"OK"
@@ -90,6 +92,7 @@ def test_the_operator_recovers_a_group_whose_logs_are_all_damaged(servers):
     assert a.value("KEYS", "*") == b.value("KEYS", "*") == [b"kept"]
 
 
+@pytest.mark.processes
 def test_a_copy_gets_a_new_id_and_a_moved_directory_does_not(servers, tmp_path):
     a, b, c = servers.group()
     ids = [node.info()["quorum_id"] for node in (a, b, c)]
@@ -112,6 +115,7 @@ def test_a_copy_gets_a_new_id_and_a_moved_directory_does_not(servers, tmp_path):
         assert f"{at(twin)} is a twin of {at(a)}" in text
 
 
+@pytest.mark.processes
 def test_a_directory_that_is_restored_in_place_gets_a_new_id(servers, tmp_path):
     """The restored files often get the inode numbers of the deleted ones."""
     a, b, _ = servers.group()
@@ -193,6 +197,7 @@ def test_a_majority_moves_to_other_disks_without_an_operator(moved, primary):
     assert not s.history.violations
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("preamble", [True, False])
 def test_after_any_damage_a_member_has_its_whole_log_or_a_new_id(preamble):
     """The mode is switched on at run time, over files without any checksum."""

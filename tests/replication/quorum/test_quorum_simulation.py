@@ -47,6 +47,7 @@ def test_every_rule_of_the_design_has_a_mutant(page, letter):
     assert rules == {name.split()[0] for name in MUTANTS if name[0] == letter and name[1].isdigit()}
 
 
+@pytest.mark.processes
 def test_a_seed_is_a_history():
     first, second = (campaign("--seed", "3", "--kind", "stack") for _ in range(2))
     assert first == second

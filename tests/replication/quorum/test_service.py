@@ -8,6 +8,8 @@ from support.servers import ServerProcess, wait_until
 from support.systems.quorum import AOF, QUORUM, Servers, await_group, lose_disk, promote, restart
 from support.wire import encode
 
+pytestmark = pytest.mark.processes
+
 NO_QUORUM = b"-NOREPLICAS No quorum: "
 
 
