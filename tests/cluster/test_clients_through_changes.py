@@ -53,6 +53,7 @@ def test_a_manual_or_shutdown_failover_loses_no_acknowledged_write() -> None:
             assert (found.lost, found.errors) == (0, 0), (end, found)
 
 
+@pytest.mark.timing
 @pytest.mark.peers
 def test_no_confirmed_write_is_lost_in_a_cluster_of_three_implementations() -> None:
     kinds, compat = PAIRINGS["redis + valkey + gossamer"]
@@ -61,11 +62,13 @@ def test_no_confirmed_write_is_lost_in_a_cluster_of_three_implementations() -> N
         assert reshard(cluster, 20) == 0
 
 
+@pytest.mark.timing
 @pytest.mark.peers
 def test_gossamer_votes_for_a_valkey_replica_whose_primary_restarts_as_gossamer() -> None:
     assert elections_of(OURS, "valkey-server", 1) == 1
 
 
+@pytest.mark.timing
 def test_a_primary_that_loads_for_longer_than_the_node_timeout_is_not_failed_over() -> None:
     options = ["--enable-debug-command", "yes"]
     with ClusterOfProcesses([OURS], replicas=1, arguments=options) as cluster:

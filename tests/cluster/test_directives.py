@@ -167,6 +167,7 @@ def test_a_real_node_gives_clients_the_announced_addresses() -> None:
         wait_until(lambda: ids[0].encode() in cluster.call(1, "CLUSTER", "LINKS"), LONG_S, "a link")
 
 
+@pytest.mark.timing
 @pytest.mark.peers
 def test_links_are_closed_on_demand() -> None:
     options = ["--enable-debug-command", "yes"]

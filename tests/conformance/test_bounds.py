@@ -102,6 +102,7 @@ def test_a_running_server_accepts_the_bounds_of_every_directive_and_keeps_servin
         assert "A bug in" not in ours.log_tail(100_000)
 
 
+@pytest.mark.timing  # the bounds include the shortest node timeout
 @pytest.mark.parametrize("bound", ["low", "high"])
 def test_a_server_starts_with_all_directives_at_their_bounds(bound: str) -> None:
     arguments = []

@@ -107,6 +107,7 @@ def test_a_primary_that_is_gone_is_replaced_on_demand_only(
     assert f"master_port:{third.port}" in second.ask("INFO", "replication")
 
 
+@pytest.mark.timing
 def test_sentinels_perform_the_failover_where_they_monitor() -> None:
     with SentinelGroup(["gossamer"] * 3) as watched:
         primary = watched.sentinels[0].primary_port()

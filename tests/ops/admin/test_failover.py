@@ -63,6 +63,7 @@ def test_a_replica_without_a_link_neither_holds_up_a_failover_nor_is_promoted() 
             assert client.call("GET", "late").plain() == b"1"
 
 
+@pytest.mark.timing
 def test_a_sentinel_logs_in_again_after_its_login_was_refused() -> None:
     lines = [f"auth-user {NAME} watcher", f"auth-pass {NAME} secret"]
     arguments = ["--requirepass", "admin"]

@@ -335,6 +335,7 @@ def test_members_are_added_removed_and_forced(stack):
     assert not writer.lost_on(spare)
 
 
+@pytest.mark.timing
 def test_force_continues_from_the_longest_log_of_several_survivors(stack):
     group = stack.enter_context(GroupOfProcesses(5, STEADY))
     primary, (behind, ahead, *others) = group.primary(), group.followers()

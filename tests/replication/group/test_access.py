@@ -101,6 +101,7 @@ def test_forwarded_clients_count_towards_the_primarys_maxclients(group):
             assert admin.call("CONFIG", "SET", "maxclients", 1000).plain() == b"OK"
 
 
+@pytest.mark.timing
 def test_members_log_in_as_a_replication_user():
     user = ["--user", "member", "on", ">pw", "+psync", "+replconf", "+ping"]
     login = ["--masteruser", "member", "--masterauth", "pw"]
@@ -119,6 +120,7 @@ def test_a_wrong_password_is_named():
         group.wait(lambda: "WRONGPASS" in group.info(first).get("quorum_problem", ""), "the reason")
 
 
+@pytest.mark.timing
 def test_tls_with_client_certificates(tmp_path):
     certificates = make_certificates(tmp_path)
     ports = [free_port() for _ in range(3)]

@@ -127,6 +127,7 @@ def test_a_member_without_a_majority_closes_clients_and_fails_ping(group):
     assert group.value(other, "INCR", "n") == 2
 
 
+@pytest.mark.timing
 def test_a_member_that_lost_its_disk_returns_and_two_need_a_force(group):
     wipe(group.primary())
     group.start()
@@ -162,6 +163,7 @@ def test_a_member_that_missed_megabytes_and_failovers_needs_no_full_sync(group):
     assert group.info(group.primary(), "stats")["sync_full"] == before
 
 
+@pytest.mark.timing
 def test_only_listed_servers_become_members(group):
     port = free_port()
     listed = f"{group.listed},127.0.0.1:{port}"

@@ -89,6 +89,7 @@ def test_scans_miss_nothing_across_a_handover(monkeypatch):
                 assert set(names) <= set(found)
 
 
+@pytest.mark.timing
 @pytest.mark.skipif(sys.platform != "linux", reason="prlimit")
 def test_a_primary_with_a_full_disk_resigns_and_returns_when_there_is_space(group):
     primary, followers = group.primary(), group.followers()
@@ -111,6 +112,7 @@ def test_a_primary_that_cannot_save_hands_over(stable_group):
     assert stable_group.primary(followers).value("INCR", "n") == 1
 
 
+@pytest.mark.timing
 def test_the_others_do_not_wait_for_the_last_save_of_a_primary(group):
     primary, followers = group.primary(), group.followers()
     fill(primary)
