@@ -22,7 +22,6 @@ CLIENTS += ["tests/embedded/test_open.py", "tests/test_internals.py"]
 CLIENTS += ["tests/embedded/test_shortcuts.py", "tests/testing/test_reuse.py"]
 KIT = [
     *CLIENTS,
-    "tests/test_library_fallback.py",
     *(f"tests/testing/test_{name}.py" for name in ("options", "host_process", "own_process", "plugin")),
 ]
 SCRIPTS = [
@@ -41,6 +40,7 @@ ENVIRONMENTS = {  # Python, packages, arguments of pytest
     "redis-5": ("3.11", "redis==5.* hiredis pytest==8.*", CLIENTS),
     "redis-6": ("3.11", "redis==6.* valkey==6.0.* pytest", CLIENTS),
     "redis-7": ("3.14", "redis==7.* pytest", CLIENTS),
+    "fallback": ("3.14", "redis valkey hiredis pytest", ["tests/test_library_fallback.py"]),
     "pytest-6": ("3.11", "redis pytest==6.2.5", PLUGIN),
 }
 
