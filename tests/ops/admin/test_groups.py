@@ -19,6 +19,7 @@ from support.servers import ServerProcess, free_port, server_environment, wait_u
 from support.systems.groups import GroupOfProcesses
 from support.systems.quorum import Writer, lose_disk
 from support.systems.sentinels import SentinelGroup
+from support.timeouts import failure_timeout_ms
 from support.tools.archiving import archived_until, bring, following, now_ms
 from support.tools.data_path import at, data, do, fails, succeeds
 from support.tools.live_copies import copying
@@ -28,14 +29,15 @@ from support.web.browse import Browse, cell
 
 pytestmark = pytest.mark.processes
 
-# The tests choose the primary, so a busy machine must not.
+ELECTION_TIMEOUT_MS = 3000
 STEADY = ["--repl-diskless-sync-delay", "0"]
 OF_THIS_HOST = {"same-host", "no-maxmemory", "no-password", "slow-fork", "no-room-to-fork", "short-backlog"}
 
 
 @pytest.fixture(scope="module")
 def shared():
-    with GroupOfProcesses(arguments=STEADY) as started:
+    timeout = ["--group-election-timeout", str(failure_timeout_ms(ELECTION_TIMEOUT_MS))]
+    with GroupOfProcesses(arguments=[*STEADY, *timeout]) as started:
         yield started
 
 
@@ -190,7 +192,7 @@ def test_failover_hands_over_or_waits_for_the_election(group):
         with waiting:
             assert "waiting for the members" in waiting.stdout.readline()
             for member in (survivor, other):
-                do(member, "CONFIG SET group-election-timeout 3000")
+                do(member, f"CONFIG SET group-election-timeout {ELECTION_TIMEOUT_MS}")
             assert "the members have elected it" in waiting.stdout.read()
         writer.await_more()
     assert waiting.returncode == 0 and not writer.lost_on(survivor)
