@@ -16,8 +16,7 @@ from gossamer.server.network.tls_transport import TlsTransport
 from support.network.certificates import make_certificates
 from support.servers import ServerAbsent, ServerProcess, free_port, start_gossamer, start_peer, wait_until
 
-if shutil.which("openssl") is None:
-    pytest.skip("openssl is absent", allow_module_level=True)
+pytestmark = pytest.mark.processes  # openssl makes the certificates
 
 
 @pytest.fixture(scope="module")
