@@ -21,6 +21,12 @@ SHAPES = (
 )
 
 
+def overwrite_of(shape: Shape) -> str:
+    """Writes another value of the same size to a random key. An equal value might leave its page untouched."""
+    value = shape.write.rpartition(" ")[2]
+    return shape.write.replace(EACH, ANY).replace(value, value[::-1])
+
+
 def added_share(server: BenchmarkServer, shape: Shape) -> float:
     """The peak memory that the save adds, as a share of the server's.
 
@@ -33,7 +39,7 @@ def added_share(server: BenchmarkServer, shape: Shape) -> float:
     child = int(wait_until(lambda: last_child(server), what="the child"))
     os.kill(child, signal.SIGSTOP)
     try:
-        drive(server, [shape.write.replace(EACH, ANY)], shape.keys, count=int(shape.keys * OVERWRITTEN))
+        drive(server, [overwrite_of(shape)], shape.keys, count=int(shape.keys * OVERWRITTEN))
     finally:
         os.kill(child, signal.SIGCONT)
     peak = 0
