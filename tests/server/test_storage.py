@@ -144,6 +144,8 @@ def test_a_child_keeps_no_port_busy() -> None:
                 socket.create_connection(address, 1).close()
             except ConnectionRefusedError:
                 return True
+            except (ConnectionResetError, TimeoutError):  # the socket closed meanwhile, or its queue is full
+                pass
             return False
 
         wait_until(is_refused, 60, "the child to close the socket")
