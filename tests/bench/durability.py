@@ -8,7 +8,6 @@ production.
 
 from __future__ import annotations
 
-import statistics
 from collections.abc import Callable, Sequence
 
 from bench.machine import REFERENCE, SUBJECT, BenchmarkServer
@@ -20,9 +19,8 @@ REQUESTS = {"everysec": {1: 200_000, 16: 600_000}, "always": {1: 20_000, 16: 200
 
 
 def wall_ratio(row: Row, name: str) -> float:
-    """Requests per second of wall time over those of another server: the median of pairs."""
-    pairs = zip(row.runs[SUBJECT], row.runs[name], strict=True)
-    return statistics.median(ours.requests_per_s / other.requests_per_s for ours, other in pairs)
+    """Requests per second of wall time over those of another server."""
+    return row.requests_per_s(SUBJECT) / row.requests_per_s(name)
 
 
 def measure(

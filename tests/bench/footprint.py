@@ -185,6 +185,11 @@ def take_snapshot(client: WireClient, command: str) -> None:
             tail = tail[-len(mark) :] + piece
 
 
+def added_bytes(server: BenchmarkServer, child: int, before: int) -> int:
+    """What a running child adds to the memory of a server that had `before` resident bytes."""
+    return kernel_figure(child, "Private_Dirty") + max(0, server.resident_bytes() - before)
+
+
 def fork_cost(server: BenchmarkServer, shape: Shape, command: str) -> float:
     """The most memory that a child adds, as a share of the server's, while clients read.
 
@@ -204,7 +209,7 @@ def fork_cost(server: BenchmarkServer, shape: Shape, command: str) -> float:
                 reading = pool.submit(
                     drive, server, [shape.read], shape.keys, clients=2, pipeline=4, seconds=0.2
                 )
-            peak = max(peak, kernel_figure(child, "Private_Dirty") + max(0, server.resident_bytes() - before))
+            peak = max(peak, added_bytes(server, child, before))
             time.sleep(0.02)
         started.result()
     info = server.info()

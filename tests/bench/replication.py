@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
+from bench import ratios
 from bench.loading import send_all, strings
 from bench.machine import REFERENCE, SUBJECT, BenchmarkServer, two_cores
 from bench.speed import REQUESTS, Row, Test, geometric_mean, take_run
@@ -159,12 +160,12 @@ SYNCHRONIZATION_HEADER = ("primary", "replica", "seconds", f"x {REFERENCE} under
 
 
 def synchronization_cells(found: dict[tuple[str, str], list[float]]) -> list[list[str]]:
-    """A row for each couple: its median, and the median of its ratios to the reference in the same turn."""
+    """A row for each couple: its median, and the ratio of that to the reference's."""
     rows = []
     reference = found.get((REFERENCE, REFERENCE))
     for (primary, replica), seconds in found.items():
         ratio = ""
         if reference:
-            ratio = f"{statistics.median(s / r for s, r in zip(seconds, reference, strict=True)):.2f}"
+            ratio = f"{ratios.of_medians(seconds, reference):.2f}"
         rows.append([primary, replica, f"{statistics.median(seconds):.2f}", ratio])
     return rows

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from bench import report
-from bench.footprint import Shape, kernel_figure, last_child, several, start_child
+from bench.footprint import Shape, added_bytes, last_child, several, start_child
 from bench.generator import drive, fill, text
 from bench.loads import ANY, EACH
 from bench.machine import BenchmarkServer
@@ -44,7 +44,7 @@ def added_share(server: BenchmarkServer, shape: Shape) -> float:
         os.kill(child, signal.SIGCONT)
     peak = 0
     while Path(f"/proc/{child}").exists():
-        peak = max(peak, kernel_figure(child, "Private_Dirty") + max(0, server.resident_bytes() - before))
+        peak = max(peak, added_bytes(server, child, before))
         time.sleep(0.02)
     assert peak > 0 and server.info()["rdb_last_bgsave_status"] == "ok"
     return peak / before

@@ -2,8 +2,8 @@
 
 Owns: the list of tests, what each needs in the server beforehand, and how a run is taken.
 Invariants: the servers run at the same time on one core and are measured in turn, A B A B, so that a slow
-minute of the machine hits all of them; redis-benchmark runs on the other core; a ratio is taken within a
-pair of neighbouring runs, and the median of pairs is what is reported.
+minute of the machine hits all of them; redis-benchmark runs on the other core; a ratio is the quotient
+of the medians that are reported beside it.
 """
 
 from __future__ import annotations
@@ -166,9 +166,8 @@ class Row:
         return statistics.median(run.cpu_us for run in self.runs[name])
 
     def ratio(self, subject: str, reference: str) -> float:
-        """Requests per CPU second of the one over the other's: the median of pairs; above 1 is faster."""
-        pairs = zip(self.runs[subject], self.runs[reference], strict=True)
-        return statistics.median(other.cpu_us / ours.cpu_us for ours, other in pairs)
+        """Requests per CPU second of the one over the other's; above 1 is faster."""
+        return self.cpu_us(reference) / self.cpu_us(subject)
 
 
 def usual_requests(pipeline: int) -> int:
