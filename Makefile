@@ -333,7 +333,9 @@ test-interpreted: setup ## repeat the tests from the sources, as on a machine wi
 
 asan: JOBS = $(if $(filter file,$(origin TESTS)),6,0)
 asan: $(STAMPS)/libraries $(STAMPS)/test-tools ## run the suite under AddressSanitizer (Linux, GCC); TESTS=... ARGS=... narrow it
-	@PYTHON=$(BIN)/python tools/asan -n $(JOBS) --dist loadfile --no-loadscope-reorder $(TESTS) $(ARGS)
+	@export PYTHON=$(BIN)/python; status=0; \
+		tools/asan -n $(JOBS) --dist loadfile --no-loadscope-reorder $(if $(TIER),-m 'not peers and not timing') $(TESTS) $(ARGS) || status=$$?; \
+		$(if $(TIER),tools/asan --tier timing $(TESTS) $(ARGS) || test $$? = 5 || status=1;) exit $$status
 
 coverage: $(STAMPS)/libraries $(STAMPS)/test-tools ## measure the branch coverage of the sources; needs a .venv with Python 3.14; TESTS=... narrows it
 	@PYTHON=$(BIN)/python tools/coverage -n $(JOBS) --dist loadfile $(TESTS) $(ARGS)

@@ -11,7 +11,6 @@ import shutil
 import subprocess
 from collections import Counter
 from collections.abc import Generator, Iterator
-from pathlib import Path
 
 import pytest
 from hypothesis import settings
@@ -102,12 +101,8 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Files with slow tests on processes start first, so that no worker is left to run one alone at the end."""
-
-    def files_with(marker: str) -> set[Path]:
-        return {item.path for item in items if item.get_closest_marker(marker)}
-
-    longest = files_with("slow") & (files_with("processes") | files_with("peers"))
+    """Files with long tests start first, so that no worker is left to run one alone at the end."""
+    longest = {item.path for item in items if item.get_closest_marker("long")}
     items.sort(key=lambda item: item.path not in longest)
 
 

@@ -63,7 +63,7 @@ def case(page):
 
 
 @pytest.mark.parametrize("page", [case(page) for page in PAGES])
-@pytest.mark.slow
+@pytest.mark.long
 def test_every_command_of_a_page_succeeds(page, tmp_path):
     script = script_of(page)
     require(*re.findall(rf"^ *({OPTIONAL.replace('.*', '[a-z-]*')}) ", script, re.MULTILINE))

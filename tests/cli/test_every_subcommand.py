@@ -149,7 +149,7 @@ def test_every_subcommand_that_writes_or_connects_has_a_line():
 
 
 @pytest.mark.parametrize("template", WRITING)
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_writing_subcommand_obeys_both_guards_and_works_as_its_user(stage, template):
     line = template.format_map(stage)
     target = re.search(r"<.*\D(\d+)>", line)

@@ -358,7 +358,7 @@ def test_a_snapshot_for_replicas_is_a_background_save_in_info(nodes: Nodes, abov
 
 @pytest.mark.parametrize("kind", PRIMARIES)
 @pytest.mark.parametrize("known", [True, False])
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_load_is_reported_and_not_disturbed(nodes: Nodes, kind: str, known: bool) -> None:
     """Beside the old data set of the same history it is an asynchronous one, as Redis calls it."""
     primary = nodes.start(kind, "--repl-diskless-sync", "yes", "--repl-backlog-size", "16kb")

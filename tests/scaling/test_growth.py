@@ -27,7 +27,7 @@ def grown() -> dict[str, float]:
     return found
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_count_detects_a_quadratic_scenario(grown: dict[str, float]) -> None:
     assert grown[CONTROL] > 10
 

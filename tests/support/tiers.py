@@ -22,7 +22,7 @@ from support.servers import STARTS_SERVER
 from support.timeouts import FailureDetection
 
 TIERS = ("quick", "full", "timing", "interpreted")
-NOT_QUICK = {"processes", "peers", "slow"}
+NOT_QUICK = {"processes", "peers", "slow", "long"}
 STARTS_PROCESS = {"subprocess.Popen", "os.fork", "os.forkpty", "os.system", STARTS_SERVER}  # audit events
 
 started: list[str] = []  # by the current test

@@ -51,7 +51,7 @@ def sent_bytes(server):
     return int(server.info("stats")["total_net_output_bytes"])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_scan_covers_all_databases_and_filters_by_pattern_type_and_ttl(server, api):
     server.value("DEBUG", "POPULATE", 2500, "user")
     server.value("CONFIG", "RESETSTAT")

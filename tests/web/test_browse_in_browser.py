@@ -693,7 +693,7 @@ def test_axe_finds_no_fault_and_every_view_fits(tab, cluster, backup, scheme, wi
 
 
 @on(LIVE)
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_failover_while_browsing_hides_no_key(tab, system):
     """Last, because it leaves the systems without a replica. The low rate keeps the scan running meanwhile."""
     first = system.servers[0]

@@ -90,6 +90,6 @@ def run(work: Path) -> bool:
     report("tour", steps.tour(python, work))
     report(
         "suite",
-        steps.suite(python, "compiled", "-n", "2", "-m", "not slow and not peers and not sources", *TESTS),
+        steps.suite(python, "compiled", "-n", "2", "-m", "not long and not peers and not sources", *TESTS),
     )
     return True

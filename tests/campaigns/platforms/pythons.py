@@ -39,7 +39,7 @@ def try_free_threaded(work: Path) -> None:
         "tests/testing/test_server.py",
         "tests/engine/test_scripting.py",
     )
-    report("free-threaded, suite", steps.suite(python, "interpreted", "-m", "not peers and not slow", *tests))
+    report("free-threaded, suite", steps.suite(python, "interpreted", "-m", "not peers and not long", *tests))
 
 
 def run(work: Path) -> bool:

@@ -9,7 +9,7 @@ from gossamer.modules.search.shards import aggregating, searching
 from gossamer.modules.shards.interfaces import OlderRelease
 from gossamer.modules.shards.query import Query
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 pytest.importorskip("doublemetaphone")
 
 DOCUMENTS = 60

@@ -148,7 +148,7 @@ def play(content: dict[bytes, Content], argv: list[bytes]) -> None:
 
 
 @pytest.mark.peers
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_restore_to_any_time_matches_the_history(tmp_path: Path) -> None:
     pytest.importorskip("zstandard", reason="zstandard is not installed")
     seed = int(os.environ.get("GOSSAMER_SEED", "1"))

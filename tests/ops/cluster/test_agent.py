@@ -103,7 +103,7 @@ def test_two_agents_make_one_cluster_that_grows_with_dns(records: Records) -> No
 
 
 @pytest.mark.peers
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_cluster_with_a_quorum_gains_and_loses_shards_and_replicas(records: Records) -> None:
     def groups() -> list[str | None]:
         infos = [parse_info(node.value("INFO", "replication")) for node in nodes.nodes]

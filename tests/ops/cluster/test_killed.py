@@ -22,7 +22,7 @@ def journals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "gossamer"
 
 
-SLOW = [pytest.param(kind, marks=pytest.mark.slow) for kind in ("gossamer", "valkey-server-9")]
+SLOW = [pytest.param(kind, marks=pytest.mark.long) for kind in ("gossamer", "valkey-server-9")]
 
 
 @pytest.fixture(scope="module", params=["redis-server", "valkey-server", *SLOW])

@@ -130,7 +130,7 @@ def test_a_rolling_restart_lets_replicas_take_over_first(nodes: ClusterOfProcess
                 client.send("SHUTDOWN", "NOSAVE")
 
 
-@pytest.mark.parametrize("server", ["redis-server", pytest.param("", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("server", ["redis-server", pytest.param("", marks=pytest.mark.long)])
 def test_up_and_down_keep_a_cluster_with_its_data(server: str, tmp_path: Path) -> None:
     program = program_of(server)[0] if server else ""
     directory, port = tmp_path / "nodes", free_port(3)

@@ -19,7 +19,7 @@ from support.systems.pods import SENTINELS, SERVERS
 
 
 @pytest.mark.timing
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_primary_refuses_writes_only_while_it_is_cut_off_from_a_replica_and_the_sentinels(pods):
     def takes_writes():
         try:

@@ -7,7 +7,7 @@ import pytest
 from support.servers import wait_until
 from support.systems.pods import ALL_SERVERS, SENTINELS, SERVERS
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 
 def start_group(pods):

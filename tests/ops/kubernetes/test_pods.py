@@ -15,7 +15,7 @@ from support.servers import start_gossamer, wait_until
 from support.systems.pods import AWKWARD, SENTINELS, SERVERS
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_group_keeps_every_write_through_a_new_password_a_handover_and_a_lost_volume(pods):
     pods.write("secret/USER_shop", "own")
     pods.configure(users={"shop": "~shop:* +get"})
@@ -110,7 +110,7 @@ def test_the_volume_of_a_cluster_node_is_not_used_by_another_topology(pods):
     assert "holds a cluster node" in pods.log(SERVERS[0])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("topology", ["sentinel", "cluster"])
 def test_running_servers_switch_the_durability_the_primary_first(pods, topology):
     def states():
@@ -208,7 +208,7 @@ def test_an_invalid_configuration_on_a_new_volume_ends_the_pod(pods):
     assert "maxmemory-polizy" in pods.log(ip)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("topology", ["group", "sentinel"])
 def test_an_invalid_configuration_makes_only_the_first_pod_of_the_rollout_unready(pods, topology):
     pods.topology, is_group = topology, topology == "group"

@@ -47,7 +47,7 @@ def test_each_shard_is_judged_by_itself(shards, state, count):
     assert len(list(placement_warnings(servers))) == count
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_cluster_on_one_node_passes_with_a_warning(pods):
     pods.start_shard()
     pods.wait_ready()
@@ -56,7 +56,7 @@ def test_a_cluster_on_one_node_passes_with_a_warning(pods):
     assert not warnings_on(pods, SERVERS[0], "aab")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("topology", ["group", "sentinel"])
 def test_a_quorum_passes_only_with_exactly_its_members(pods, topology):
     def configure(servers):

@@ -24,7 +24,7 @@ def campaign(*options):
     return run.stdout
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_shipped_code_holds_and_every_mutant_is_exposed():
     output = campaign("--seeds", "50", "--stack-seeds", "3", "--scenario-seeds", "1")
     assert "50 of 50 modelled simulations hold" in output
