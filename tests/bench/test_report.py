@@ -9,11 +9,11 @@ from bench.report import replace_section, table
 from bench.speed import Row, Run, geometric_mean, means
 
 
-def test_the_ratio_is_the_median_of_pairs_not_the_ratio_of_medians() -> None:
+def test_the_ratio_is_the_quotient_of_the_published_medians() -> None:
     row = Row("GET", 16)
     row.runs["gossamer"] = [Run(1.0, 1.0), Run(1.0, 4.0), Run(1.0, 2.0)]
-    row.runs["redis-server"] = [Run(1.0, 2.0), Run(1.0, 4.0), Run(1.0, 3.0)]
-    assert row.ratio("gossamer", "redis-server") == 1.5
+    row.runs["redis-server"] = [Run(1.0, 5.0), Run(1.0, 4.0), Run(1.0, 3.0)]
+    assert row.ratio("gossamer", "redis-server") == 2
 
 
 def test_the_mean_of_a_doubling_and_a_halving_is_one() -> None:
