@@ -71,7 +71,7 @@ def release_of(library: str) -> Release:
 def samples(library: str) -> dict[str, Callable[[], object]]:
     """For each owner, a function that returns such an object without connecting, or None if it is not in use."""
     sync, aio = import_module(f"{library}.connection"), import_module(f"{library}.asyncio.connection")
-    has_parser_module = library != "redis" or release_of(library) != (4, 6)
+    has_parser_module = not hasattr(sync, "PythonParser")  # redis-py 4.6 has its parsers there
 
     def closed(parser_class: Any) -> object:
         made = parser_class(1)

@@ -6,8 +6,8 @@ Usage: plain_library_tour.py LIBRARY DIRECTORY. It prints whether the library's 
 import asyncio
 import importlib
 import sys
+from contextlib import contextmanager
 
-import pytest
 import redis
 
 import gossamer
@@ -18,12 +18,23 @@ LARGE = b"x\r\n" * 100_000
 ELSEWHERE = {"host": "127.0.0.1", "port": 1}  # nothing listens here, should a connection escape
 
 
+@contextmanager
+def raises(kind, text=""):
+    """As pytest.raises(). Importing pytest would take as long as the tour."""
+    try:
+        yield
+    except kind as error:
+        assert text in str(error), repr(error)
+    else:
+        raise AssertionError(f"no {kind.__name__} was raised")
+
+
 def use(client):
     assert client.flushall()
     assert [client.incr("n") for _ in range(3)] == [1, 2, 3]
     replies = client.pipeline().set("large", LARGE).get("large").hset("h", "a", 1).hgetall("h").execute()
     assert replies == [True, LARGE, 1, {b"a": b"1"}]
-    with pytest.raises(Exception, match="WRONGTYPE"):
+    with raises(Exception, "WRONGTYPE"):
         client.incr("h")
     assert client.blpop("nothing", 0.01) is None
     with client.pubsub() as subscriber:
@@ -38,7 +49,7 @@ async def use_async(client):
     assert await client.flushall()
     assert sorted(await asyncio.gather(*(client.incr("n") for _ in range(3)))) == [1, 2, 3]
     assert await client.pipeline().set("large", LARGE).get("large").execute() == [True, LARGE]
-    with pytest.raises(Exception, match="not an integer"):
+    with raises(Exception, "not an integer"):
         await client.incr("large")
     assert await client.blpop("nothing", 0.01) is None
     assert await client.get("n") == b"3"
@@ -60,7 +71,7 @@ def use_kit():
         server.clock.shift(61)
         assert client.get("session") is None
         server.kill()
-        with pytest.raises(redis.ConnectionError):
+        with raises(redis.ConnectionError):
             client.ping()
         server.restart()
         assert client.ping()

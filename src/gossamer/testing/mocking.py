@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib import import_module
 from importlib.util import find_spec
+from types import SimpleNamespace
 from typing import Any
 
 from gossamer.client_internals import has_hooks
@@ -24,7 +25,12 @@ from gossamer.testing.transport.connections import (
     open_streams,
     server_socket,
 )
-from gossamer.testing.transport.relay import end_relay, relay_of, relaying_methods
+from gossamer.testing.transport.relayed_connections import (
+    NewSocket,
+    check_opening,
+    end_relay,
+    relaying_methods,
+)
 from gossamer.testing.transport.sockets import ClientSocket
 
 ESCAPES = "{} opens its own socket, which the mock cannot replace: import the class before the mock begins"
@@ -37,7 +43,7 @@ class Mock:
     def __init__(self, connect: Connect) -> None:
         self.connect = connect
         self.opened: dict[Any, object] = {}  # the socket or writer of each connection
-        self.relayed: dict[Any, object] = {}  # instead, for a library without hooks: each connection's relay
+        self.relayed: set[Any] = set()  # instead, the connections of a library without hooks
         self.borrowed: set[tuple[str, int]] = set()  # addresses of connections opened before the mock began
 
     def has(self, connection: Any) -> bool:
@@ -50,6 +56,10 @@ class Mock:
             disconnect(connection)
             return False
         return transport is not None
+
+    def relayed_socket(self, connection: Any) -> ClientSocket:
+        self.relayed.add(connection)
+        return server_socket(connection, self.connect, True)
 
     def end(self) -> None:
         if self not in MOCKS:
@@ -68,7 +78,7 @@ class Mock:
                 connection._writer.close_with_server(connection)
         self.opened.clear()
         while self.relayed:
-            connection = self.relayed.popitem()[0]
+            connection = self.relayed.pop()
             end_relay(connection)
             disconnect(connection)
 
@@ -140,50 +150,23 @@ def patch(owner: type, connect: Any, names: tuple[str, ...] = ()) -> None:
             patch(subclass, connect)
 
 
-def relayed_socket(connection: Any) -> ClientSocket:
-    return server_socket(connection, MOCKS[-1].connect, True)
-
-
-def guarded_without_hooks(method: Any) -> Any:
-    """As guarded(), with public methods only: a connection that has no relay to this mock is reopened."""
-
-    def is_elsewhere(connection: Any) -> bool:
-        if not MOCKS or is_fake(type(connection)):
-            return False
-        relay = relay_of(connection)
-        if relay is not None and relay.is_opening:
-            MOCKS[-1].relayed[connection] = relay
-        return relay is None or MOCKS[-1].relayed.get(connection) is not relay
-
-    def run(self: Any, *args: Any, **options: Any) -> Any:
-        if is_elsewhere(self):
-            self.disconnect()
-            self.connect()
-            MOCKS[-1].relayed[self] = relay_of(self)
-        return method(self, *args, **options)
-
-    async def run_async(self: Any, *args: Any, **options: Any) -> Any:
-        if is_elsewhere(self):
-            await self.disconnect(nowait=True)
-            await self.connect()
-            MOCKS[-1].relayed[self] = relay_of(self)
-        return await method(self, *args, **options)
-
-    return run_async if inspect.iscoroutinefunction(method) else run
+def route(connection: Any) -> NewSocket | None:
+    return MOCKS[-1].relayed_socket if MOCKS and not is_fake(type(connection)) else None
 
 
 def patch_library(library: str) -> None:
-    for module, connect, names in (
+    for name, connect, names in (
         ("connection", connect_sync, ("send_packed_command", "can_read")),
         ("asyncio.connection", connect_async, ("send_packed_command",)),
     ):
-        base = import_module(f"{library}.{module}").AbstractConnection
+        module = import_module(f"{library}.{name}")
+        base = module.AbstractConnection
         if has_hooks(library):
             patch(base, connect, names)
         else:
-            methods = relaying_methods(base, relayed_socket, lambda connection: is_fake(type(connection)))
-            replace(base, methods)
-            replace(base, {name: guarded_without_hooks(getattr(base, name)) for name in names})
+            check_opening(library)
+            originals = SimpleNamespace(**dict(inspect.getmembers(base, inspect.isfunction)))
+            replace(base, relaying_methods(module, originals, route))
 
 
 @contextmanager

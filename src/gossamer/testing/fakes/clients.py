@@ -29,6 +29,7 @@ from gossamer.testing.transport.connections import (
     in_process_pool,
     is_mock,
 )
+from gossamer.testing.transport.relayed_connections import module_of
 
 OWN_ARGUMENTS = ("server", "version", "server_type", "connected")
 UNUSED_ARGUMENTS = ("client_class", "writer", "client_info")  # fakeredis internals
@@ -154,7 +155,7 @@ class FakeClient:
         defaults = {"server_type": cls.default_server_type, "retry": signature_of(cls)[1]["retry"]}  # type: ignore[arg-type]
         options = {**defaults, **{OLD_NAMES.get(name, name): value for name, value in options.items()}}
         ours = in_process_class(options.pop("connection_class", None), cls.connection_class)
-        library = import_module(cls.connection_class.__bases__[-1].__module__)
+        library = module_of(cls.connection_class)
         kind = options.pop("connection_pool_class", library.ConnectionPool)
         is_single = options.pop("single_connection_client", args[0] if args else False)
         closes = options.pop("auto_close_connection_pool", None) is not False

@@ -17,7 +17,7 @@ import socket
 import threading
 import weakref
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.errors import CommandError
@@ -51,6 +51,12 @@ RUNTIMES: weakref.WeakSet[Runtime] = weakref.WeakSet()
 
 T = TypeVar("T")
 M = TypeVar("M", bound="Instance")
+
+
+class Awaited(Protocol):
+    """A client's end of a connection."""
+
+    def has_arrivals(self) -> bool: ...
 
 
 class Instance:
@@ -454,7 +460,7 @@ class Runtime:
                 self.clock.jump(max(1, int(self.next_due_s() * 1_000_000)))
             self.iterate_due()
 
-    def wait(self, sock: MemorySocket, timeout_s: float | None) -> None:
+    def wait(self, sock: Awaited, timeout_s: float | None) -> None:
         """Wait until something has arrived at the socket. Raises TimeoutError."""
         with self.lock:
             until_s = None if timeout_s is None else monotonic_s() + timeout_s

@@ -2,7 +2,7 @@
 
 Owns the few methods of these libraries that open a connection, and the pools that make such connections.
 Encoding, replies and retries are the libraries' own, apart from the shortcuts that client_internals.py allows. A
-library without the hooks listed there connects through relay.py.
+library without the hooks listed there connects through relayed_connections.py.
 
 Invariant: a client's pool is replaced or adapted before it can connect, so it never reaches another server.
 """
@@ -27,7 +27,13 @@ from redis.retry import Retry
 
 from gossamer.client_internals import has_hooks, has_shortcuts
 from gossamer.resp.client_values import dialect_of, packed_request
-from gossamer.testing.transport.relay import end_relay, library_of, relaying_methods
+from gossamer.testing.transport.relayed_connections import (
+    check_opening,
+    end_relay,
+    library_of,
+    module_of,
+    relaying_base,
+)
 from gossamer.testing.transport.sockets import NOT_WHOLE, ClientReader, ClientSocket, ClientWriter
 
 Connect = Callable[[str, int], ClientSocket]  # connects to an address; raises ConnectionError
@@ -104,13 +110,16 @@ class InProcess(Mixin):  # type: ignore[misc]
         if library is not None:
             cls._has_hooks, cls._has_shortcuts = has_hooks(library), has_shortcuts(library)
             if not cls._has_hooks:
-                for name, method in relaying_methods(cls, InProcess._server_socket).items():
-                    setattr(cls, name, method)
+                last = relaying_base(module_of(cls), InProcess._server_socket)
+                if last not in cls.__mro__:
+                    cls.__bases__ += (last,)
 
     def _server_socket(self) -> ClientSocket:
         return server_socket(self, self.connect_to_server, self.any_login)
 
     def __init__(self, *args: Any, connect: Connect | None = None, **options: Any) -> None:
+        if not self._has_hooks:
+            check_opening(library_of(type(self)))
         kept = {name: value for name, value in options.items() if name[:3] != "ssl" and name != "path"}
         super().__init__(*args, **kept)
         if connect is not None:
@@ -169,10 +178,13 @@ class SyncInProcess(InProcess):
 
     def can_read(self, *timeout: Any, **options: Any) -> bool:
         """Whether there is data to read. Without a timeout, an idle connection answers without running the server."""
-        sock: ClientSocket | None = self._sock if self._has_shortcuts else None
-        if timeout or options or sock is None or not sock.is_quiet():
+        sock: ClientSocket | None = self._sock if self._has_hooks else None
+        if timeout or options or sock is None:
             return bool(super().can_read(*timeout, **options))
-        return False
+        if self._has_shortcuts and sock.is_quiet():
+            return False
+        with sock.without_polling():
+            return bool(super().can_read())
 
     def read_response(self, disable_decoding: bool = False, **options: Any) -> Any:
         if not self._has_shortcuts:
@@ -293,7 +305,7 @@ def in_process_pool(pool: Any, ours: type, added: dict[str, Any], kind: Any = No
         pool = ConnectionPool()
         pool.connection_kwargs = given if isinstance(given, dict) else {}
     if kind is None:
-        library = sys.modules[ours.__bases__[-1].__module__]
+        library = module_of(ours)
         blocks = isinstance(pool, library.BlockingConnectionPool)
         kind = library.BlockingConnectionPool if blocks else library.ConnectionPool
         added = {**added, "timeout": pool.timeout} if blocks else added

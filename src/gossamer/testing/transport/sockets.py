@@ -10,7 +10,8 @@ import asyncio
 import errno
 import threading
 import types
-from collections.abc import Generator, Iterable
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from gossamer.resp.client_values import whole_reply
@@ -30,6 +31,7 @@ class ClientSocket(MemorySocket):
         self.runtime = runtime
         self.timeout_s: float | None = None
         self.was_read_in_part = False  # the parser may hold bytes that follow the last reply
+        self.polls = True  # a read that must not wait first runs the servers' timers
         self.on_arrival = runtime.record_arrival
 
     def sendall(self, data: Any, flags: int = 0) -> None:
@@ -45,12 +47,22 @@ class ClientSocket(MemorySocket):
     def recv(self, size: int, flags: int = 0) -> bytes:
         if not self.has_arrivals():
             if self.timeout_s == 0:
-                self.runtime.poll()
+                if self.polls:
+                    self.runtime.poll()
                 if not self.has_arrivals():
                     raise BlockingIOError(errno.EAGAIN, "nothing has arrived")
             self.runtime.wait(self, self.timeout_s)
         self.was_read_in_part = True
         return super().recv(size)
+
+    @contextmanager
+    def without_polling(self) -> Iterator[None]:
+        """For a pool's check before each command, which must not advance a simulated clock."""
+        self.polls = False
+        try:
+            yield
+        finally:
+            self.polls = True
 
     def is_quiet(self) -> bool:
         """Whether it is open, and nothing is left to read."""
