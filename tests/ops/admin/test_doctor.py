@@ -189,3 +189,12 @@ def test_a_cluster_of_one_or_two_shards_needs_voters(shards: int) -> None:
 def test_a_quorum_is_not_advised_to_force_a_failover() -> None:
     primary = node("a:1", PRIMARY, quorum_state="serving", quorum_group="g")
     assert "--force" not in findings(primary, node("b:1", REPLICA), kind="replication")["no-sentinel"].why
+
+
+@pytest.mark.parametrize("primary", [node("a:1", PRIMARY), NodeSample("a:1", "s", 1, problem="Refused")])
+@pytest.mark.parametrize("is_syncing", [0, 1])
+def test_a_missing_link_is_no_reason_to_suspect_a_password(primary: NodeSample, is_syncing: int) -> None:
+    replica = node("b:1", REPLICA, master_link_status="down", master_sync_in_progress=is_syncing)
+    found = findings(primary, replica)
+    assert ("Wait" if is_syncing else "Start its primary") in found["cut-off"].remedy
+    assert not any("masterauth" in finding.remedy for finding in found.values())

@@ -49,7 +49,7 @@ REMEDIES: Final = {
     "memory": "Raise maxmemory, add servers, or analyze the memory with `gossamer rdb`.",
     "persistence": "Free disk space or fix the permissions, then run BGSAVE or BGREWRITEAOF.",
     "rejected": "Raise maxclients and the limit of open files, or find the client that leaks connections.",
-    "cut-off": "Compare masterauth with the primary's requirepass, and see both logs.",
+    "cut-off": "Start its primary if that is down. Otherwise the replica's log says why the link fails.",
     "guarded": "The primary's log names the replicas. REPLICAOF NO ONE on it confirms its data, and discards theirs.",
     "sync-refused": "To discard the replica's data instead: REPLICAOF NO ONE on the primary if that has "
     "safe-start-guard, else CONFIG SET safe-start-guard no on the replica until it is in sync.",
@@ -206,6 +206,8 @@ def is_open(address: Address, access: Access, connect: Connect) -> bool:
 
 
 def remedy_for(alert: Alert, sample: Sample) -> str:
+    if alert.kind == "cut-off" and alert.severity == NOTICE:
+        return "Wait until it has loaded the data."
     remedy = REMEDIES.get(alert.kind, "No action is needed.")
     kinds = (kind_of(node, sample) for node in sample.nodes if node.address == alert.where)
     if alert.kind == "down" and "cluster" in kinds:
