@@ -238,8 +238,8 @@ def test_commands_about_a_slot_ask_its_owner(tab):
         tab.wait(".is-error", "read-only")
 
 
-def test_the_header_names_the_sentinel_group(tab):
+def test_the_header_names_the_sentinel_deployment(tab):
     with SentinelGroup(["redis-server"], ["redis-server"], 1, 60_000) as group:
         with Browse(f"sentinel://127.0.0.1:{group.sentinels[0].port}/{NAME}") as page:
             tab.open(page, "console")
-            tab.wait("#source", f"Sentinel group {NAME}")
+            tab.wait("#source", f"Sentinel deployment {NAME}")

@@ -324,9 +324,7 @@ class PrimaryLink:
             # Refuse a primary without quorum support: its stream would add writes without a term to this log, or
             # its snapshot would replace the log.
             if line.startswith(b"-") and self.replicas.quorum.has_group():
-                self.abort_link(
-                    "this replica belongs to a quorum group, and its primary does not support one"
-                )
+                self.abort_link("this replica belongs to a quorum, and its primary does not support one")
         elif what == ASKED_GROUP:
             if line.startswith(b"-" + WRONG_GROUP):
                 self.abort_link(text[1:])

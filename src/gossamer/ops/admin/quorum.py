@@ -253,7 +253,7 @@ def force_group(session: Session, group: QuorumGroup, is_cluster: bool) -> int:
         + f"Acknowledged writes after that are LOST. Only these members can have any: {', '.join(missing)}."
     )
     session.print_line("*** They must stay down: if they still run, they go on accepting writes.")
-    if not agreed(session, f"{survivor} founds a new quorum group with that log"):
+    if not agreed(session, f"{survivor} founds a new quorum with that log"):
         return declined(session)
     others = [] if is_cluster or longest.is_self_electing else group.point_at(survivor)
     if is_cluster and quorum_of(survivor).is_follower:
@@ -282,7 +282,7 @@ def force_group(session: Session, group: QuorumGroup, is_cluster: bool) -> int:
         )
     else:
         session.print_line(
-            f"[OK] {survivor} leads a new group. It serves once it has two replicas, or after "
+            f"[OK] {survivor} leads a new quorum. It serves once it has two replicas, or after "
             f"CONFIG SET durability async."
         )
     return 0

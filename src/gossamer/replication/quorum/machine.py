@@ -262,7 +262,7 @@ class Quorum(QuorumNode):
         if (self.state == LEADER or self.state == CANDIDATE) and founding.has_moved_majority(self):
             self.stop_fetching()
             if founding.begin_new_group(self):
-                self.backend.notice("Most members run on copies of their directories: a new group begins")
+                self.backend.notice("Most members run on copies of their directories: a new quorum begins")
         elif self.state == LEADER:
             self.count()
             member_changes.change_members(self)

@@ -143,7 +143,7 @@ class QuorumService(QuorumHooks):
         if not self.is_wanted():
             if fields:
                 self.events.warning(
-                    "The AOF belongs to a quorum group, but durability is not quorum: this server is not a member, "
+                    "The AOF belongs to a quorum, but durability is not quorum: this server is not a member, "
                     "and the members will not replicate from it"
                 )
             return
@@ -253,7 +253,7 @@ class QuorumService(QuorumHooks):
         """Leave the group on a cluster reset or a move to another shard. A leader ends it for its replicas too."""
         self.repair.end()
         if self.has_group():
-            self.events.notice("Leaving the quorum group")
+            self.events.notice("Leaving the quorum")
             if self.machine.state == LEADER:
                 self.log.append(None)
             self.machine.leave()

@@ -123,7 +123,7 @@ class ServerShardGroup(ShardGroup):
         self.service.leave()
         if state.myself.is_replica():
             self.service.link.drop_history()
-            self.service.link.abort_link("this node has left its quorum group")
+            self.service.link.abort_link("this node has left its quorum")
             self.core.backend.empty_data()
             self.service.engine.effects.flush(False)
 

@@ -17,7 +17,7 @@ const VIEWS = {
   channels: channelsView,
   recovery: recoveryView,
 };
-const TOPOLOGIES = { cluster: "cluster", sentinel: "Sentinel group", replication: "with replicas" };
+const TOPOLOGIES = { cluster: "cluster", sentinel: "Sentinel deployment", replication: "with replicas" };
 const main = document.getElementById("view");
 let shown = {};
 
