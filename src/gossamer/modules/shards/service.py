@@ -6,7 +6,7 @@ Invariant: no request blocks, so one connection between two nodes carries all th
 """
 
 from collections.abc import Callable
-from typing import Final, final
+from typing import Any, Final, final
 
 from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.errors import CommandError, ProtocolError
@@ -170,6 +170,11 @@ class Shards(ShardBackend):
         self.part_bytes += size
         if self.part_bytes > self.answer_max_bytes:
             raise CommandError(TOO_LARGE)
+
+    def count_values(self, row: dict[bytes, Any]) -> None:
+        """It runs for every match of a GROUPBY, so it is in this compiled module."""
+        for value in row.values():
+            self.count_bytes(len(value) if isinstance(value, bytes) else 8)
 
     def counted(self, data: bytes) -> bytes:
         self.count_bytes(len(data))

@@ -37,7 +37,7 @@ from gossamer.modules.search.shards.candidates import (
     wanted_positions,
 )
 from gossamer.modules.search.shards.cursors import answer, owner_mark
-from gossamer.modules.search.shards.later_pages import Origin, count_row
+from gossamer.modules.search.shards.later_pages import Origin
 from gossamer.modules.search.shards.messages import packed, unpacked
 from gossamer.modules.search.shards.searching import (
     NORMALIZED,
@@ -137,7 +137,7 @@ def _load_at(load: Callable[[bytes], bytes], keys: list[bytes], at: int) -> byte
 
 def _run_own_steps(client: Caller, table: Table, steps: list[Step]) -> int:
     """Run the steps that need no other shard, and prepare the next one. Returns how many are done."""
-    count = partial(count_row, shards_of(client))
+    count = shards_of(client).count_values
     last_dropping = max((at for at, step in enumerate(steps) if _drops_rows(step)), default=-1)
     for at, step in enumerate(steps):
         if at > last_dropping or isinstance(step, Group):  # all that is loaded from here on is sent

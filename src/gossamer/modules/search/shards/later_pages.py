@@ -63,19 +63,13 @@ class Reloaded:
     rows: dict[bytes, Row] = field(default_factory=dict)
 
 
-def count_row(shards: Shards, row: Row) -> None:
-    """Count a row's values toward the size of this shard's part."""
-    for value in row.values():
-        shards.count_bytes(len(value) if type(value) is bytes else 8)
-
-
 def _counted_fields(
     shards: Shards, index: Index, sources: list[bytes], loads_all: bool, dialect: int, key: bytes
 ) -> Fields | None:
     fields = load_row(shards.client, index, sources, loads_all, dialect, key)
     for row in fields or ():
         shards.count_bytes(sum(map(len, row)))
-        count_row(shards, row)
+        shards.count_values(row)
     return fields
 
 
