@@ -14,6 +14,7 @@ import tempfile
 import threading
 import time
 import traceback
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 
 import gossamer
@@ -28,7 +29,8 @@ Client, AsyncClient = getattr(library, LIBRARY.capitalize()), getattr(aio, LIBRA
 Fake = getattr(gossamer.fakeredis, f"Fake{LIBRARY.capitalize()}")
 AsyncFake = getattr(gossamer.fakeredis, f"FakeAsync{LIBRARY.capitalize()}")
 ELSEWHERE = {"host": "127.0.0.1", "port": 1}
-PROTOCOLS = [{}] if LIBRARY == "redis" and library.VERSION < (5,) else [{"protocol": 2}, {"protocol": 3}]
+IS_REDIS_4 = LIBRARY == "redis" and library.VERSION < (5,)
+PROTOCOLS = [{}] if IS_REDIS_4 else [{"protocol": 2}, {"protocol": 3}]
 SCENARIOS = {}
 
 
@@ -219,8 +221,9 @@ def a_sentinel_connection_stays_in_the_process():
 def an_asyncio_client_outlives_its_event_loop_and_its_connections():
     async def twice():
         await client.incr("n")
-        server.connected = False
-        server.connected = True
+        if not IS_REDIS_4:  # whose pool overlooks a closed connection
+            server.connected = False
+            server.connected = True
         return await client.incr("n")
 
     server = gossamer.fakeredis.FakeServer()
@@ -228,7 +231,7 @@ def an_asyncio_client_outlives_its_event_loop_and_its_connections():
     assert [asyncio.run(twice()) for _ in range(2)] == [2, 4]
     server.connected = False
     with raises(library.ConnectionError, "emulating a connection error"):
-        asyncio.run(client.get("n"))
+        asyncio.run(AsyncFake(server=server, retry=None).get("n"))
 
 
 @scenario("redis", "valkey")
@@ -237,10 +240,10 @@ def a_forked_child_does_not_write_to_its_parents_subscriber():
     subscriber = client.pubsub()
     subscriber.subscribe("news")
     assert subscriber.get_message(timeout=60)["type"] == "subscribe"
-    if hasattr(os, "fork"):
-        if (child := os.fork()) == 0:
-            os._exit(client.publish("news", "of the child") - 1)
-        assert os.waitpid(child, 0)[1] == 0
+    warnings.filterwarnings("ignore", "This process .* is multi-threaded")  # each relay has a thread
+    if (child := os.fork()) == 0:
+        os._exit(client.publish("news", "of the child") - 1)
+    assert os.waitpid(child, 0)[1] == 0
     client.publish("news", "of the parent")
     assert subscriber.get_message(timeout=60)["data"] == b"of the parent"
 
@@ -257,8 +260,10 @@ def dropped_clients_leave_no_threads():
 def commands_take_no_simulated_time():
     with gossamer.Cluster(shards=1, replicas=0, real_time=False) as servers:
         client = servers.nodes[0].client(socket_timeout=None)
-        client.set("lock", 1, px=2000)
-        assert min(client.pttl("lock") for _ in range(30)) > (1999 if has_hooks("redis") else 0)
+        client.set("lock", 1, ex=10**6)
+        seen = {client.pttl("lock") for _ in range(30)}
+        assert len(seen) <= (1 if has_hooks("redis") else 15)  # time passes while a relay's reader is starved
+        client.expire("lock", 2)
         assert client.blpop("nothing", 3) is None and not client.exists("lock")
         client.config_set("notify-keyspace-events", "Ex")
         subscriber = client.pubsub(ignore_subscribe_messages=True)

@@ -25,6 +25,7 @@ from gossamer.testing.transport.sockets import ClientSocket
 
 NewSocket = Callable[[Any], ClientSocket]  # for a library's connection; raises OSError
 Route = Callable[[Any], NewSocket | None]  # where a connection has to lead; None leaves it to the library
+IN_TRANSIT_S = 1.0  # a busy system may delay what the relay has written
 UNKNOWN_OPENING = (
     "This release of {} opens sockets in a way that the test kit cannot redirect: use an older one"
 )
@@ -208,11 +209,11 @@ class SyncMethods(Methods):
         if self.library.can_read(connection, 0):
             return True
         relay = self.relay_of(connection)
-        if relay is None or not (args or options):
+        if relay is None or not (args or options or relay.memory.ended):
             return False
         timeout = args[0] if args else options.get("timeout", 0)
         is_there = relay.wait(lambda: self.library.can_read(connection, 0), timeout)
-        return is_there and bool(self.library.can_read(connection, timeout))
+        return is_there and bool(self.library.can_read(connection, IN_TRANSIT_S))
 
     def read_response(self, connection: Any, *args: Any, **options: Any) -> Any:
         self.finish_opening(connection)
