@@ -230,7 +230,7 @@ def an_asyncio_client_outlives_its_event_loop_and_its_connections():
     client = AsyncFake(server=server, retry=None)
     assert [asyncio.run(twice()) for _ in range(2)] == [2, 4]
     server.connected = False
-    with raises(library.ConnectionError, "emulating a connection error"):
+    with raises(library.ConnectionError, "connecting to fake-"):
         asyncio.run(AsyncFake(server=server, retry=None).get("n"))
 
 
