@@ -337,8 +337,19 @@ asan: $(STAMPS)/libraries $(STAMPS)/test-tools ## run the suite under AddressSan
 		tools/asan -n $(JOBS) --dist loadfile --no-loadscope-reorder $(if $(TIER),-m 'not peers and not timing') $(TESTS) $(ARGS) || status=$$?; \
 		$(if $(TIER),tools/asan --tier timing $(TESTS) $(ARGS) || test $$? = 5 || status=1;) exit $$status
 
-coverage: $(STAMPS)/libraries $(STAMPS)/test-tools ## measure the branch coverage of the sources; needs a .venv with Python 3.14; TESTS=... narrows it
-	@PYTHON=$(BIN)/python tools/coverage -n $(JOBS) --dist loadfile $(TESTS) $(ARGS)
+# The probe needs Python 3.14, whatever .venv has. Like `asan`, the whole suite has its timing tier last and alone.
+coverage: TIER =
+coverage: VENV_314 = build/venv-3.14
+coverage: PYTHON_314 = $(or $(PYTHON),python3.14)
+coverage: THEN_TIMING = $(if $(TIER),,$(filter file,$(origin TESTS)))
+coverage: ## measure the branch coverage of the sources; needs python3.14 (PYTHON=...); TIER=... or TESTS=... narrows it, APPEND=1 adds to the last run
+	@test -e $(VENV_314)/.stamps/venv || $(PYTHON_314) -c 'import sys; sys.exit(sys.version_info < (3, 14))' || \
+		{ echo "gossamer: measuring coverage needs Python 3.14: make coverage PYTHON=/path/to/python3.14" >&2; exit 1; }
+	@$(MAKE) --silent VENV=$(VENV_314) PYTHON=$(PYTHON_314) $(VENV_314)/.stamps/libraries $(VENV_314)/.stamps/test-tools
+	@export PYTHON=$(VENV_314)/bin/python; status=0; \
+		tools/coverage $(if $(APPEND),--append) $(if $(THEN_TIMING),--no-report -m 'not timing') \
+			-n $(JOBS) --dist loadfile --no-loadscope-reorder $(if $(TIER),--tier $(TIER)) $(TESTS) $(ARGS) || status=$$?; \
+		$(if $(THEN_TIMING),tools/coverage --append --tier timing $(TESTS) $(ARGS) || test $$? = 5 || status=1;) exit $$status
 
 screenshots: setup $(STAMPS)/test-tools ## take the pictures of the monitor and the data browser in docs/images; needs chromium, redis-server, valkey-server
 	@PYTHONPATH=tests $(BIN)/python -m support.web.screenshots $(ARGS)

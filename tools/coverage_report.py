@@ -48,8 +48,10 @@ def main() -> None:
     arcs = {str(path): set(arcs_of(path)) for path in Path(SOURCES).rglob("*.py")}
     coverage.get_data().add_arcs(arcs)
     coverage.get_data().touch_files(arcs)
-    coverage.report(show_missing=True, skip_covered=True)
+    with open(output / "missing.txt", "w", encoding="utf-8") as missing:
+        percent = coverage.report(show_missing=True, skip_covered=True, file=missing)
     coverage.html_report(directory=str(output / "html"))
+    print(f"gossamer: {percent:.1f}% of the lines and branches ran; see missing.txt and html/ in {output}")
 
 
 if __name__ == "__main__":

@@ -21,8 +21,12 @@ SOURCES = str(Path(gossamer.__file__).parent.parent)
 
 
 @pytest.fixture
-def project(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> pytest.Pytester:
+def project(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, pytestconfig: pytest.Config
+) -> pytest.Pytester:
     monkeypatch.setenv("PYTHONPATH", SOURCES)
+    # A run inside this process warns of each plugin that it would rewrite, and this run has not.
+    monkeypatch.setenv("PYTEST_ADDOPTS", f"--assert={pytestconfig.getoption('assertmode')}")
     return pytester
 
 
