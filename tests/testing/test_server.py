@@ -333,10 +333,15 @@ def test_a_fatal_durability_error_ends_the_server_and_not_the_process(server: go
     assert client.ping()
 
 
+def frozen_in_2012() -> Any:
+    """freezegun reads every attribute of every module. Other tests leave some that then import more, and fail."""
+    lazy_modules = ["langchain", "langgraph", "langsmith", "redisvl"]
+    return pytest.importorskip("freezegun").freeze_time("2012-01-14", ignore=lazy_modules)
+
+
 def test_the_server_follows_a_frozen_clock(server: gossamer.Server) -> None:
-    freezegun = pytest.importorskip("freezegun")
     client = server.client()
-    with freezegun.freeze_time("2012-01-14") as frozen:
+    with frozen_in_2012() as frozen:
         client.set("session", "x", ex=60)
         assert client.time() == (1326499200, 0)
         frozen.tick(61)
@@ -345,8 +350,7 @@ def test_the_server_follows_a_frozen_clock(server: gossamer.Server) -> None:
 
 
 def test_waits_end_while_the_clock_is_frozen() -> None:
-    freezegun = pytest.importorskip("freezegun")
-    with freezegun.freeze_time("2012-01-14"), gossamer.Server() as server:
+    with frozen_in_2012(), gossamer.Server() as server:
         assert server.client().time() == (1326499200, 0)
         assert server.client().blpop(["queue"], timeout=0.05) is None
         with pytest.raises(redis.TimeoutError):
