@@ -151,10 +151,9 @@ def test_a_primary_that_restarts_is_still_of_the_same_history(nodes: Nodes, kind
     replica.follow(primary)
     write_some(primary, "a")
     primary.value("SET", "due", "1", "PX", "400")
+    # An expiry between two digests would make them differ, and one after the save would put the replica ahead.
+    primary.value("CLIENT", "PAUSE", "600000", "WRITE")
     agree(primary, replica)
-    primary.value(
-        "CLIENT", "PAUSE", "600000", "WRITE"
-    )  # an expiry after the save would put the replica ahead
     primary.value("SAVE")
     primary.crash()
     primary.start()
