@@ -529,6 +529,7 @@ class Engine:
 
     def reject(self, client: Client, command: Command | None, message: bytes) -> None:
         """Reply with an error; `command` may be None. Inside MULTI, this makes EXEC fail."""
+        client.acl_file = None  # else the next ACL LOAD would apply what a rejected one had read
         if client.queued is not None:
             client.queue_broken = True
             client.free_queued_commands()

@@ -1,6 +1,7 @@
 """A member gives no more rights than the group does, where it cannot use a value or must reread its files."""
 
 import contextlib
+from pathlib import Path
 
 import pytest
 import redis
@@ -11,7 +12,9 @@ import gossamer
 from gossamer.base.compat import REDIS_70
 from gossamer.config.config import Config
 from gossamer.engine.commands.config import EngineSettings
+from gossamer.replication.group.shared_leader import HISTORY_MAX
 from gossamer.replication.group.shared_values import SharedValues
+from gossamer.replication.group.user_edits import REVOKED
 from support.in_process.engines import new_engine
 
 
@@ -83,3 +86,167 @@ def test_the_key_of_a_removed_member_is_revoked():
         for node in others:
             node.execute("CONFIG", "SET", "group-members", ",".join(f"127.0.0.1:{n.port}" for n in others))
         group.wait_for(lambda: not list(logins()))
+
+
+def connection_to(node, *login):
+    connection = node.client(protocol=2, retry=Retry(NoBackoff(), 0)).connection_pool.make_connection()
+    connection.username, connection.password = login or (None, None)
+    connection.connect()
+    return connection
+
+
+def call(connection, *argv):
+    connection.send_command(*argv)
+    return connection.read_response()
+
+
+def users_of(group):
+    return [node.execute("ACL", "USERS") for node in group.nodes]
+
+
+@pytest.mark.parametrize("is_primary", [True, False])
+def test_acl_load_after_a_refused_one_reads_the_file_again(tmp_path, is_primary):
+    """The first one waits for the end of a handover, and meanwhile its user loses the right to run it."""
+    file, admin = tmp_path / "users.acl", "user admin on >pw ~* &* +@all\n"
+    file.write_text(admin + "user gone on >pw\n")
+    with gossamer.Group(real_time=False, seed=1, aclfile=str(file), compat="valkey:8.0") as group:
+        primary, (follower, frozen) = group.primary, group.replicas
+        revoker, loader = (
+            connection_to(primary),
+            connection_to(primary if is_primary else follower, "admin", "pw"),
+        )
+        paused = primary.running().server.engine.pausing.clients
+        frozen.pause()
+        call(revoker, "INCR", "n")
+        call(revoker, "FAILOVER", "TO", "127.0.0.1", frozen.port)
+        revoker.send_command("ACL", "SETUSER", "admin", "-acl|load")
+        group.wait_for(lambda: len(paused) == 1)
+        loader.send_command("ACL", "LOAD")
+        group.wait_for(lambda: len(paused) == 2)
+        assert revoker.read_response() == b"OK"
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            loader.read_response()
+        call(revoker, "ACL", "SETUSER", "admin", "+acl|load")
+        file.write_text(admin)
+        assert call(loader, "ACL", "LOAD") == b"OK"
+        assert call(revoker, "ACL", "USERS") == [b"admin", b"default"]
+
+
+@pytest.mark.parametrize("compat", ["redis:7.2", "valkey:8.0"])
+def test_acl_load_on_a_follower_ends_the_logins_that_one_server_would_end(tmp_path, compat):
+    file = tmp_path / "users.acl"
+    file.write_text("user kept on >pw +@all\nuser gone on >pw +@all\n")
+    with gossamer.Group(real_time=False, seed=1, aclfile=str(file), compat=compat) as group:
+        logins = {
+            name: [connection_to(node, name, "pw") for node in group.nodes] for name in ("kept", "gone")
+        }
+        file.write_text("user kept on >pw +@all\n")
+        assert call(connection_to(group.replicas[0]), "ACL", "LOAD") == b"OK"
+        assert users_of(group) == [[b"default", b"kept"]] * 3
+        for name, connections in logins.items():
+            for connection in connections:
+                if name == "kept" and compat == "valkey:8.0":
+                    assert call(connection, "ACL", "WHOAMI") == b"kept"
+                else:
+                    with pytest.raises(redis.ConnectionError):
+                        call(connection, "ACL", "WHOAMI")
+
+
+@pytest.mark.parametrize("is_primary", [True, False])
+def test_a_loaded_file_does_not_undo_later_changes_when_the_members_restart(tmp_path, is_primary):
+    """All members have the same file, but only one has run ACL LOAD."""
+    file = tmp_path / "users.acl"
+    file.write_text("user old on >pw\n")
+    with gossamer.Group(real_time=False, seed=1, aclfile=str(file)) as group:
+        file.write_text("user new on >pw\n")
+        assert call(connection_to(group.primary if is_primary else group.replicas[0]), "ACL", "LOAD") == b"OK"
+        admin = connection_to(group.primary)
+        assert call(admin, "ACL", "DELUSER", "new") == 1
+        call(admin, "ACL", "SETUSER", "old", "on", ">other")
+        for node in group.nodes:
+            wait_s(group, 1)
+            node.restart()
+            group.wait_until_ok()
+        wait_s(group, 1)
+        assert users_of(group) == [[b"default", b"old"]] * 3
+
+
+def test_a_connection_that_cannot_reach_the_primary_changes_no_users(tmp_path):
+    file = tmp_path / "users.acl"
+    file.write_text("user old on >pw\n")
+    with gossamer.Group(real_time=False, seed=1, aclfile=str(file)) as group:
+        pinned = connection_to(group.replicas[0])
+        call(pinned, "READONLY")
+        call(pinned, "CLIENT", "TRACKING", "ON")
+        file.write_text("user new on >pw\n")
+        for request in ("ACL LOAD", "ACL DELUSER old", "ACL SETUSER new on", "CONFIG SET requirepass pw"):
+            with pytest.raises(redis.ResponseError, match="must stay on a follower"):
+                call(pinned, *request.split())
+        wait_s(group, 1)
+        assert users_of(group) == [[b"default", b"old"]] * 3
+
+
+def test_acl_load_is_local_until_every_member_has_joined(tmp_path):
+    file = tmp_path / "users.acl"
+    file.write_text("user old on >pw\n")
+    with gossamer.Group(real_time=False, seed=1, aclfile=str(file)) as group:
+        for node in group.nodes:
+            node.kill()
+            for shared in Path(node.directory).glob("*.quorum-shared"):  # as after an upgrade from 0.4.0
+                shared.unlink()
+        late, *others = group.nodes
+        for node in others:
+            node.restart()
+        group.wait_for(lambda: any(node.is_primary for node in others))
+        wait_s(group, 2)
+        file.write_text("user new on >pw\n")
+        for node in others:
+            assert call(connection_to(node), "ACL", "LOAD") == b"OK"
+            assert node.execute("ACL", "USERS") == [b"default", b"new"]
+        late.restart()
+        group.wait_until_ok()
+        wait_s(group, 2)
+        assert users_of(group) == [[b"default", b"new"]] * 3
+
+
+def test_the_oldest_removals_are_forgotten_first():
+    with gossamer.Group(real_time=False, seed=1) as group:
+        leader = group.primary.running().server.replication.quorum.group.sharing.leader
+        keys = [REVOKED + b"%d" % number for number in range(HISTORY_MAX + 2)]
+        leader.state.entries.update({key: b"%d" % (HISTORY_MAX + 9 - age) for age, key in enumerate(keys)})
+        leader.trim_history()
+        assert leader.draft == dict.fromkeys(keys[-2:], b"")
+
+
+def test_a_replication_user_cannot_remove_a_member():
+    with gossamer.Group(4, real_time=False, seed=1) as group:
+        call(
+            connection_to(group.primary),
+            "ACL",
+            "SETUSER",
+            "sync",
+            "on",
+            ">pw",
+            "+psync",
+            "+replconf",
+            "+ping",
+        )
+        gone = group.replicas[0]
+        gone.kill()
+        wait_s(group, 1)
+        request = "REPLCONF", "QUORUM", "REMOVE", f"127.0.0.1:{gone.port}"
+        with pytest.raises(redis.exceptions.NoPermissionError, match="replicaof"):
+            call(connection_to(group.primary, "sync", "pw"), *request)
+        assert len(group.primary.running().server.replication.quorum.machine.membership.members) == 4
+
+
+def test_a_script_on_a_follower_deletes_nothing():
+    with gossamer.Group(real_time=False, seed=1) as group:
+        follower = group.replicas[0]
+        call(connection_to(group.primary), "SET", "k", 1)
+        reader = connection_to(follower)
+        call(reader, "READONLY")
+        group.wait_for(lambda: call(reader, "EXISTS", "k") == 1)
+        with pytest.raises(redis.ResponseError, match="read only replica"):
+            call(reader, "EVAL", "return redis.call('DEL', KEYS[1])", 1, "k")
+        assert call(reader, "EXISTS", "k") == 1
