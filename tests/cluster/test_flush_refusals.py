@@ -38,3 +38,21 @@ def test_the_slot_of_a_handover_is_not_flushed(cluster):
     with pytest.raises(CommandError, match="import in progress"):
         source.execute("CLUSTER", "FLUSHSLOT", 0)
     assert source.execute("CLUSTER", "COUNTKEYSINSLOT", 0) == 1
+
+
+def test_flushslot_deletes_only_the_keys_of_its_slot(cluster):
+    node = cluster.nodes[0]
+    node.execute("SET", "{b}", "other slot")
+    node.execute("CLUSTER", "FLUSHSLOT", 0)
+    assert node.execute("KEYS", "*") == [b"{b}"]
+
+
+def test_a_node_discards_only_keys_of_slots_that_it_does_not_own(cluster):
+    owner, holder, _ = cluster.nodes
+    holder.execute("CLUSTER", "SETSLOT", 0, "IMPORTING", owner.node_id)
+    with holder.client(single_connection_client=True) as client:
+        client.execute_command("ASKING")
+        client.set(KEY, "copy")
+    for node in (owner, holder):
+        node.execute("CLUSTER", "SYNCSLOTS", "DISCARD", 0, KEY)
+    assert owner.execute("GET", KEY) == b"kept" and holder.execute("DBSIZE") == 0

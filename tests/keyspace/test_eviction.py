@@ -6,7 +6,10 @@ import random
 
 import pytest
 
+import gossamer
 from gossamer.base.clock import Clock, ManualClock
+from gossamer.base.crc16 import key_slot
+from gossamer.base.errors import CommandError
 from gossamer.base.limits import POLICIES, Limits
 from gossamer.base.rng import Random64
 from gossamer.keyspace.events import NOTIFY_EVICTED, KeyspaceListener
@@ -239,3 +242,31 @@ def test_evictions_are_timed_while_the_latency_monitor_is_on() -> None:
     keyspace.state.stopwatch = None
     evictor.evict(database, b"untimed")
     assert len(recorder.timed) == 2
+
+
+@pytest.mark.parametrize("policy", sorted(set(POLICIES) - {b"noeviction"}))
+def test_keys_of_a_slot_that_is_being_imported_are_never_evicted(policy: bytes) -> None:
+    keyspace, evictor, _ = keyspace_with(policy)
+    database, far = keyspace.databases[0], keyspace.state.now_ms + DAY_MS
+    imported = [b"{imported}%d" % n for n in range(20)]
+    for n, key in enumerate(imported):
+        database.set_string(key, b"v", far + n, False)
+    evictor.pool_policy = POLICIES[policy]
+    evictor.fill_pool(evictor.pool_policy)  # candidates from before the import
+    keyspace.state.hidden_slots = frozenset([key_slot(b"imported")])
+    database.set_string(b"own", b"v", far + 100, False)
+    assert not evict_to(keyspace, evictor, 1)
+    assert all(database.locate(key) for key in imported)
+
+
+@pytest.mark.parametrize("policy", ["volatile-lru", "volatile-lfu", "volatile-ttl", "volatile-random"])
+def test_a_cluster_node_evicts_in_every_slot_and_only_keys_that_expire(policy: str) -> None:
+    with gossamer.Cluster(1, 0, real_time=False, seed=1, maxmemory_policy=policy) as cluster:
+        [node] = cluster.nodes
+        for n in range(30):
+            node.execute("SET", f"kept:{n}", 1)
+            node.execute("SET", f"cached:{n}", 1, "EX", 100_000)
+        node.execute("CONFIG", "SET", "maxmemory-eviction-tenacity", 100, "maxmemory", 1)
+        with pytest.raises(CommandError, match="OOM"):
+            node.execute("SET", "more", 1)
+        assert sorted(node.execute("KEYS", "*")) == sorted(b"kept:%d" % n for n in range(30))

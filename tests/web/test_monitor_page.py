@@ -78,6 +78,8 @@ def test_a_failover_needs_permission_and_our_own_page() -> None:
                 {**ASKED_BY_OUR_PAGE, "Sec-Fetch-Site": "cross-site"},
             ]
             assert [page.ask("POST", "/failover", headers, body)[0] for headers in foreign] == [403] * 3
+            anonymous = {name: value for name, value in ASKED_BY_OUR_PAGE.items() if name not in LOGIN}
+            assert page.ask("POST", "/failover", anonymous, body)[0] == 401
             assert b"role:master" in primary.client().call("INFO", "replication").raw
             with stranger() as node:
                 assert page.ask("POST", "/failover", ASKED_BY_OUR_PAGE, json.dumps({"node": node}))[0] == 409

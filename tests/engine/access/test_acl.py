@@ -548,3 +548,42 @@ def test_a_relayed_client_of_a_deleted_user_stays_connected_without_a_login():
     client.is_relayed = True
     assert world.line(admin, "AUTH pw") == b"+OK\r\n" and world.line(admin, "ACL DELUSER u") == b":1\r\n"
     assert client in world.engine.clients.values() and world.line(client, "GET k").startswith(b"-NOAUTH")
+
+
+def test_a_rule_for_an_unknown_subcommand_allows_nothing():
+    world = World().start()
+    admin = world.client()
+    assert b"Unknown command" in world.line(admin, "ACL SETUSER bob on nopass +config|nosuch")
+    assert b"bob" not in world.engine.acl.users
+
+
+@pytest.mark.parametrize(("rules", "is_allowed"), [("~* +@all", True), ("~list +@all", False)])
+def test_sort_reads_other_keys_only_for_a_user_who_may_read_all(rules, is_allowed):
+    world = World(users=f"user bob on nopass &* {rules}").start()
+    admin = world.client()
+    world.line(admin, "RPUSH list 1")
+    world.line(admin, "SET secret:1 hidden")
+    assert (b"hidden" in world.line(world.client(b"bob"), "SORT list GET secret:*")) == is_allowed
+
+
+@pytest.mark.parametrize("compat", VERSIONS)
+def test_hello_logs_in_only_with_the_right_password(compat):
+    world = World(compat, users="user default off\nuser bob on >pw +@all").start()
+    client = world.client()
+    assert world.line(client, "HELLO 3 AUTH bob wrong").startswith(b"-WRONGPASS")
+    assert world.line(client, "ACL WHOAMI").startswith(b"-NOAUTH")
+    assert world.line(client, "HELLO 3 AUTH bob pw").startswith(b"%")
+    assert world.line(client, "ACL WHOAMI") == b"$3\r\nbob\r\n"
+
+
+def test_a_user_with_only_the_read_only_script_commands_deletes_nothing():
+    world = World(users="user bob on nopass ~* +eval_ro +fcall_ro +del").start()
+    admin, bob = world.client(), world.client(b"bob")
+    world.line(admin, "SET k v")
+    body = b"return redis.call('DEL', 'k')"
+    library = b"#!lua name=lib\nredis.register_function('f', function() " + body + b" end)"
+    assert world.ask(admin, b"FUNCTION", b"LOAD", library) == b"$3\r\nlib\r\n"
+    assert b"*_ro command" in world.line(bob, "FCALL_RO f 0")
+    assert b"*_ro command" in world.ask(bob, b"EVAL_RO", b"#!lua\n" + body, b"0")
+    assert b"not allowed from read-only" in world.ask(bob, b"EVAL_RO", body, b"0")
+    assert world.line(admin, "EXISTS k") == b":1\r\n"

@@ -1,9 +1,11 @@
-"""`gossamer cluster fix` changes nothing while the owner of a slot is being decided."""
+"""`gossamer cluster fix` and `del-node` change nothing while a slot is being decided, or a key would be lost."""
 
 import pytest
 
 import gossamer
 from gossamer.ops.cluster.fix import Fixer
+from gossamer.ops.cluster.key_mover import KEPT_FILE
+from gossamer.ops.cluster.plan import journal_directory
 from support.tools.manager import run
 
 KEY, STRAY = "{06S}a", "{06S}b"  # in slot 0, which the first node owns
@@ -45,10 +47,7 @@ def test_key_counts_from_before_a_failover_are_not_used(monkeypatch):
         owner, holder, _ = cluster.primaries
         [successor] = [each for each in cluster.replicas if each.execute("ROLE")[2] == owner.port]
         owner.execute("SET", KEY, "kept")
-        holder.execute("CLUSTER", "SETSLOT", 0, "IMPORTING", owner.node_id)
-        with holder.client(single_connection_client=True) as client:
-            client.execute_command("ASKING")
-            client.set(STRAY, "moved")
+        write_stray(holder, owner, STRAY, "moved")
         cluster.wait_for(lambda: keys_of(successor))
         count = Fixer.count
 
@@ -65,3 +64,37 @@ def test_key_counts_from_before_a_failover_are_not_used(monkeypatch):
         assert (keys_of(successor), keys_of(holder)) == ([KEY.encode()], [STRAY.encode()])
         status, output = fix(holder)
         assert status == 0 and successor.execute("MGET", KEY, STRAY) == [b"kept", b"moved"], output
+
+
+def write_stray(holder, owner, key, value):
+    holder.execute("CLUSTER", "SETSLOT", 0, "IMPORTING", owner.node_id)
+    with holder.client(single_connection_client=True) as client:
+        client.execute_command("ASKING")
+        client.set(key, value)
+
+
+def test_a_second_value_of_a_key_stays_if_it_cannot_be_saved(tmp_path):
+    with gossamer.Cluster(3, 0, cluster_node_timeout=600_000) as cluster:
+        cluster.open_ports()
+        owner, holder, _ = cluster.nodes
+        owner.execute("SET", KEY, "served")
+        write_stray(holder, owner, KEY, "stray")
+        (journal_directory("") / KEPT_FILE).mkdir(parents=True)
+        status, output = fix(owner)
+        assert status == 1 and "cannot be kept" in output, output
+        assert owner.execute("GET", KEY) == b"served" and keys_of(holder) == [KEY.encode()]
+
+
+def test_a_node_with_stray_keys_is_not_removed():
+    with gossamer.Cluster(3, 0, real_time=False, seed=1, cluster_node_timeout=600_000) as cluster:
+        cluster.open_ports()
+        owner, _, holder = cluster.nodes
+        write_stray(holder, owner, STRAY, "only here")
+        holder.execute("CLUSTER", "SETSLOT", 0, "STABLE")
+        slots = cluster.slots_of(2)
+        for node in reversed(cluster.nodes):
+            node.execute("CLUSTER", "DELSLOTSRANGE", slots[0], slots[-1])
+        status, output, errors = run(["del-node", f"127.0.0.1:{owner.port}", holder.node_id])
+        assert status == 1 and "still has keys" in output + errors, output + errors
+        assert keys_of(holder) == [STRAY.encode()]
+        assert holder.node_id.encode() in owner.execute("CLUSTER", "NODES")

@@ -7,7 +7,7 @@ import pytest
 
 from gossamer.ops.common.client import Connection, encode
 from gossamer.ops.common.guard import DryRunStop, ReadOnlyError, dry_run
-from gossamer.ops.common.read_commands import is_read
+from gossamer.ops.common.read_commands import first_write, is_read
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.common.whole_file import WholeFile
 from support.servers import PACKAGE_ROOT, ServerProcess
@@ -91,3 +91,16 @@ def test_modules_that_write_files_or_start_processes_use_the_guard():
         if CHANGES.search(text) and not re.search(r"(check_change|is_dry_run)\(", text)
     }
     assert unguarded == set(EXEMPT)
+
+
+@pytest.mark.parametrize(
+    ("data", "found"),
+    [
+        (b"\n" + encode(["PING"]) + b"\n", None),
+        (b"\n" + encode(["DEL", "a"]), "DEL"),
+        (b"*0\r\n" + encode(["FLUSHALL"]), "FLUSHALL"),
+        (encode(["INFO", "everything"])[:-4], "raw protocol data"),  # the rest could be any command
+    ],
+)
+def test_a_write_is_found_behind_keepalives_and_empty_requests(data, found):
+    assert first_write(data) == found

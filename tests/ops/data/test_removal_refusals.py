@@ -3,11 +3,18 @@
 import pytest
 
 import gossamer
+from gossamer.ops.backup import copy_marker
+from gossamer.ops.backup.origins import CollapsedBackup
+from gossamer.ops.backup.restore import PASSES
+from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data import removed_keys
-from gossamer.ops.data.dataset import MARKER
+from gossamer.ops.data.dataset import MARKER, DataError, Scope
+from gossamer.ops.data.destination import Destination
+from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.data.snapshot_file import SnapshotFile
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
 from support.tools.data_path import at, fails, library, succeeds
+from support.tools.live_copies import copying
 
 EXPIRING_FIELD = ("HSETEX", "h", "EX", 9000, "FIELDS", 1, "f", "v")
 
@@ -125,3 +132,120 @@ def test_libraries_are_kept_if_those_of_the_source_cannot_be_read(source, target
     words = "restore", f"reader:pw@{at(source)}", target, "--exact", "--scan", "--allow-loss"
     assert "keeps the libraries" in succeeds(*words)
     assert keys_of(target) == ["new"] and target.execute("FCALL", "lib", 0) == 1
+
+
+def define(server):
+    server.execute(*library())
+    server.execute("FT.CREATE", "index", "SCHEMA", "t", "TEXT")
+    server.execute("FT.DICTADD", "words", "a")
+
+
+def assert_defined(server):
+    assert server.execute("FCALL", "lib", 0) == 1
+    assert list(server.execute("FT._LIST")) == [b"index"]
+    assert list(server.execute("FT.DICTDUMP", "words")) == [b"a"]
+
+
+def test_exact_refuses_a_target_that_is_its_own_source(source):
+    output = fails("restore", source, source, "--exact")
+    assert "would delete new keys" in output and source.execute("KEYS", "*") == [b"new"]
+
+
+def test_a_dry_run_names_what_exact_would_delete_and_keeps_it(source, target, saved):
+    define(target)
+    output = succeeds("restore", source, target, "--exact", "--dry-run")
+    doomed = " ".join(line for line in output.splitlines() if "would be deleted" in line)
+    assert all(name in doomed for name in ("mine", ": lib", "index index", "dictionary words")), output
+    assert target.execute("KEYS", "*") == [b"mine"] and not saved()
+    assert_defined(target)
+
+
+def test_a_dry_run_leaves_a_file_unchanged(source, target, tmp_path, saved):
+    succeeds("restore", target, path := tmp_path / "a.rdb")
+    before = path.read_bytes()
+    assert "would be deleted: mine" in succeeds("restore", source, path, "--exact", "--dry-run")
+    assert path.read_bytes() == before and not saved()
+
+
+def test_a_file_is_unchanged_by_an_incomplete_restore(source, target, tmp_path):
+    succeeds("restore", target, path := tmp_path / "a.rdb")
+    before = path.read_bytes()
+    source.execute(*library())
+    source.execute("ACL", "SETUSER", "reader", "on", ">pw", "~*", "+@all", "-function")
+    output = fails("restore", f"reader:pw@{at(source)}", path, "--exact", "--scan")
+    assert "is unchanged" in output and path.read_bytes() == before, output
+
+
+def test_a_file_is_saved_before_its_indexes_are_replaced(source, target, tmp_path, saved):
+    """A file has one record for all indexes, so it cannot keep its own beside the source's."""
+    define(target)
+    source.execute("FT.CREATE", "other", "SCHEMA", "t", "TAG")
+    succeeds("restore", target, path := tmp_path / "a.rdb")
+    before = path.read_bytes()
+    assert "search indexes" in succeeds("restore", source, path, "--exact", "--keys", "new")
+    assert [each.read_bytes() for each in saved()] == [before]
+
+
+def test_an_empty_source_empties_a_file_only_with_allow_shrink(source, target, tmp_path, saved):
+    succeeds("restore", target, path := tmp_path / "a.rdb")
+    before = path.read_bytes()
+    source.execute("FLUSHALL")
+    assert "--allow-shrink" in fails("restore", source, path, "--exact") and path.read_bytes() == before
+    succeeds("restore", source, path, "--exact", "--allow-shrink")
+    assert [each.read_bytes() for each in saved()] == [before]
+    succeeds("restore", path, source)
+    assert keys_of(source) == []
+
+
+def test_exact_deletes_nothing_while_the_target_fails_over_in_every_pass(source, target, monkeypatch):
+    reconcile, passes = Destination.reconcile, []
+
+    def reconcile_after_failover(destination):
+        reconcile(destination)
+        destination.has_failed_over = True
+        passes.append(destination)
+
+    monkeypatch.setattr(Destination, "reconcile", reconcile_after_failover)
+    assert "run the restore again" in fails("restore", source, target, "--exact")
+    assert len(passes) == PASSES and keys_of(target) == ["mine", "new"]
+    assert target.execute("EXISTS", MARKER)
+
+
+def test_if_empty_leaves_a_server_with_keys_unchanged(source, target):
+    assert "nothing to do" in succeeds("restore", source, target, "--if-empty")
+    assert target.execute("KEYS", "*") == [b"mine"]
+
+
+def test_a_live_copy_does_not_take_over_the_marker_of_another_job(source, target, monkeypatch):
+    monkeypatch.setattr(copy_marker, "MISSED_HEARTBEATS", 0)
+    target.execute("SET", MARKER, marker := b"copy of elsewhere:6379\n1")
+    with copying(source.port, target.port, replaces=True) as running:
+        assert "another source" in str(running.problem)
+    assert keys_of(target) == ["mine"] and target.execute("GET", MARKER) == marker
+
+
+def test_an_emptied_backup_is_ignored_only_where_if_empty_finds_data(target, tmp_path, monkeypatch):
+    def refuse(*_):
+        raise CollapsedBackup("the backup is of an emptied source")
+
+    succeeds("restore", target, path := tmp_path / "a.rdb")
+    before = path.read_bytes()
+    monkeypatch.setattr("gossamer.ops.backup.restore.parts_of", refuse)
+    for destination in (target, path):
+        assert "nothing to do" in succeeds("restore", tmp_path, destination, "--if-empty")
+        assert "emptied" in fails("restore", tmp_path, destination, "--exact")
+    assert keys_of(target) == ["mine"] and path.read_bytes() == before
+    target.execute("SET", MARKER, '{"done": 0}')  # its keys are from an unfinished restore
+    assert "emptied" in fails("restore", tmp_path, target, "--if-empty")
+
+
+@pytest.mark.parametrize("has_written", [False, True])
+def test_a_failed_live_copy_leaves_its_marker_only_beside_its_keys(source, target, has_written):
+    with SystemRouter(parse_target(at(target))) as router:
+        ours, other = (copy_marker.CopyMarker(router, Scope(), parse_target(at(source))) for _ in range(2))
+        with pytest.raises(DataError, match="another copy"), ours.held(False, bytes):
+            if has_written:
+                target.execute("SET", "copied", 1)
+            with other.held(False, bytes):
+                pytest.fail("two copies hold the marker")
+    assert target.execute("EXISTS", MARKER) == has_written

@@ -1,5 +1,6 @@
 """check-aof on whole data sets: what a path selects, what is printed, what is cut and what is refused."""
 
+import errno
 import io
 import random
 from pathlib import Path
@@ -402,3 +403,28 @@ def test_the_file_of_a_running_server_is_not_cut(case: Case):
         assert case.read(LAST) == torn
     case.put(LAST, torn)
     assert case.check(FIX_YES) and case.read(LAST) == torn[:-9]
+
+
+def test_nothing_is_cut_if_the_copy_cannot_be_written(case: Case):
+    def fill_disk(source, output, _):
+        output.write(source.read(5))
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    before = case.names()
+    with patch("shutil.copyfileobj", fill_disk), pytest.raises(OSError, match="No space"):
+        cut_file(CutRequest(str(case.directory / LAST), len(SET) * 2, len(SET), True, False))
+    assert case.read(LAST) == SET * 2 and case.names() == before
+
+
+def test_nothing_is_cut_if_no_name_is_left_for_the_copy(case: Case):
+    with patch("os.path.lexists", return_value=True), pytest.raises(CheckError, match="too many copies"):
+        cut_file(CutRequest(str(case.directory / LAST), len(SET) * 2, len(SET), True, False))
+    assert case.read(LAST) == SET * 2
+
+
+def test_a_cut_without_a_copy_removes_the_quorum_members_state(case: Case):
+    before = case.names()
+    case.put("member.quorum", b"its old ID")
+    request = CutRequest(str(case.directory / LAST), len(SET) * 2, len(SET), False, False)
+    cut_file(request, str(case.directory / "member.quorum"))
+    assert case.read(LAST) == SET and case.names() == before
