@@ -6,6 +6,7 @@ import gossamer
 from gossamer.ops.backup import copy_marker
 from gossamer.ops.backup.origins import CollapsedBackup
 from gossamer.ops.backup.restore import PASSES
+from gossamer.ops.common.scanning import SlotsKeepMoving
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data import removed_keys
 from gossamer.ops.data.dataset import MARKER, DataError, Scope
@@ -249,3 +250,13 @@ def test_a_failed_live_copy_leaves_its_marker_only_beside_its_keys(source, targe
             with other.held(False, bytes):
                 pytest.fail("two copies hold the marker")
     assert target.execute("EXISTS", MARKER) == has_written
+
+
+def test_exact_deletes_nothing_while_the_targets_slots_keep_moving(source, target, monkeypatch):
+    monkeypatch.setattr("gossamer.ops.data.surplus.passes", keep_moving)
+    assert "slots" in fails("restore", source, target, "--exact") and keys_of(target) == ["mine", "new"]
+
+
+def keep_moving(*_):
+    yield  # the first pass finds the surplus key
+    raise SlotsKeepMoving

@@ -250,3 +250,20 @@ def test_a_script_on_a_follower_deletes_nothing():
         with pytest.raises(redis.ResponseError, match="read only replica"):
             call(reader, "EVAL", "return redis.call('DEL', KEYS[1])", 1, "k")
         assert call(reader, "EXISTS", "k") == 1
+
+
+def test_a_change_of_users_is_not_confirmed_while_no_majority_can_save_it():
+    with gossamer.Group(real_time=False, seed=1) as group:
+        wait_s(group, 1)
+        files = [next(Path(node.directory).glob("*.quorum-shared")) for node in group.replicas]
+        for file in files:
+            file.unlink()
+            file.mkdir()
+        admin = connection_to(group.primary)
+        admin.send_command("ACL", "SETUSER", "app", "on")
+        wait_s(group, 1)
+        assert not admin.can_read(0)
+        for file in files:
+            file.rmdir()
+        assert admin.read_response() == b"OK"
+        assert any(b"user:app" in file.read_bytes() for file in files if file.exists())
