@@ -31,6 +31,7 @@ from gossamer.engine.access.fast_path import is_plainly_allowed
 from gossamer.engine.access.users import Acl
 from gossamer.engine.client import (
     CLIENT_ACL_RESTRICTED,
+    CLIENT_ASKING,
     CLIENT_LARGE_REQUEST,
     CLIENT_MULTI,
     CLIENT_NO_DATA_ACCESS,
@@ -228,6 +229,7 @@ class Engine:
             self.pausing.clients.pop(client, None)
             self.forwarding.waiting.pop(client, None)
         self.watches.forget(client)
+        self.acknowledgements.forget(client)
         self.pubsub.forget(client)
         self.calls.monitors.end(client)
         self.tracking.disable(client)
@@ -328,6 +330,7 @@ class Engine:
             return
         client.mark_pending()
         if not is_blocked(client):
+            client.acl_file = None
             self.loop_state.resumed.append(client)
 
     def resume_clients(self) -> None:
@@ -533,6 +536,8 @@ class Engine:
         if client.queued is not None:
             client.queue_broken = True
             client.free_queued_commands()
+        else:
+            client.set_flag(CLIENT_ASKING, False)
         if command is not None:
             command.rejected_calls += 1
         mark: i64 = len(client.reply.out)

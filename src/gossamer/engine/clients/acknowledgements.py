@@ -7,7 +7,7 @@ A command can also be held until replicas have it (CLUSTER SETSLOT): hold() stor
 replicas have acknowledged it. While the command runs, `confirmed` is the client that sent it.
 
 Invariants: `Client.last_write` is the AOF offset after the client's last write. A client in `waiting` is blocked in
-WAIT or WAITAOF, is held, or was unblocked after the last pop_served().
+WAIT or WAITAOF, or is held: whatever ends that command calls forget().
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Acknowledgements:
     def __init__(self, backends: Backends, effects: Effects) -> None:
         self.backends: Backends = backends
         self.effects: Effects = effects
-        self.waiting: list[Client] = []
+        self.waiting: dict[Client, None] = {}  # in order of arrival
         self.held: dict[Client, tuple[i64, list[bytes]]] = {}  # required replicas and the request
         self.confirmed: Client | None = None  # the client whose held command is running
 
@@ -62,8 +62,13 @@ class Acknowledgements:
 
     def begin_waiting(self, client: Client) -> None:
         """Register a client that is about to block, and request acknowledgements from the replicas."""
-        self.waiting.append(client)
+        self.waiting[client] = None
         self.backends.replication.ask_for_acknowledgements()
+
+    def forget(self, client: Client) -> None:
+        """The client's blocked command has ended. Its next one must not be taken for it."""
+        self.waiting.pop(client, None)
+        self.held.pop(client, None)
 
     def hold(self, client: Client, argv: list[bytes], replicas: i64, timeout_ms: i64) -> None:
         """Propagate the running command, and execute it locally once `replicas` replicas have it."""
@@ -102,34 +107,25 @@ class Acknowledgements:
             return False
         return True
 
-    def pop_served(self) -> list[tuple[Client, bytes | None, bool]]:
+    def find_served(self) -> list[tuple[Client, bytes | None, bool]]:
         """The clients to unblock, each with its error (if any) and whether its held command should run now."""
         served: list[tuple[Client, bytes | None, bool]] = []
-        still: list[Client] = []
         for client in self.waiting:
             command = client.blocked_command
             argv = client.blocked_argv
             held = self.held.get(client)
-            if client.closed or command is None or argv is None:
-                if held is not None:
-                    del self.held[client]
-            elif held is not None:
+            if command is None or argv is None:
+                continue
+            if held is not None:
                 if self.replicas(client) >= held[0]:
                     served.append((client, None, True))
-                else:
-                    still.append(client)
             elif command.name == b"wait":
                 if self.replicas(client) >= to_int64(argv[1]):
                     served.append((client, None, False))
-                else:
-                    still.append(client)
             elif command.name == b"waitaof":
                 wanted: i64 = to_int64(argv[1])
                 if wanted > 0 and not self.backends.durability.is_on():
                     served.append((client, NO_APPEND_ONLY_FILE, False))
                 elif self.local(client) >= wanted and self.durable_replicas(client) >= to_int64(argv[2]):
                     served.append((client, None, False))
-                else:
-                    still.append(client)
-        self.waiting = still
         return served

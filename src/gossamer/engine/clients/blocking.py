@@ -378,7 +378,7 @@ class Blocking:
         True if one of them had a command that was waiting for replicas (CLUSTER SETSLOT), and has now run.
         """
         ran = False
-        for client, error, was_held in self.acknowledgements.pop_served():
+        for client, error, was_held in self.acknowledgements.find_served():
             self.end(client, error)
             ran = ran or was_held
         return ran
@@ -405,6 +405,7 @@ class Blocking:
                 command.failed_calls += 1
         elif not self.acknowledgements.answer(client, command):
             client.reply.null_array()
+        self.acknowledgements.forget(client)
         if client.limits.compat.since_72:
             self.calls.logs.record_served(client, command, 0)
         client.drop_unwanted_reply(mark)

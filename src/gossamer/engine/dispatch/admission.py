@@ -138,6 +138,7 @@ class Admission:
                 if group_verdict is not None:
                     return group_verdict
             flags: i64 = request_flags(self.functions, client, command, argv)
+            asking: i64 = client.flags & CLIENT_ASKING
             refusal = self.refusal_of_client(client, command, argv, flags)
             if refusal is None and self.reply_hold.is_on:
                 verdict = self.quorum_verdict(client, command, argv)
@@ -162,6 +163,7 @@ class Admission:
             if refusal is not None:
                 return for_command(command, refusal)
             if self.server_flags.bits & SERVER_PAUSED and self.must_wait(client, command, argv):
+                client.flags |= asking  # the request is admitted again after the pause
                 return PAUSED
             if (
                 client.queued is not None

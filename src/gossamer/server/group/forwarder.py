@@ -155,8 +155,7 @@ class Forwarder:
         if command is None or argv is None or stays_local(client) or command.name == b"shutdown":
             return
         self.engine.blocking.blocked_keys.release(client)
-        if client in self.engine.acknowledgements.waiting:
-            self.engine.acknowledgements.waiting.remove(client)
+        self.engine.acknowledgements.forget(client)
         self.forwarding.hold(client, command, argv)
 
     def take_clients_back(self) -> None:
