@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80, Compat
-from support.in_process.engines import new_engine
+from support.in_process.engines import new_client, new_engine
 
 Call = Callable[..., bytes]
 COMPATS = (REDIS_70, REDIS_72, VALKEY_80)
@@ -115,3 +115,20 @@ def test_an_error_in_a_tail_call_is_counted_once() -> None:
     call("FUNCTION", "LOAD", code)
     assert call("FCALL", "f", "0").startswith(b"-ERR value is not an integer")
     assert b"errorstat_ERR:count=1\r\n" in call("INFO", "errorstats")
+
+
+def test_restore_with_flush_replaces_every_library_or_none() -> None:
+    client = new_client()
+    client.call("FUNCTION", "LOAD", library("#!lua name=dumped", "shared"))
+    payload = client.answer("FUNCTION", "DUMP")
+    client.call("FUNCTION", "FLUSH")
+    client.call("FUNCTION", "LOAD", library("#!lua name=first", "shared"))
+    client.call("FUNCTION", "LOAD", library("#!lua name=second", "own"))
+    before = client.answer("FUNCTION", "DUMP")
+    assert client.call("FUNCTION", "RESTORE", payload[1:], "FLUSH").is_error
+    assert b"shared already exists" in client.answer("FUNCTION", "RESTORE", payload, "REPLACE")
+    assert client.answer("FUNCTION", "DUMP") == before
+    assert client.answer("FUNCTION", "RESTORE", payload, "FLUSH") == b"OK"
+    assert client.answer("FUNCTION", "DUMP") == payload
+    assert client.answer("FCALL", "shared", 0) == b"shared"
+    assert client.answer("FCALL", "own", 0) == b"-ERR Function not found\r\n"

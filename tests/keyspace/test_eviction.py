@@ -270,3 +270,19 @@ def test_a_cluster_node_evicts_in_every_slot_and_only_keys_that_expire(policy: s
         with pytest.raises(CommandError, match="OOM"):
             node.execute("SET", "more", 1)
         assert sorted(node.execute("KEYS", "*")) == sorted(b"kept:%d" % n for n in range(30))
+
+
+def test_an_eviction_that_ran_out_of_time_goes_on_without_requests() -> None:
+    with gossamer.Cluster(1, 0, real_time=False, seed=1, maxmemory_policy="volatile-lru") as cluster:
+        [node] = cluster.nodes
+        node.execute("SET", "kept", 1)
+        for n in range(200):
+            node.execute("SET", f"cached:{n}", 1, "EX", 100_000)
+        keyspace = node.running().server.engine.keyspace
+        node.execute("CONFIG", "SET", "maxmemory-eviction-tenacity", 0, "maxmemory", 1)
+        node.execute("PING")
+        assert 100 < keyspace.size() < 200
+        for _ in range(20):  # the clock stands still, so cron does not evict
+            node.running().iterate()
+        assert keyspace.size() == 1
+        assert node.execute("KEYS", "*") == [b"kept"]

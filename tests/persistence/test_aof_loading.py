@@ -7,6 +7,7 @@ import itertools
 import pytest
 
 from gossamer.engine.interfaces import SnapshotBackend
+from gossamer.persistence.aof_batches import batch_header
 from gossamer.persistence.aof_format import ChecksumState
 from gossamer.persistence.aof_loading import AofLoadError, prepare
 from gossamer.rdb.writer import Writer
@@ -447,3 +448,15 @@ def test_without_files_there_is_nothing_to_load() -> None:
     loader = Loader()
     assert prepare(loader.disk, loader.config, loader.log) is None
     assert loader.begin().step()
+
+
+@pytest.mark.parametrize("is_inside", [True, False])
+def test_a_log_that_is_cut_inside_a_batch_has_no_position(is_inside: bool) -> None:
+    """Its member would otherwise claim writes that it no longer has."""
+    garbage = b"?" * (len(SET_B) - 2) + b"\r\n"
+    header = batch_header(len(SET_A + SET_B), 500, 0, b"a" * 40, b"members")
+    loader = files(first=header + SET_A + (b"" if is_inside else SET_B) + garbage)
+    loader.config.settings.aof_load_corrupt_tail_max_size = 1000
+    position = loader.load().batches.fields()
+    assert (loader.value(b"a"), loader.value(b"b")) == (b"1", None if is_inside else b"2")
+    assert position.get(b"repl-offset") == (None if is_inside else b"500")

@@ -587,3 +587,18 @@ def test_a_user_with_only_the_read_only_script_commands_deletes_nothing():
     assert b"*_ro command" in world.ask(bob, b"EVAL_RO", b"#!lua\n" + body, b"0")
     assert b"not allowed from read-only" in world.ask(bob, b"EVAL_RO", body, b"0")
     assert world.line(admin, "EXISTS k") == b":1\r\n"
+
+
+@pytest.mark.parametrize("rules", ["allkeys", "(+@all ~* &*)"])
+def test_sort_by_follows_a_connected_users_right_to_every_key(rules: str) -> None:
+    admin = EngineClient(new_engine())
+    sorter = EngineClient(admin.engine)
+    admin.call("RPUSH", "list", "a", "b")
+    admin.call("MSET", "weight:a", 2, "weight:b", 1)
+    admin.call("ACL", "SETUSER", "sorter", "on", ">pw", "+@all", "&*", "~list")
+    sorter.call("AUTH", "sorter", "pw")
+    assert b"BY option of SORT denied" in sorter.answer("SORT", "list", "BY", "weight:*")
+    admin.call("ACL", "SETUSER", "sorter", rules)
+    assert sorter.answer("SORT", "list", "BY", "weight:*") == [b"b", b"a"]
+    admin.call("ACL", "SETUSER", "sorter", "clearselectors", "resetkeys", "~list")
+    assert b"BY option of SORT denied" in sorter.answer("SORT", "list", "BY", "weight:*")

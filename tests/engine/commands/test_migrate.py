@@ -8,7 +8,7 @@ import pytest
 
 from gossamer.base.clock import ManualClock
 from gossamer.base.compat import REDIS_72, Compat
-from gossamer.engine.interfaces import MigrationTarget, MigrationTargets, TargetLost
+from gossamer.engine.interfaces import ClusterRouting, MigrationTarget, MigrationTargets, TargetLost
 from gossamer.rdb.payload import dump
 from support.in_process.engines import EngineClient, new_engine
 from support.in_process.fakes import Tape
@@ -201,3 +201,25 @@ def test_a_connection_loss_after_the_first_key_keeps_what_was_confirmed() -> Non
 
 def test_an_unreachable_target_is_an_error() -> None:
     assert Scene().migrate("a", "0", "1") == b"-IOERR error or timeout connecting to the client\r\n"
+
+
+class FencingCluster(ClusterRouting):
+    def refusal(self, client, command, argv):
+        return None
+
+    def migrate_fence(self, key):
+        return [b"FENCE"]
+
+
+@pytest.mark.parametrize(
+    "lines, reason",
+    [([b"-WRONGPASS no", b"-NOAUTH no"], b"WRONGPASS"), ([b"+OK", b"-NOPERM no"], b"NOPERM")],
+)
+def test_no_key_is_sent_after_a_refused_fence(lines: list[bytes], reason: bytes) -> None:
+    target = ScriptedTarget(lines)
+    scene = Scene(target)
+    scene.engine.backends.cluster = FencingCluster()
+    assert reason in scene.migrate("a", "0", "500", "AUTH", "pw")
+    assert target.received == encode(["AUTH", "pw"]) + encode(["FENCE"])
+    scene.engine.backends.cluster = None
+    assert scene.left() == [b"a", b"b", b"c"] and scene.tape.told == []

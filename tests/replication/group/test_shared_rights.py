@@ -267,3 +267,113 @@ def test_a_change_of_users_is_not_confirmed_while_no_majority_can_save_it():
             file.rmdir()
         assert admin.read_response() == b"OK"
         assert any(b"user:app" in file.read_bytes() for file in files if file.exists())
+
+
+def test_a_deposed_primary_undoes_a_change_that_is_in_no_version():
+    """It loses its role in the iteration in which it has run the command."""
+    with gossamer.Group(real_time=False, seed=1) as group:
+        call(connection_to(group.primary), "ACL", "SETUSER", "app", "on", ">pw")
+        instance = group.primary.running()
+        engine, machine = instance.server.engine, instance.server.replication.quorum.machine
+
+        def change_and_step_down():
+            admin = engine.new_client()
+            engine.execute(admin, b"ACL SETUSER ghost on nopass +@all".split())
+            engine.execute(admin, b"ACL DELUSER app".split())
+            engine.free_client(admin)
+            assert sorted(engine.acl.users) == [b"default", b"ghost"]
+            machine.step_down()
+
+        instance.run(change_and_step_down)
+        wait_s(group, 1)
+        group.wait_until_ok()
+        assert users_of(group) == [[b"app", b"default"]] * 3
+
+
+def test_another_members_acl_load_does_not_stand_in_for_a_failed_one(tmp_path):
+    """The file of the failed one still counts as edited at its member's next start."""
+    file = tmp_path / "users.acl"
+    file.touch()
+    with gossamer.Group(real_time=False, seed=1, aclfile=str(file), quorum_timeout=2) as group:
+        follower = group.replicas[0]
+        loader = connection_to(follower)
+        group.partition(follower)
+        file.write_text("user mine on >pw\n")
+        with pytest.raises(redis.ConnectionError):
+            call(loader, "ACL", "LOAD")
+        group.heal()
+        group.wait_until_ok()
+        file.write_text("user theirs on >pw\n")
+        assert call(connection_to(group.primary), "ACL", "LOAD") == b"OK"
+        wait_s(group, 1)
+        assert users_of(group) == [[b"default", b"theirs"]] * 3
+        file.write_text("user mine on >pw\n")
+        follower.restart()
+        group.wait_until_ok()
+        wait_s(group, 1)
+        assert users_of(group) == [[b"default", b"mine", b"theirs"]] * 3
+
+
+def test_an_edit_that_restricts_a_default_user_without_a_password_reaches_the_group(tmp_path):
+    file = tmp_path / "users.acl"
+    file.touch()
+    with gossamer.Group(real_time=False, seed=1, aclfile=str(file)) as group:
+        call(connection_to(group.primary), "SET", "k", 1)
+        wait_s(group, 1)
+        file.write_text("user default on nopass ~* &* +@all -flushall\n")
+        group.replicas[0].restart()
+        group.wait_until_ok()
+        wait_s(group, 1)
+        for node in group.nodes:
+            connection = connection_to(node)
+            with pytest.raises(redis.exceptions.NoPermissionError):
+                call(connection, "FLUSHALL")
+            assert call(connection, "GET", "k") == b"1"
+
+
+def test_config_rewrite_does_not_turn_a_user_of_the_command_line_into_an_edit(tmp_path):
+    file = tmp_path / "server.conf"
+    file.touch()
+    with gossamer.Group(real_time=False, seed=1, users={"app": "on >old +@all"}) as group:
+        node = group.replicas[0]
+        config = node.running().server.engine.config
+        assert config.command_line_users == [b"app"]
+        config.config_file = bytes(file)
+        call(connection_to(group.primary), "ACL", "SETUSER", "app", ">added", "~more:*")
+        rules = node.execute("ACL", "GETUSER", "app")
+        node.execute("CONFIG", "REWRITE")
+        assert "user app" in file.read_text()
+        node.restart()
+        group.wait_until_ok()
+        wait_s(group, 1)
+        assert [each.execute("ACL", "GETUSER", "app") for each in group.nodes] == [rules] * 3
+        assert not [line for line in node.log if "Proposing" in line]
+
+
+def test_shutdown_in_a_forwarded_connection_that_cannot_return_stops_no_member():
+    with gossamer.Group(real_time=False, seed=1) as group:
+        primary, connection = group.primary, connection_to(group.replicas[0])
+        call(connection, "CLIENT", "TRACKING", "ON")
+        with pytest.raises(redis.ResponseError, match="send SHUTDOWN on a new one"):
+            call(connection, "SHUTDOWN", "NOSAVE")
+        wait_s(group, 1)
+        assert group.primary is primary and all(node.is_running for node in group.nodes)
+
+
+def test_acl_load_after_one_that_the_kit_has_failed_reads_the_file_again(tmp_path):
+    file = tmp_path / "users.acl"
+    file.write_text("user gone on >pw\n")
+    with gossamer.Group(real_time=False, seed=1, aclfile=str(file)) as group:
+        primary, frozen = group.primary, group.replicas[0]
+        loader = connection_to(primary)
+        frozen.pause()
+        call(loader, "INCR", "n")
+        call(loader, "FAILOVER", "TO", "127.0.0.1", frozen.port)
+        loader.send_command("ACL", "LOAD")
+        group.wait_for(lambda: len(primary.running().server.engine.pausing.clients) == 1)
+        primary.fail("ACL", times=1)
+        with pytest.raises(redis.ResponseError, match="failed by the test"):
+            loader.read_response()
+        file.write_text("")
+        assert call(loader, "ACL", "LOAD") == b"OK"
+        assert call(loader, "ACL", "USERS") == [b"default"]

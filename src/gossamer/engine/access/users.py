@@ -247,8 +247,6 @@ class User:
 
     def reads_every_key(self, command: Command, argv: list[bytes], database: i64) -> bool:
         """Whether a selector that allows the request also allows reading keys that are not among its arguments."""
-        if self.unrestricted:
-            return True
         keys: list[KeyReference] | None = find_keys(command, argv) if has_keys(command) else None
         for selector in self.all_selectors():
             if selector.reads_every_key() and refusal(selector, command, argv, keys, database) is None:
