@@ -13,6 +13,7 @@ from gossamer.ops.cluster.plan import MigrationOptions
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_of, slots_of
 from gossamer.ops.common.client import pairs, text_of
 from gossamer.ops.common.discovery import as_list
+from gossamer.ops.common.refusals import is_login_error
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import attempts, wait_for
 
@@ -23,6 +24,7 @@ GOSSIP_S: Final = 15.0
 ENDED: Final = ("success", "failed", "cancelled")
 TRANSIENT: Final = ("cluster bus", "handover was aborted", "does not agree", "has no node served")
 HANDOVER: Final = "slot handover"
+HANDSHAKE: Final = "error during handshake to target: -"
 
 
 def uses_atomic(
@@ -73,21 +75,40 @@ def has_migrateslots(member: Member) -> bool:
 
 def move_atomically(
     session: Session, migration: MigrationOptions, slots: Sequence[int], source: Member, target: Member
-) -> None:
-    """Move slots with CLUSTER MIGRATESLOTS, retrying transient failures. Raises Stop unless it succeeds."""
+) -> bool:
+    """Move slots with CLUSTER MIGRATESLOTS, retrying transient failures. Raises Stop if that fails.
+
+    Returns False if the slots are to move key by key instead: MIGRATE uses the tool's login, not the source's.
+    """
     bounds = [bound for pair in ranges_of(slots) for bound in pair]
-    for attempt in range(1, ATTEMPTS + 1):
+    attempt = 0
+    while True:
+        attempt += 1
         source.cluster("MIGRATESLOTS", "SLOTSRANGE", *bounds, "NODE", target.node_id)
         wait_until_idle(session, migration, source, target)
         target.read()
         if target.slots().issuperset(slots):
-            return
+            return True
+        if refusal := login_refusal(source):
+            problem = f"{target} refuses the masteruser and masterauth of {source} ({refusal})"
+            if migration.atomic:
+                raise Stop(f"[ERR] {problem}: set them, or pass --no-atomic.")
+            session.print_error(f"*** {problem}: moving key by key.")
+            return False
         reasons = [text_of(job["message"]) for member in (source, target) for job in jobs_of(member)[:1]]
         reason = "; ".join(dict.fromkeys(filter(None, reasons))) or "the migration was cancelled"
         if attempt == ATTEMPTS or not any(part in reason for part in TRANSIENT):
             raise Stop(f"[ERR] {source} did not move its slots: {reason}")
         session.print_error(f"*** Retrying: {reason}")
         wait_for(lambda: knows_owner(target, source, slots), GOSSIP_S)  # if not, the next attempt says so
+
+
+def login_refusal(source: Member) -> str:
+    """The target's error, if the source's last migration ended at the login or for lack of rights; else empty."""
+    error = "".join(text_of(job["message"]) for job in jobs_of(source)[:1]).partition(HANDSHAKE)[2]
+    # Before a login, a server refuses a long request as "unauthenticated".
+    is_refused = error.startswith("NOPERM") or "unauthenticated" in error
+    return error if is_refused or is_login_error(error.encode(errors="replace")) else ""
 
 
 def knows_owner(member: Member, owner: Member, slots: Sequence[int]) -> bool:

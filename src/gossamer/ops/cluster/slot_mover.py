@@ -87,8 +87,8 @@ class Mover:
         owned = source.slots()
         whole = [slot for slot in slots if slot in owned]
         if whole and not has_open_slots and uses_atomic(session, self.migration, self.view, source, target):
-            self.move_whole(whole, source, target)
-            slots = [slot for slot in slots if slot not in owned]
+            if self.move_whole(whole, source, target):
+                slots = [slot for slot in slots if slot not in owned]
         keys = KeyMover(session, self.migration, source, target)
         size = THROTTLED_SLOTS_AT_ONCE if keys.pace.is_throttled else SLOTS_AT_ONCE
         for begin in range(0, len(slots), size):
@@ -97,15 +97,18 @@ class Mover:
             self.move_batch([slot for slot in batch if slot in owned], keys)
             self.report_progress(len(batch))
 
-    def move_whole(self, slots: Sequence[int], source: Member, target: Member) -> None:
+    def move_whole(self, slots: Sequence[int], source: Member, target: Member) -> bool:
+        """Move slots atomically. False if they have to move key by key."""
         balance = KeyCountsBefore(slots, source, target, merges=False)
-        move_atomically(self.session, self.migration, slots, source, target)
+        if not move_atomically(self.session, self.migration, slots, source, target):
+            return False
         balance.check(self.migration, 0)
         self.keys += balance.keys
         for slot in slots:
             self.report(slot, source, target)
             self.report_end()
         self.report_progress(len(slots))
+        return True
 
     def finish_started(self, slots: Sequence[int], keys: KeyMover) -> None:
         """Close slots that the source no longer owns. Raises Stop for one that a third node has."""
