@@ -56,3 +56,17 @@ def test_the_aof_does_not_bring_back_the_keys_of_a_reset_replica():
         replica.kill()
         replica.restart()
         assert replica.execute("DBSIZE") == 0 and primary.execute("DBSIZE") == 1
+
+
+def test_a_member_that_moves_to_another_shard_drops_its_keys_before_it_syncs():
+    with gossamer.Cluster(2, 2, real_time=False, seed=1, durability="quorum") as cluster:
+        primary, other, member = cluster.nodes[:3]
+        primary.execute("SET", "{b}", 1)
+        cluster.wait_for(lambda: member.execute("DBSIZE") == 1)
+        cluster.partition(member)
+        member.execute("CLUSTER", "REPLICATE", other.node_id)
+        assert member.execute("DBSIZE") == 0
+        cluster.clock.shift(0.1)
+        member.kill()
+        member.restart()
+        assert member.execute("DBSIZE") == 0 and primary.execute("GET", "{b}") == b"1"

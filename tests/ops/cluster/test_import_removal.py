@@ -4,7 +4,8 @@ import pytest
 
 import gossamer
 from gossamer.ops.cluster.importing import ATTEMPTS, Import
-from support.tools.data_path import tool
+from gossamer.ops.data.destination import Destination
+from support.tools.data_path import at, fails, succeeds, tool
 
 
 @pytest.fixture
@@ -52,3 +53,38 @@ def test_a_dry_run_and_a_copy_delete_nothing(source, node, option):
     status, output = tool("cluster", "import", node, "--from", source, option)
     assert status == 0 and source.execute("MGET", "busy", "quiet") == [b"0", b"q"], output
     assert node.execute("DBSIZE") == (2 if option == "--copy" else 0)
+
+
+def test_a_read_only_source_can_only_be_copied(source, node, tmp_path, monkeypatch):
+    (tmp_path / "targets.toml").write_text(f'[main]\nseeds = ["{at(source)}"]\nread-only = true\n')
+    monkeypatch.setenv("GOSSAMER_TARGETS", str(tmp_path / "targets.toml"))
+    assert "use --copy" in fails("cluster", "import", node, "--from", "@main")
+    assert node.execute("DBSIZE") == 0
+    succeeds("cluster", "import", node, "--from", "@main", "--copy")
+    assert node.execute("DBSIZE") == source.execute("DBSIZE") == 2
+
+
+def test_nothing_is_deleted_after_a_failover_of_the_cluster(source, node, monkeypatch):
+    reconcile = Destination.reconcile
+
+    def reconcile_after_failover(destination):
+        reconcile(destination)
+        destination.has_failed_over = True
+
+    monkeypatch.setattr(Destination, "reconcile", reconcile_after_failover)
+    assert "may have dropped writes" in fails("cluster", "import", node, "--from", source)
+    assert source.execute("MGET", "busy", "quiet") == [b"0", b"q"]
+
+
+def test_a_key_stays_in_the_source_if_the_cluster_refuses_its_last_value(source, node, monkeypatch):
+    copy = Import.copy
+
+    def copy_then_write(*arguments):
+        copy(*arguments)
+        source.execute("DEL", "busy")
+        source.execute("TS.ADD", "busy", 1, 5)  # only RESTORE can write it
+        node.execute("ACL", "SETUSER", "default", "-restore")
+
+    monkeypatch.setattr(Import, "copy", copy_then_write)
+    assert "busy" in fails("cluster", "import", node, "--from", source).partition("[ERR]")[2]
+    assert source.execute("TS.RANGE", "busy", "-", "+") == [[1, b"5"]]

@@ -326,3 +326,16 @@ def test_a_replica_whose_pod_runs_another_node_is_forgotten_without_the_grace_ti
     step = next_step(state, DesiredLayout(3, 2))
     assert isinstance(step, Forget) and step.node_id == "id1"
     assert isinstance(next_step(pods_after_lost_volumes([], [1]), DesiredLayout(3, 2)), Wait)
+
+
+def test_a_dead_replica_is_forgotten_after_the_grace_time_and_a_primary_with_slots_never() -> None:
+    wanted = DesiredLayout(3, 2)
+    state = pods_after_lost_volumes([], [1])
+    state.absent_s["id1"] = wanted.grace_s
+    assert isinstance(next_step(state, wanted), Wait)
+    state.absent_s["id1"] += 1
+    step = next_step(state, wanted)
+    assert isinstance(step, Forget) and step.node_id == "id1"
+    state = pods_after_lost_volumes([], [0])
+    state.absent_s["id0"] = wanted.grace_s + 1
+    assert isinstance(next_step(state, wanted), Wait)
