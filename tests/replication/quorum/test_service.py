@@ -272,7 +272,7 @@ def test_other_replicas_get_only_committed_writes_and_never_replace_a_member(ser
     promote(other)
     other.value("FLUSHALL")
     a.value("REPLICAOF", "127.0.0.1", other.port)
-    wait_until(lambda: "belongs to a quorum group" in a.log_tail(), 60, "the refusal")
+    wait_until(lambda: "replica belongs to a quorum" in a.log_tail(), 60, "the refusal")
     assert values(a) == [1, 2]
 
 
