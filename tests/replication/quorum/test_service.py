@@ -272,7 +272,8 @@ def test_other_replicas_get_only_committed_writes_and_never_replace_a_member(ser
     promote(other)
     other.value("FLUSHALL")
     a.value("REPLICAOF", "127.0.0.1", other.port)
-    wait_until(lambda: "replica belongs to a quorum" in a.log_tail(), 60, "the refusal")
+    refusal = "belongs to a quorum group" if kind == "gossamer" else "belongs to a quorum, and its primary"
+    wait_until(lambda: refusal in a.log_tail(), 60, "the refusal")
     assert values(a) == [1, 2]
 
 
