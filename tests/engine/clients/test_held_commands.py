@@ -2,31 +2,14 @@
 
 import pytest
 import redis
-from redis.backoff import NoBackoff
-from redis.retry import Retry
 
 import gossamer
 from gossamer.base.crc16 import key_slot
-
-
-def connection_to(node):
-    connection = node.client(protocol=2, retry=Retry(NoBackoff(), 0)).connection_pool.make_connection()
-    connection.connect()
-    return connection
-
-
-def call(connection, *argv):
-    connection.send_command(*argv)
-    return connection.read_response()
+from support.in_process.kit import call, connection_to, wait_s
 
 
 def pipeline(connection, *requests):
     connection.send_packed_command(connection.pack_commands(requests))
-
-
-def wait_s(topology, seconds):
-    until = topology.clock.time() + seconds
-    topology.wait_for(lambda: topology.clock.time() >= until)
 
 
 def test_an_unblocked_setslot_does_not_end_the_next_blocking_command():

@@ -16,17 +16,13 @@ from gossamer.replication.group.shared_leader import HISTORY_MAX
 from gossamer.replication.group.shared_values import SharedValues
 from gossamer.replication.group.user_edits import REVOKED
 from support.in_process.engines import new_engine
+from support.in_process.kit import call, connection_to, wait_s
 
 
 def values_of_old_member():
     engine = new_engine(compat=REDIS_70)
     EngineSettings(engine, Config(REDIS_70)).connect()
     return SharedValues(engine)
-
-
-def wait_s(group, seconds):
-    until = group.clock.time() + seconds
-    group.wait_for(lambda: group.clock.time() >= until)
 
 
 def write(values, entries):
@@ -86,18 +82,6 @@ def test_the_key_of_a_removed_member_is_revoked():
         for node in others:
             node.execute("CONFIG", "SET", "group-members", ",".join(f"127.0.0.1:{n.port}" for n in others))
         group.wait_for(lambda: not list(logins()))
-
-
-def connection_to(node, *login):
-    connection = node.client(protocol=2, retry=Retry(NoBackoff(), 0)).connection_pool.make_connection()
-    connection.username, connection.password = login or (None, None)
-    connection.connect()
-    return connection
-
-
-def call(connection, *argv):
-    connection.send_command(*argv)
-    return connection.read_response()
 
 
 def users_of(group):

@@ -11,6 +11,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import gossamer
+from support.in_process.kit import wait_s
 
 ALL = ("~*", "&*", "+@all")
 
@@ -40,11 +41,6 @@ def hand_over(group):
     assert old.execute("FAILOVER") == b"OK"
     group.wait_for(lambda: not old.is_primary)
     group.wait_until_ok()
-
-
-def wait_s(group, seconds):
-    until = group.clock.time() + seconds
-    group.wait_for(lambda: group.clock.time() >= until)
 
 
 def setting(node, name):
