@@ -80,6 +80,7 @@ nav:
       - The build: design/build.md
       - Borrowed internals: design/internals.md
       - Requests that wait: design/waits.md
+      - Deferred work: design/deferred-work.md
       - Persistence: design/persistence.md
       - Replication: design/replication.md
       - Quorum durability: design/quorum.md

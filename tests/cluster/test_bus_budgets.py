@@ -10,6 +10,7 @@ from gossamer.cluster import gossip, wire
 from gossamer.server.cluster import bus as bus_module
 from gossamer.server.cluster.bus import PacketReader
 from gossamer.server.cluster.link_queue import CHUNK_BYTES
+from support.in_process.stepped import allow_only_steps
 from support.systems.shards import call, cluster_of, raw_client
 
 MEGABYTE = b"x" * (1 << 20)
@@ -220,24 +221,40 @@ def test_an_iteration_writes_within_its_budget(cluster):
     node = cluster.nodes[0]
     links = SlowLinks(node)
     links.allow(1 << 30)
+    allow_only_steps(bus_of(node).loop, 16)
     node.running().execute([b"PUBLISH", b"news", MEGABYTE * 4])  # one iteration
     sizes = [sum(map(len, pieces)) for pieces in links.taken.values()]
-    assert 0 < min(sizes) and sum(sizes) <= bus_module.WRITE_BUDGET_BYTES
+    assert 0 < min(sizes) and sum(sizes) <= 16 * CHUNK_BYTES
 
 
 def test_an_iteration_handles_packets_within_its_budget_and_each_link_gets_its_turn(cluster):
     instance, bus = cluster.nodes[0].running(), bus_of(cluster.nodes[0])
+    allow_only_steps(bus.loop)
     count, received_packets = 100, bus.machine.core.received
     for connection in bus.connections.values():
         message = wire.Message(wire.FAIL, connection.link.node.node_id)
         connection.connection.socket.on_bytes(wire.encode(message) * count)
     instance.iterate()
     first = received_packets[wire.FAIL]
-    assert 0 < first * wire.HEADER_BYTES < bus_module.READ_BUDGET_BYTES + (64 << 10)
+    assert 0 < first * wire.HEADER_BYTES <= 64 << 10
     instance.iterate()
     assert all(connection.connection.socket.offset for connection in bus.connections.values())
     cluster.runtime.iterate()
     assert received_packets[wire.FAIL] == 6 * count
+
+
+def test_a_node_with_few_iterations_keeps_up_with_published_messages(cluster):
+    sender, busy = cluster.nodes[:2]
+    subscriber = subscribe(busy)
+    busy.pause()
+    texts = [b"%0200d" % number for number in range(500)]
+    sender.execute(
+        "EVAL", "for _, text in ipairs(ARGV) do redis.call('PUBLISH', 'news', text) end", 0, *texts
+    )
+    busy.running().iterate()
+    assert bus_of(busy).machine.core.received[wire.PUBLISH] == len(texts)
+    busy.resume()
+    assert received(subscriber) == texts
 
 
 def test_an_iteration_dials_within_its_budget(cluster):
@@ -247,8 +264,9 @@ def test_an_iteration_dials_within_its_budget(cluster):
     cluster.runtime.start_connect = lambda *where: dialled.append(where) or start_connect(*where)
     for port in range(40):
         node.execute("CLUSTER", "MEET", "127.0.0.1", 100 + port, 100 + port)
+    allow_only_steps(instance.server.loop, 16)
     instance.server.cluster.tick()
-    assert len(dialled) == bus_module.DIAL_BUDGET
+    assert len(dialled) == 16
     instance.iterate()
     cluster.runtime.iterate()
     assert len(dialled) == 40

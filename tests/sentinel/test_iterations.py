@@ -11,8 +11,8 @@ from gossamer.resp.requests import request_bytes
 from gossamer.sentinel import commands
 from gossamer.sentinel import config as sentinel_config
 from gossamer.server.sentinel.scripts import QUEUE_MAX
-from gossamer.server.sentinel.turns import PRIMARIES_PER_ITERATION
 from gossamer.system.resolver import NAMES_MAX
+from support.in_process.stepped import allow_only_steps
 
 PRIMARIES = 100
 RIVAL = "b" * 40
@@ -132,6 +132,7 @@ def test_the_file_is_always_what_a_full_rewrite_would_give(stage):
 def test_a_storm_of_listings_is_encoded_once_and_answered_in_turns(stage, monkeypatch):
     encoded = counted(monkeypatch, commands, "fields_of")
     storm, other = [stage.node.connect() for _ in range(50)], stage.node.connect()
+    allow_only_steps(stage.server.loop)
     stage.node.pause()
     for sock in storm:
         sock.sendall(wire("SENTINEL MASTERS"))
@@ -142,8 +143,7 @@ def test_a_storm_of_listings_is_encoded_once_and_answered_in_turns(stage, monkey
         assert other.has_arrivals()
         answered.append(sum(sock.has_arrivals() for sock in storm))
     stage.node.resume()
-    turn = PRIMARIES_PER_ITERATION // PRIMARIES
-    assert answered == [turn, 2 * turn, 50]
+    assert answered == [1, 2, 3]
     assert len({sock.recv(1 << 20) for sock in storm}) == 1
     assert len(encoded) == PRIMARIES
 

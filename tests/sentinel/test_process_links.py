@@ -31,12 +31,12 @@ from gossamer.server.log import Log
 from gossamer.server.loop import Loop, LoopHooks
 from gossamer.server.sentinel.backend import SystemSentinelBackend
 from gossamer.server.sentinel.links import (
-    REPLIES_PER_ITERATION,
     REPLIES_PER_TURN,
     UNSENT_MAX_BYTES,
     SentinelLinks,
 )
 from gossamer.server.sentinel.scripts import SentinelScripts
+from support.in_process.stepped import allow_only_steps
 
 
 class Recorder(Sentinel):
@@ -199,6 +199,7 @@ def test_a_peer_that_reads_nothing_is_sent_no_more(stage: Stage) -> None:
 
 
 def test_a_flood_of_messages_is_handled_in_turns_beside_a_ping(stage: Stage) -> None:
+    allow_only_steps(stage.loop)
     floods = [stage.open(MESSAGES)[1] for _ in range(8)]
     connection, peer = stage.open()
     stage.links.send(connection, [b"PING"], request(stage))
@@ -207,7 +208,7 @@ def test_a_flood_of_messages_is_handled_in_turns_beside_a_ping(stage: Stage) -> 
     peer.sendall(b"+PONG\r\n")
     heard = stage.machine.heard
     stage.iterate_until(lambda: any(reply == b"PONG" for _, reply in heard))
-    assert len(heard) <= 2 * (REPLIES_PER_ITERATION + REPLIES_PER_TURN) + len(floods)
+    assert len(heard) <= 4 * REPLIES_PER_TURN + len(floods)
     stage.iterate_until(lambda: len(heard) == 8001)
     for each in (peer, *floods):
         each.close()

@@ -26,6 +26,7 @@ from gossamer.server.network.outgoing import OutgoingConnection
 from gossamer.server.network.tls import client_context, server_context
 from gossamer.server.network.tls_transport import TlsTransport
 from gossamer.system.resources import grant_descriptors
+from support.in_process.stepped import allow_only_steps
 from support.network.certificates import make_certificates
 from support.wire import encode
 
@@ -42,6 +43,7 @@ class World:
         self.config = Config(REDIS_88)
         self.engine = assemble_engine(self.clock, self.config)
         self.loop = Loop(self.engine, LoopHooks(), Host())
+        allow_only_steps(self.loop, 128)
         self.connections = []
         stack.callback(self.loop.poller.close)
 
@@ -117,22 +119,21 @@ def test_a_receiver_that_stops_sending_still_gets_its_postponed_output(world):
     peers, sender = world.crowd(b"SUBSCRIBE c\r\n"), world.connect()
     world.ask(sender, "PUBLISH", "c", "m")
     peers[-1].shutdown(socket.SHUT_WR)
-    waiting = [each.client for each in world.connections if each.client.pending]
-    assert world.connections[MANY - 1].client in waiting
+    assert received(peers[-1]) is None
     world.settle()
     assert received(peers[-1]) == encode([b"message", b"c", b"m"]) and received(peers[-1]) == b""
 
 
-def test_committed_output_is_released_faster_than_more_is_held(world):
-    hold, client = world.engine.reply_hold, world.engine.new_client()
-    for _ in range(MANY):
-        hold.add(client, [b"x"], 1)
-    hold.release(-1, 1 << 62, 256)
-    for turn in (1, 2):
-        for _ in range(SHARE):
-            hold.add(client, [b"x"], 1)
-        hold.release(1 << 62, 1 << 62, 256)
-        assert len(hold.queue) == MANY - 256 * turn
+def test_committed_output_is_written_over_several_iterations_and_before_a_close(world):
+    hold, peers = world.engine.reply_hold, world.crowd()
+    for connection in world.connections:
+        hold.add(connection.client, [b"x"], 1)
+    hold.release(1 << 62, 1 << 62)
+    first = answered(peers)
+    assert 0 < first <= SHARE
+    for connection in world.connections:
+        connection.close()
+    assert [received(peer) for peer in peers[first:]] == [b"x"] * (MANY - first)
 
 
 def test_thousands_time_out_over_several_iterations(world):
@@ -153,7 +154,8 @@ def test_thousands_resume_after_a_pause_over_several_iterations_in_order(world):
     by_client = {each.client: peer for each, peer in zip(world.connections[1:], peers, strict=True)}
     held = [client for client, _ in world.engine.waits.waiting_for(PAUSE)]
     world.ask(admin, "CLIENT", "UNPAUSE")
-    assert 0 < int(world.ask(admin, "GET", "n").split()[1]) <= SHARE
+    assert world.ask(admin, "PING") == b"+PONG\r\n"
+    assert 0 < sum(client.wait is None for client in held) <= SHARE
     world.settle()
     assert [received(by_client[client]) for client in held] == [b":%d\r\n" % (n + 1) for n in range(MANY)]
 

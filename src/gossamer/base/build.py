@@ -199,6 +199,8 @@ FAST_MODULES: Final = (
     "gossamer.engine.dispatch.calls",
     "gossamer.engine.client",
     "gossamer.engine.clients.eviction",
+    "gossamer.engine.clients.shared_output",
+    "gossamer.engine.deferring.*",
     "gossamer.engine.observation.command_log",
     "gossamer.engine.dispatch.effects",
     "gossamer.engine.engine",

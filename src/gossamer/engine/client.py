@@ -17,9 +17,21 @@ from mypy_extensions import i64, mypyc_attr
 from gossamer.base.clock import Clock
 from gossamer.base.limits import REPLAYED_BULK_BYTES, SANITIZE_ALWAYS, SANITIZE_CLIENTS
 from gossamer.commands.session import Session
-from gossamer.commands.table import BLOCKING, Command
+from gossamer.commands.table import Command
 from gossamer.engine.access.users import SKIP_SANITIZE, User
 from gossamer.engine.clients.lost_peers import LostPeers
+from gossamer.engine.clients.shared_output import (
+    SharedMessage,
+    SharedOutput,
+)
+from gossamer.engine.deferring.backlog import (
+    PRODUCER_DIVISOR,
+    RECEIVER_BYTES,
+    SHARED_DIVISOR,
+    Backlog,
+)
+from gossamer.engine.deferring.budgets import Budgets
+from gossamer.engine.server_flags import ServerFlags
 from gossamer.engine.waits.reasons import KEYS, POLL, RELAYED, Reason
 from gossamer.engine.waits.wait import ASKED, NO_WORDS, RUNNING, Wait
 from gossamer.keyspace.keyspace import Keyspace
@@ -44,8 +56,6 @@ CLIENT_NO_DATA_ACCESS: Final = (
     1 << 17
 )  # `durability quorum`: the client has not accessed data yet, so its replies need not wait for a commit
 
-CLIENTS_PER_ITERATION: Final = 256  # of work that concerns thousands at once, such as timeouts and closing
-SHARED_MIN_BYTES: Final = 4096  # a message of this size is not copied for each receiver
 SHARD_LINK_BYTES: Final = 1 << 30  # in each direction, instead of the limits of clients
 
 REPLY_ON: Final = 0
@@ -64,10 +74,17 @@ class ClientTransport:
     def flush(self) -> None:
         """Send the contents of the client's reply buffer."""
 
+    def flush_or_defer(self) -> None:
+        """flush(), but leave the write to deferring/writes.py if this iteration has no time for it."""
+        self.flush()
+
+    def send_owed(self) -> None:
+        """Write the output that was deferred."""
+
     def send_released(self, pieces: list[bytes]) -> None:
         """Send output that reply_hold.py held back until a majority of servers had the writes that it may reveal."""
 
-    def share(self, message: bytes) -> bool:
+    def share(self, message: SharedMessage) -> bool:
         """Append bytes to the client's replies without copying them; False if that is not possible."""
         return False
 
@@ -82,7 +99,7 @@ class ClientTransport:
         """Run the requests that arrived while the client was blocked."""
 
     def unsent_bytes(self) -> i64:
-        """Reply bytes moved out of the writer but not yet sent."""
+        """Reply bytes moved out of the writer but not yet sent, without those that are only deferred."""
         return 0
 
     def input_bytes(self) -> i64:
@@ -155,8 +172,10 @@ class LoopState:
     An iteration of the event loop begins with Engine.begin_iteration() and ends with Engine.end_iteration().
     """
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: Clock, server_flags: ServerFlags) -> None:
         self.clock: Clock = clock
+        self.budgets: Budgets = Budgets(clock)
+        self.backlog: Backlog = Backlog(server_flags)
         self.now_us: i64 = clock.now_us()
         self.running: Client | None = (
             None  # the client whose command is running; inside a script, the script client
@@ -172,6 +191,18 @@ class LoopState:
     def add_work(self, step: Callable[[], bool]) -> None:
         self.work.append(step)
         self.is_behind = True
+
+    def record_message(self, size: i64, receivers: i64, is_shared: bool) -> None:
+        """Add a message to the backlog, and charge it to the client whose request has caused it."""
+        each: i64 = max(size // SHARED_DIVISOR if is_shared else size, i64(RECEIVER_BYTES))
+        total: i64 = each * receivers + (size if is_shared else i64(0))
+        self.backlog.add(total)
+        producer = self.served()
+        if producer is not None:
+            if producer.produced_round != self.backlog.round:
+                producer.produced_round = self.backlog.round
+                producer.produced_bytes = 0
+            producer.produced_bytes += total
 
     def begin(self) -> None:
         """Refresh the cached time at the start of an iteration."""
@@ -253,6 +284,10 @@ class Client(Session):
         self.reply_mode: i64 = REPLY_ON
         self.kept_pushes: ReplyWriter | None = None  # pushes to send after the running command's reply
         self.pending: bool = False
+        self.has_new_input: bool = False  # since the last flush, which is then not deferred
+        self.shared: SharedOutput | None = None
+        self.produced_bytes: i64 = 0  # of the backlog, in `produced_round`
+        self.produced_round: i64 = 0
         self.close_after_reply: bool = False
         self.closed: bool = False
         self.is_closed_by_server: bool = False  # as opposed to by its peer or the network
@@ -443,23 +478,20 @@ class Client(Session):
             if not self.quorum_member:
                 self.loop_state.lost_peers.record_arrived()
 
-    def is_receiver(self) -> bool:
-        """Whether one command of another client may give output to it and to thousands like it."""
-        if self.is_peer:
-            return False
-        if self.flags & (CLIENT_PUBSUB | CLIENT_TRACKING) or self.monitor:
-            return True
-        return self.last_command is not None and self.last_command.flags & BLOCKING != 0
+    def is_link(self) -> bool:
+        """Whether it is another server, whose requests and output are never deferred."""
+        return self.is_peer or self.is_replica or self.is_replay_source or self.is_shard_link()
 
-    def write_shared(self, reply: ReplyWriter, message: bytes) -> None:
-        """Append bytes that other clients get too to one of this client's writers. A long message is not copied."""
-        if len(message) < SHARED_MIN_BYTES or reply is not self.reply or self.loop_state.served() is self:
-            reply.raw(message)
-        elif reply.check_limit(len(message)):
-            if self.transport.share(message):
-                reply.set_limit(reply.limit)  # the writer is empty again
-            else:
-                reply.out.write(message)
+    def is_producer(self) -> bool:
+        """Whether its requests have recently caused many messages."""
+        backlog = self.loop_state.backlog
+        is_recent: bool = self.produced_round + 1 >= backlog.round
+        return is_recent and self.produced_bytes * PRODUCER_DIVISOR >= backlog.limit_bytes
+
+    def write_shared(self, reply: ReplyWriter, message: SharedMessage) -> None:
+        """Append a message to one of this client's writers, if possible without copying it."""
+        if reply is not self.reply or self.loop_state.served() is self or not self.transport.share(message):
+            reply.raw(message.data)
 
     def subscription_count(self) -> i64:
         """Channels plus patterns: the count in (P)SUBSCRIBE and (P)UNSUBSCRIBE replies."""

@@ -4,24 +4,22 @@ Owns the schedule only; the work belongs to the subsystems that it calls.
 """
 
 from collections.abc import Callable
-from typing import Final, final
+from typing import final
 
 from mypy_extensions import i64
 
 from gossamer.base.errors import ServerEnds
 from gossamer.base.event_log import EventLog
 from gossamer.config.config import Config
-from gossamer.engine.client import CLIENTS_PER_ITERATION, Client
+from gossamer.engine.client import Client
 from gossamer.engine.clients.eviction import is_active
 from gossamer.engine.clients.listing import closing_text
+from gossamer.engine.deferring.budgets import SHORT, Budget
 from gossamer.engine.engine import Engine
 from gossamer.engine.memory import MemoryAccount
 from gossamer.engine.observation.hot_key_commands import stop_hot_keys_if_due
 from gossamer.engine.server_flags import SERVER_LOADING, SERVER_MAXMEMORY, SERVER_PAUSED
 from gossamer.keyspace.expiry import ExpireCycle
-
-VISITS_PER_ITERATION: Final = 8 * CLIENTS_PER_ITERATION
-CLOSING_VISITS: Final = 16  # closing a client and logging that costs as much as these
 
 
 @final
@@ -42,6 +40,7 @@ class Cron:
         self.timeout_s: i64 = 0
         self.unvisited: list[Client] = []  # in this second; the next is the last
         self.active: i64 = 0  # among the visited
+        self.visit_budget: Budget = Budget(engine.loop_state.budgets, SHORT)
         for name in ("timeout", "active-expire-effort", "hz"):
             config.on_change(name, self.configure)
         self.configure()
@@ -142,21 +141,21 @@ class Cron:
 
     def visit_clients(self) -> bool:
         """Visit one iteration's share of the clients; returns whether some remain."""
-        left: i64 = VISITS_PER_ITERATION
+        self.visit_budget.start()
         unvisited = self.unvisited
-        while unvisited and left > 0:
+        while unvisited and self.visit_budget.allows():
             client = unvisited.pop()
-            left -= 1
-            if client.closed:
+            if client.closed or client.is_dropped:
                 continue
-            self.engine.client_memory.update(client)
+            if not (client.pending and self.engine.client_memory.is_counting):  # else its flush counts it
+                self.engine.client_memory.update(client)
             if is_active(client):
                 self.active += 1
             reason = self.reason_to_close(client)
             if reason:
-                left -= CLOSING_VISITS
                 self.log.warning(closing_text(client, reason))
                 client.transport.close()
+        self.visit_budget.stop()
         if not unvisited:
             self.engine.client_memory.active = self.active
         return len(unvisited) > 0

@@ -39,7 +39,6 @@ from gossamer.engine.client import (
     CLIENT_NO_DATA_ACCESS,
     CLIENT_NO_TOUCH,
     CLIENT_REPLY_SUPPRESSED,
-    CLIENTS_PER_ITERATION,
     REPLY_SKIP,
     REPLY_SKIPPING,
     Client,
@@ -55,6 +54,8 @@ from gossamer.engine.clients.pubsub import PubSub
 from gossamer.engine.clients.tracking import Tracking
 from gossamer.engine.clients.watches import Watches
 from gossamer.engine.debug.settings import DebugSettings
+from gossamer.engine.deferring.budgets import SHORT, Budget
+from gossamer.engine.deferring.writes import DeferredWrites
 from gossamer.engine.dispatch.admission import (
     IGNORED,
     QUEUED,
@@ -85,10 +86,19 @@ from gossamer.engine.server_flags import (
     SERVER_LOADING,
     SERVER_MAXMEMORY,
     SERVER_NO_TOUCH,
+    SERVER_RESUMING,
     ServerFlags,
 )
 from gossamer.engine.waits.lifecycle import Resumer, Waits
-from gossamer.engine.waits.reasons import ACKNOWLEDGEMENTS, BLOCKED, REASON_BY_NAME, SLOT_CHANGE, STARTED
+from gossamer.engine.waits.reasons import (
+    ACKNOWLEDGEMENTS,
+    BACKLOG,
+    BLOCKED,
+    ORDER,
+    REASON_BY_NAME,
+    SLOT_CHANGE,
+    STARTED,
+)
 from gossamer.engine.waits.wait import RUNNING, WAITING
 from gossamer.keyspace.change_guard import ChangeGuard
 from gossamer.keyspace.events import KeyspaceListener
@@ -123,12 +133,18 @@ class Engine(Resumer):
         self, clock: Clock, limits: Limits, rng: Random64, databases: int, config: Config | None = None
     ) -> None:
         self.clock: Clock = clock
-        self.loop_state: LoopState = LoopState(clock)
+        self.server_flags: ServerFlags = ServerFlags()
+        self.loop_state: LoopState = LoopState(clock, self.server_flags)
+        self.writes: DeferredWrites = DeferredWrites(self.loop_state)
+        self.woken_budget: Budget = Budget(self.loop_state.budgets, SHORT)
+        self.producer_budget: Budget = Budget(self.loop_state.budgets, SHORT)
+        self.has_waiting_producers: bool = False
+        self.resuming_iteration: i64 = -1  # the one whose woken requests have partly run, if any
+        self.queued_behind: i64 = 0  # requests that have queued behind the woken ones since resume_woken()
         self.limits: Limits = limits
         self.config: Config = config if config is not None else Config(limits.compat)
         self.debug: DebugSettings = DebugSettings()
         self.backends: Backends = Backends()
-        self.server_flags: ServerFlags = ServerFlags()
         self.state: KeyspaceState = KeyspaceState(limits, rng, KeyspaceListener())
         self.state.set_time(clock.unix_us() // 1000)
         self.keyspace: Keyspace = Keyspace(self.state, databases)
@@ -145,13 +161,14 @@ class Engine(Resumer):
         self.statistics: Statistics = Statistics(self.loop_state.now_us)
         self.logs: Logs = Logs(self.loop_state)
         self.key_sizes: KeySizes = KeySizes(self.keyspace)
-        self.pubsub: PubSub = PubSub()
+        self.pubsub: PubSub = PubSub(self.loop_state)
         self.watches: Watches = Watches(self.keyspace)
         self.effects: Effects = Effects(limits)
         self.reply_hold: ReplyHold = ReplyHold(self.loop_state, self.backends, self.effects)
+        self.loop_state.backlog.stages += [self.reply_hold.progress, self.writes.progress]
         self.tracking: Tracking = Tracking(self.clients, self.loop_state, self.commands, self.config.settings)
         self.client_memory: ClientMemory = ClientMemory(
-            self.clients, self.loop_state, self.backends, self.statistics
+            self.clients, self.writes, self.backends, self.statistics
         )
         self.acknowledgements: Acknowledgements = Acknowledgements(self.backends, self.effects)
         blocked_keys = BlockedKeys(databases)
@@ -283,6 +300,7 @@ class Engine(Resumer):
         self.statistics.loop_cycles += 1
         self.loop_state.is_behind = False
         self.loop_state.begin()
+        self.loop_state.budgets.renew(self.loop_state.now_us)
         now_ms: i64 = self.loop_state.unix_us() // 1000
         if now_ms != self.state.now_ms:
             self.state.set_time(now_ms)
@@ -290,7 +308,7 @@ class Engine(Resumer):
     def end_iteration(self) -> None:
         """Resume unblocked and unpaused clients, then send all pending replies."""
         self.pausing.end_if_over()
-        if self.guard.has_news:
+        if self.guard.has_news and not self.waits.woken:
             self.guard.has_news = False
             self.waits.readmit()
         if self.waits.woken:
@@ -307,6 +325,8 @@ class Engine(Resumer):
         if self.loop_state.work:
             self.continue_work()
         self.flush_replies()
+        if self.loop_state.backlog.is_active or self.has_waiting_producers:
+            self.resume_producers()
         if self.keyspace.modules.active:
             self.run_modules()
 
@@ -347,17 +367,58 @@ class Engine(Resumer):
         )
 
     def resume_woken(self) -> None:
-        """Resume one iteration's share of the woken requests. A client's pipeline runs before the next client's."""
-        for _ in range(CLIENTS_PER_ITERATION):
-            client = self.waits.pop_woken()
-            if client is None:
-                return
-            self.resume(client)
-            if self.blocking.blocked_keys.ready:
-                self.blocking.serve_ready()
-            self.resume_clients()
-        if self.waits.woken:
+        """Resume one iteration's share of the woken requests.
+
+        Requests that were due in different iterations still have a flush between them, so that one which closes a
+        client does not discard the reply to an earlier one. Those of one iteration still share their BCAST messages.
+        """
+        budget = self.woken_budget
+        budget.start()
+        budget.free_steps += self.queued_behind  # so that the queue shrinks, however many arrive
+        self.queued_behind = 0
+        keeps_order: bool = False
+        while True:
+            keeps_order = keeps_order or self.server_flags.bits & SERVER_RESUMING != 0
+            self.server_flags.set(SERVER_RESUMING, False)
+            wait = self.waits.first_woken()
+            if wait is None:
+                self.resuming_iteration = -1
+                break
+            if self.resuming_iteration >= 0 and wait.woken_in != self.resuming_iteration:
+                self.resuming_iteration = -1
+                self.flush_replies()
+            elif budget.allows():
+                self.resuming_iteration = wait.woken_in
+                self.resume_pipeline(self.waits.woken.popleft())
+            else:
+                self.server_flags.set(SERVER_RESUMING, keeps_order)
+                self.loop_state.is_behind = True
+                break
+        budget.stop()
+
+    def resume_pipeline(self, client: Client) -> None:
+        """Resume a request, and then run those that its client has sent after it."""
+        self.resume(client)
+        if self.blocking.blocked_keys.ready:
+            self.blocking.serve_ready()
+        self.resume_clients()
+
+    def resume_producers(self) -> None:
+        """Give the room in the backlog to the producers that have waited longest, before new ones can take it."""
+        backlog = self.loop_state.backlog
+        backlog.advance()
+        if self.has_waiting_producers and not backlog.is_full():
+            self.producer_budget.repeat(self.resume_next_producer)
+            self.flush_replies()
             self.loop_state.is_behind = True
+
+    def resume_next_producer(self) -> bool:
+        client = self.waits.first_waiting_for(BACKLOG)
+        if client is None:
+            self.has_waiting_producers = False
+            return False
+        self.resume_pipeline(client)
+        return not self.loop_state.backlog.is_full()
 
     def serve_acknowledged(self) -> bool:
         """Unblock the clients whose replica or AOF acknowledgements have arrived.
@@ -402,38 +463,28 @@ class Engine(Resumer):
         self.backends.hooks.before_flush()
         if self.acknowledgements.clients and self.serve_acknowledged():
             self.backends.hooks.before_flush()
-        if self.tracking.changed:
+        if self.tracking.changed and self.resuming_iteration < 0:
             self.tracking.broadcast()
         memory = self.client_memory
         pending = self.loop_state.pending
         if pending:
             self.loop_state.pending = []
-            if len(pending) > 2 * CLIENTS_PER_ITERATION:
-                pending = self.postpone_receivers(pending)
             for client in pending:
                 client.pending = False
                 try:
-                    client.transport.flush()
+                    if client.has_new_input:
+                        client.has_new_input = False
+                        client.transport.flush()
+                    else:
+                        client.transport.flush_or_defer()
                 except Exception as bug:
                     self.survive("sending a reply", bug, client)
                 if memory.is_counting:
                     memory.update(client)
-        if memory.total_bytes > memory.limit_bytes:
+        if self.writes.has_clients():
+            self.writes.send_share()
+        if memory.limit_bytes > 0:
             memory.evict()
-
-    def postpone_receivers(self, pending: list[Client]) -> list[Client]:
-        """The clients to flush now. Of the receivers of a message to thousands, most stay pending, in their order."""
-        due: list[Client] = []
-        receivers: i64 = 0
-        for client in pending:
-            if client.is_receiver():
-                receivers += 1
-                if receivers > 2 * CLIENTS_PER_ITERATION:
-                    self.loop_state.pending.append(client)
-                    self.loop_state.is_behind = True
-                    continue
-            due.append(client)
-        return due
 
     def survive(self, what: str, bug: Exception, client: Client | None) -> None:
         """Log an unexpected exception and close the client that triggered it; other clients are unaffected."""
@@ -593,6 +644,11 @@ class Engine(Resumer):
         if reason is not None:
             wait = self.waits.hold(client, reason, command, argv)
             wait.asking = wait.asking or asking
+            if reason is ORDER:
+                self.waits.wake(client)
+                self.queued_behind += 1
+            elif reason is BACKLOG:
+                self.has_waiting_producers = True
         elif answer != IGNORED:
             self.refuse(client, command, answer)
 

@@ -67,5 +67,5 @@ class MemoryAccount:
         """The memory that is compared with `maxmemory`, without the buffers of replicas and of the AOF."""
         if self.engine.keyspace.modules.active:
             self.engine.keyspace.modules.deliver()
-        buffers: i64 = self.engine.client_memory.held_bytes + self.cluster_links_bytes
+        buffers: i64 = self.engine.client_memory.used_bytes() + self.cluster_links_bytes
         return buffers + self.scripts_bytes + self.engine.keyspace.used_bytes()

@@ -19,6 +19,9 @@ from mypy_extensions import i64
 
 from gossamer.commands.table import BLOCKING, READONLY, WRITE, Command
 from gossamer.engine.client import CLIENT_NO_DATA_ACCESS, Client, LoopState
+from gossamer.engine.deferring.backlog import (
+    Progress,
+)
 from gossamer.engine.dispatch.effects import Effects
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.scripts.run import RUNNING_SCRIPTS
@@ -88,7 +91,7 @@ class ReplyHold:
         self.committed: i64 = 0  # the replication offset that a majority has
         self.lease_until_us: i64 = 0
         self.queue: deque[HeldOutput] = deque()
-        self.added: i64 = 0  # to the queue, since the last release()
+        self.progress: Progress = Progress()
 
     def classify(self, client: Client, command: Command) -> None:
         """Clear CLIENT_NO_DATA_ACCESS if the command accesses data or subscribes to changes."""
@@ -121,18 +124,13 @@ class ReplyHold:
 
     def add(self, client: Client, pieces: list[bytes], size: i64) -> None:
         client.uncommitted_bytes += size
-        self.added += 1
+        self.progress.entered += 1
         self.queue.append(
             HeldOutput(client, pieces, self.needed_offset(), self.loop_state.clock.monotonic_us())
         )
 
-    def release(self, committed: i64, lease_until_us: i64, most: i64) -> None:
-        """Record the committed offset and the end of the lease, and send outputs that both cover.
-
-        It sends up to `most` more than were added since the last call, so that a backlog always shrinks.
-        """
-        most += self.added
-        self.added = 0
+    def release(self, committed: i64, lease_until_us: i64) -> None:
+        """Record the committed offset and the end of the lease, and send outputs that both cover."""
         self.committed = committed
         self.lease_until_us = lease_until_us
         queue = self.queue
@@ -140,14 +138,11 @@ class ReplyHold:
             held: HeldOutput = queue[0]
             if held.offset > committed or held.time_us >= lease_until_us:
                 return
-            if most == 0:
-                self.loop_state.is_behind = True
-                return
-            most -= 1
             self.send_first()
 
     def send_first(self) -> None:
         held: HeldOutput = self.queue.popleft()
+        self.progress.left += 1
         client = held.client
         for piece in held.pieces:
             client.uncommitted_bytes -= len(piece)
@@ -164,6 +159,7 @@ class ReplyHold:
         unconfirmed = [client for client in clients if self.has_output(client) and self.must_hold(client)]
         self.is_serving = False
         self.queue = deque()
+        self.progress.left = self.progress.entered
         for client in unconfirmed:
             client.transport.close()
         return len(unconfirmed)

@@ -26,6 +26,8 @@ SERVER_OUTDATED: Final = 1 << 24  # with SERVER_GUARDED: a replica has newer dat
 SERVER_NO_QUORUM: Final = 1 << 28  # durability quorum: data commands wait or are refused
 SERVER_FORWARDING: Final = 1 << 27  # group-members: data commands are forwarded to the primary
 SERVER_WRITE_PROTECTED: Final = 1 << 29  # a standby site: only some clients may write
+SERVER_BEHIND: Final = 1 << 19  # the backlog of messages is full, so their producers wait
+SERVER_RESUMING: Final = 1 << 20  # held requests are resuming, so new ones wait behind them
 
 REJECTING_WRITES: Final = SERVER_DISK_ERROR | SERVER_GUARDED | SERVER_TOO_FEW_REPLICAS | SERVER_READ_ONLY
 REJECTING_REQUESTS: Final = (

@@ -93,7 +93,7 @@ class ProcessInfo:
             self.resident_until_s = now_s + RESIDENT_VALID_S
         resident = self.resident
         startup = int(memory.startup_bytes)
-        clients = int(memory.engine.client_memory.held_bytes)
+        clients = int(memory.engine.client_memory.used_bytes())
         overhead = startup + clients + int(memory.cluster_links_bytes)
         dataset = max(0, used - overhead)
         system = self.system_bytes

@@ -16,6 +16,7 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import ServerEnds
 from gossamer.engine.client import Client
+from gossamer.engine.deferring.budgets import BATCH, Budget, Budgets
 from gossamer.engine.dispatch.prefetching import prefetch_keys
 from gossamer.engine.engine import Engine
 from gossamer.server.host import Host
@@ -72,6 +73,8 @@ class Loop:
         self.endpoints: list[Endpoint | None] = []  # by descriptor
         self.descriptors: Descriptors = Descriptors(engine, host.grant_descriptors)
         self.handshakes: Handshakes = Handshakes()
+        self.budgets: Budgets = engine.loop_state.budgets
+        self.handshake_budget: Budget = Budget(self.budgets, BATCH)
         self.closing: Closing = Closing(engine)
         self.suspended: list[Listener] = []  # not watched, because accept() has failed
         self.timers: list[Timer] = []
@@ -98,6 +101,8 @@ class Loop:
         self.poller.set(descriptor, READ, False)
         if not isinstance(endpoint, ClientEndpoint):
             self.poller.prefer(descriptor)  # links and listeners do not wait for thousands of busy clients
+        if isinstance(endpoint, Listener):
+            endpoint.budget = Budget(self.budgets, BATCH)
 
     def remove(self, descriptor: int) -> None:
         if descriptor < len(self.endpoints) and self.endpoints[descriptor] is not None:
@@ -168,6 +173,7 @@ class Loop:
     def queue_handshake(self, endpoint: Endpoint, host: bytes, is_link: bool, has_begun: bool) -> None:
         """Call endpoint.continue_handshake() when it is its turn."""
         step = Step(partial(self.continue_handshake, endpoint), endpoint.is_closed)
+        step.queued_us = self.engine.loop_state.now_us
         self.handshakes.add(step, host, is_link, has_begun)
 
     def continue_handshake(self, endpoint: Endpoint) -> None:
@@ -179,9 +185,13 @@ class Loop:
             self.survive("a connection", bug, endpoint)
 
     def run_handshakes(self) -> None:
-        budget: i64 = self.engine.config.settings.max_new_tls_connections_per_cycle
-        for step in self.handshakes.next_steps(budget, self.engine.loop_state.now_us):
+        self.handshake_budget.repeat(self.run_handshake_batch)
+
+    def run_handshake_batch(self) -> bool:
+        size: i64 = self.engine.config.settings.max_new_tls_connections_per_cycle
+        for step in self.handshakes.next_steps(size, self.engine.loop_state.now_us):
             step.run()
+        return self.handshakes.is_waiting
 
     def suspend(self, listener: Listener, reason: str) -> None:
         """Stop watching a listener for a while. It stays readable, so the loop would spin."""
@@ -232,6 +242,7 @@ class Loop:
 
     def iterate_within_command(self, wait_s: float = 0.0) -> None:
         """Serve other clients during a slow command. Timers do not run, and the keyspace's time stays frozen."""
+        self.budgets.renew(self.engine.clock.wake_us())
         if self.handshakes.is_waiting:
             self.run_handshakes()
             wait_s = 0.0
@@ -272,6 +283,7 @@ class Loop:
         if self.engine.has_unfinished_work():
             return 0.0
         now_us: i64 = self.engine.clock.wake_us()
+        self.budgets.idle_since_us = now_us
         if self.woke_us != 0:
             self.engine.statistics.end_cycle(now_us - self.woke_us)
             self.woke_us = 0

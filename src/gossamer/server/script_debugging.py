@@ -49,7 +49,7 @@ class SocketDebuggerBackend(DebuggerBackend):
         backend = client.transport
         assert isinstance(backend, ConnectionTransport), "only clients with a socket may debug"
         connection = backend.connection
-        if connection.gathered_bytes != 0:  # the debugger writes to the socket itself
+        if connection.gathered_bytes + connection.owed_bytes != 0:  # the debugger writes to the socket itself
             self.engine.backends.hooks.before_flush()
             connection.flush()
         if forks and not self.is_in_child(connection):

@@ -332,6 +332,7 @@ class Server:
         """Wait for replicas, save if requested, and stop. If the save fails, return the error and keep running."""
         if self.loop.stopped:
             return None  # already shutting down
+        self.engine.writes.send_all()  # a supervisor may kill the process during the save
         return self.shutdown.request_end(save, now, force)
 
     def shut_down_between_commands(self, save: bool | None, now: bool, force: bool) -> None:
@@ -378,6 +379,7 @@ class Server:
         if problem or launch is None:
             self.log.warning(f"Can't restart: {problem}")
             return
+        self.engine.writes.send_all()
         time.sleep(delay_ms / 1000)
         self.notify_supervisor(f"RELOADING=1\nMONOTONIC_USEC={time.monotonic_ns() // 1000}\n")
         try:

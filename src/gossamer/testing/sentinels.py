@@ -44,6 +44,7 @@ class SentinelInstance(Instance):
             [FILE.encode()], InProcessConfigBackend(directory, b""), sentinel_lines=lines
         )
         self.server = SentinelServer(config, lines, self.log, runtime.clock, self.host)
+        self.server.loop.budgets.lift()
         self.server.listen()
         self.log.server_started()
         self.server.start()

@@ -1,6 +1,7 @@
 """A handover moves a share of the clients in each iteration, and loses none."""
 
 import gossamer
+from support.in_process.stepped import allow_only_steps
 
 CLIENTS = 550
 
@@ -14,6 +15,7 @@ def test_blocked_clients_follow_a_handover_over_several_iterations():
             connection.send_command("BLPOP", "jobs", 0)
         moved = []
         for instance in group.runtime.instances:
+            allow_only_steps(instance.server.loop, 128)
             instance.iterate = counting(instance, moved)
         former.execute("FAILOVER", "TO", "127.0.0.1", group.replicas[1].port)
         group.clock.shift(2)

@@ -32,7 +32,7 @@ class WithoutPriority(WithoutBudget):
         self.shipped.add(step, host, False, has_begun)
 
     def next_steps(self, budget, now_us):
-        return self.shipped.next_steps(budget, now_us)
+        return self.shipped.next_steps(budget, 0)  # no time passes, so the newest does not go first either
 
 
 @pytest.mark.parametrize("topology", ["group", "quorum"])

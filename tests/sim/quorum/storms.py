@@ -35,9 +35,9 @@ class Handshake:
         self.messages: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
 
     def on_readable(self) -> None:
-        self.server.handshakes.add(
-            Step(self.continue_handshake, bool), b"host", self.connection is not None, self.steps > 0
-        )
+        step = Step(self.continue_handshake, bool)
+        step.queued_us = self.server.simulator.now * 1000
+        self.server.handshakes.add(step, b"host", self.connection is not None, self.steps > 0)
 
     def continue_handshake(self) -> None:
         server = self.server

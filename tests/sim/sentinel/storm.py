@@ -41,7 +41,10 @@ class Greeter:
             else:
                 done()
 
-        self.queues.add(Step(step, bool), b"host", is_link, steps > 0)
+        queued, simulator = Step(step, bool), self.node.simulator
+        # Without priority, a link does not go first as the newest connection either.
+        queued.queued_us = int(simulator.now * 1000) if simulator.has_priority else 1 << 60
+        self.queues.add(queued, b"host", is_link, steps > 0)
 
     def begin_storm(self) -> None:
         def served() -> None:

@@ -6,7 +6,8 @@ refresh(). A client is "dropped" if it exceeded a limit and is about to be close
 
 Invariants: `held_bytes` is the sum of `Client.held_bytes`, which is 0 for a client that is closed or dropped, so no
 key is evicted for it. `total_bytes` is the sum of `Client.accounted_bytes`, which is 0 for the same clients, for a
-client with CLIENT NO-EVICT ON, and for all clients if `maxmemory-clients` is not set.
+client with CLIENT NO-EVICT ON, and for all clients if `maxmemory-clients` is not set. Neither includes shared
+messages, which `shared` counts once; used_bytes() and is_over_limit() add them.
 """
 
 from __future__ import annotations
@@ -16,6 +17,13 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.engine.client import Client, LoopState
+from gossamer.engine.clients.shared_output import (
+    REFERENCE_BYTES,
+    SharedMessage,
+    SharedMessages,
+    SharedOutput,
+)
+from gossamer.engine.deferring.writes import DeferredWrites
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.observation.statistics import Statistics
 
@@ -56,6 +64,26 @@ def client_bytes(client: Client) -> i64:
     return size + client.queued_bytes + entries * ENTRY_BYTES
 
 
+def own_bytes(client: Client) -> i64:
+    """client_bytes() without the messages that it shares."""
+    size: i64 = client_bytes(client)
+    shared = client.shared
+    if shared is None or shared.size_bytes == 0:
+        return size
+    transport = client.transport
+    sent: i64 = client.output_total_bytes + transport.gathered_bytes() - transport.unsent_bytes()
+    unsent: i64 = shared.bytes_after(sent)
+    return size if unsent == 0 else size - unsent + shared.count() * REFERENCE_BYTES
+
+
+def eviction_rank(client: Client) -> i64:
+    """The client with the highest is evicted first, and one with 0 never."""
+    shared = client.shared
+    return client.accounted_bytes + (
+        shared.size_bytes if shared is not None and shared.is_evictable else i64(0)
+    )
+
+
 def request_bytes(argv: list[bytes]) -> i64:
     """Total size of a request's arguments."""
     size: i64 = 0
@@ -69,10 +97,12 @@ class ClientMemory:
     """Memory accounting for one engine's clients."""
 
     def __init__(
-        self, clients: dict[i64, Client], loop_state: LoopState, backends: Backends, statistics: Statistics
+        self, clients: dict[i64, Client], writes: DeferredWrites, backends: Backends, statistics: Statistics
     ) -> None:
         self.clients: dict[i64, Client] = clients  # all clients, by id
-        self.loop_state: LoopState = loop_state
+        self.writes: DeferredWrites = writes
+        self.loop_state: LoopState = writes.loop_state
+        self.shared: SharedMessages = SharedMessages()
         self.backends: Backends = backends
         self.statistics: Statistics = statistics
         self.limit_bytes: i64 = 0  # 0: none
@@ -86,6 +116,22 @@ class ClientMemory:
         self.limit_bytes = limit_bytes
         self.is_counting = has_maxmemory or limit_bytes > 0
         self.recount()
+
+    def used_bytes(self) -> i64:
+        return self.held_bytes + self.shared.held_bytes
+
+    def is_over_limit(self) -> bool:
+        return self.total_bytes + self.shared.evictable_bytes > self.limit_bytes
+
+    def share(self, client: Client, message: SharedMessage, end: i64) -> None:
+        """Count a message that ends at this position of a client's output."""
+        shared = client.shared
+        if shared is None:
+            shared = SharedOutput(self.shared, self.is_evictable(client))
+            client.shared = shared
+        shared.add(message, end)
+        if self.is_over_limit():
+            self.record_growth(client, 0)
 
     def recount(self) -> None:
         for client in self.clients.values():
@@ -106,7 +152,9 @@ class ClientMemory:
         if client.closed or client.is_dropped or client.client_id == 0:
             self.forget(client)
             return
-        size: i64 = client_bytes(client)
+        size: i64 = own_bytes(client)
+        if client.shared is not None:
+            client.shared.set_evictable(self.is_evictable(client))
         # The part of an argument that has not arrived uses no memory yet. A replica's output is not counted,
         # because evicting keys to make room for it would only add to it. Nor is a shard's part of a query, which
         # can be far larger than any client's limit.
@@ -135,38 +183,41 @@ class ClientMemory:
         self.account(client, 0)
         self.held_bytes -= client.held_bytes
         client.held_bytes = 0
+        if client.shared is not None:
+            client.shared.release_all()
 
     def record_growth(self, client: Client, more_bytes: i64) -> None:
         """Account for output that a command is about to add, and drop the largest clients if needed, even this one."""
         if not self.is_evictable(client):
             return
-        self.account(client, client_bytes(client) + more_bytes)
-        if self.total_bytes > self.limit_bytes:
+        self.account(client, own_bytes(client) + more_bytes)
+        if self.is_over_limit():
             for victim in self.choose_victims(None):
                 if victim is not self.loop_state.served():
                     victim.mark_pending()
 
     def evict(self) -> None:
         """Close the largest clients until the total is within the limit, except the one that is running a command."""
-        if self.total_bytes > self.limit_bytes:
+        if self.is_over_limit():
+            self.writes.send_all()  # that frees the messages which only the server has delayed
             for victim in self.choose_victims(self.loop_state.served()):
                 victim.transport.close()
 
     def choose_victims(self, exempt: Client | None) -> list[Client]:
         """Drop the largest clients until the total is within the limit, and return them."""
         victims: list[Client] = []
-        while self.total_bytes > self.limit_bytes and len(victims) < SCANS_MAX:
+        while self.is_over_limit() and len(victims) < SCANS_MAX:
             largest = self.largest(exempt)
             if largest is None:
                 return victims
             victims.append(self.drop(largest))
-        if self.total_bytes > self.limit_bytes:
+        if self.is_over_limit():
             sizes: list[tuple[int, int]] = []
             for client in self.clients.values():
-                if client.accounted_bytes > 0 and client is not exempt:
-                    sizes.append((int(client.accounted_bytes), int(client.client_id)))
+                if eviction_rank(client) > 0 and client is not exempt:
+                    sizes.append((int(eviction_rank(client)), int(client.client_id)))
             sizes.sort()
-            while sizes and self.total_bytes > self.limit_bytes:
+            while sizes and self.is_over_limit():
                 _, client_id = sizes.pop()
                 victims.append(self.drop(self.clients[client_id]))
         return victims
@@ -176,15 +227,15 @@ class ClientMemory:
         found: Client | None = None
         size: i64 = 1
         for client in self.clients.values():
-            if client.accounted_bytes >= size and client is not exempt:
+            if eviction_rank(client) >= size and client is not exempt:
                 found = client
-                size = client.accounted_bytes
+                size = eviction_rank(client)
         return found
 
     def drop(self, victim: Client) -> Client:
         address = victim.address.decode("latin-1")
         self.backends.log.notice(
-            f"Evicting client: id={victim.client_id} addr={address} tot-mem={victim.accounted_bytes}"
+            f"Evicting client: id={victim.client_id} addr={address} tot-mem={eviction_rank(victim)}"
         )
         self.statistics.evicted_clients += 1
         victim.drop()

@@ -12,7 +12,11 @@ from gossamer.base.crc16 import key_slot
 from gossamer.base.glob import match
 from gossamer.base.intrinsics import write_span
 from gossamer.base.numbers import format_int
-from gossamer.engine.client import CLIENT_PUBSUB, SHARED_MIN_BYTES, Client
+from gossamer.engine.client import CLIENT_PUBSUB, Client, LoopState
+from gossamer.engine.clients.shared_output import (
+    SharedMessage,
+    is_worth_sharing,
+)
 from gossamer.keyspace.events import (
     NOTIFY_KEYEVENT,
     NOTIFY_KEYSPACE,
@@ -28,7 +32,8 @@ from gossamer.resp.requests import request_bytes
 class PubSub:
     """The subscriptions of one server."""
 
-    def __init__(self) -> None:
+    def __init__(self, loop_state: LoopState) -> None:
+        self.loop_state: LoopState = loop_state
         self.channels: dict[bytes, dict[Client, None]] = {}
         self.patterns: dict[bytes, dict[Client, None]] = {}
         self.shard_channels: dict[bytes, dict[Client, None]] = {}
@@ -81,11 +86,13 @@ class PubSub:
         receivers: i64 = 0
         subscribers = self.channels.get(channel)
         if subscribers is not None:
-            receivers += send_message(subscribers, [b"message", channel, message])
+            receivers += send_message(self.loop_state, subscribers, [b"message", channel, message])
         if self.patterns:
             for pattern, clients in self.patterns.items():
                 if match(pattern, channel, False):
-                    receivers += send_message(clients, [b"pmessage", pattern, channel, message])
+                    receivers += send_message(
+                        self.loop_state, clients, [b"pmessage", pattern, channel, message]
+                    )
         return receivers
 
     def publish_shard(self, channel: bytes, message: bytes) -> i64:
@@ -93,7 +100,7 @@ class PubSub:
         receivers: i64 = 0
         subscribers = self.shard_channels.get(channel)
         if subscribers is not None:
-            receivers += send_message(subscribers, [b"smessage", channel, message])
+            receivers += send_message(self.loop_state, subscribers, [b"smessage", channel, message])
         return receivers
 
     def leave_slots(self, slots: frozenset[int]) -> None:
@@ -156,15 +163,19 @@ def remove_subscriber(
         del table[name]
 
 
-def send_message(subscribers: dict[Client, None], words: list[bytes]) -> i64:
+def send_message(loop_state: LoopState, subscribers: dict[Client, None], words: list[bytes]) -> i64:
     """Send a message to subscribers. It is encoded once: RESP2 and RESP3 differ only in the first byte."""
     encoded = request_bytes(words)
-    if len(encoded) >= SHARED_MIN_BYTES:
-        rest = encoded[1:]
+    is_shared: bool = is_worth_sharing(len(encoded), len(subscribers))
+    loop_state.record_message(len(encoded), len(subscribers), is_shared)
+    if is_shared:
+        as_array = SharedMessage(encoded)
+        as_push = as_array  # until it is needed
         for client in subscribers:
             reply = client.push_writer(True)
-            reply.raw(b"*" if reply.protocol == 2 else b">")
-            client.write_shared(reply, rest)
+            if reply.protocol != 2 and as_push is as_array:
+                as_push = SharedMessage(b">" + encoded[1:])
+            client.write_shared(reply, as_array if reply.protocol == 2 else as_push)
             client.mark_pending()
         return len(subscribers)
     for client in subscribers:

@@ -23,6 +23,10 @@ from gossamer.commands.key_positions import find_keys
 from gossamer.commands.table import READONLY, Command
 from gossamer.config.settings import Settings
 from gossamer.engine.client import Client, LoopState, TrackingState, is_rerun
+from gossamer.engine.clients.shared_output import (
+    SharedMessage,
+    is_worth_sharing,
+)
 from gossamer.engine.dispatch.lookup import CommandTable
 from gossamer.resp.requests import request_bytes
 from gossamer.resp.writer import ReplyWriter
@@ -178,7 +182,7 @@ class Tracking:
                 del self.by_slot[slot]
         self.items -= i64(len(readers))
         self.update_active()
-        encoded = request_bytes([key])
+        encoded = self.encode([key], len(readers))
         for client_id in readers:
             client = self.clients.get(client_id)
             if client is None:
@@ -206,10 +210,11 @@ class Tracking:
         self.update_active()
         if self.tracking_clients == 0:
             return
+        self.loop_state.record_message(0, self.tracking_clients, False)
         for client in list(self.clients.values()):
             state = client.tracking
             if state is not None:
-                self.send(client, state, b"_\r\n" if client.reply.protocol > 2 else b"$-1\r\n")
+                self.send(client, state, SharedMessage(b"_\r\n" if client.reply.protocol > 2 else b"$-1\r\n"))
 
     def broadcast(self) -> None:
         """Send BCAST clients the keys that changed since the last call."""
@@ -217,7 +222,7 @@ class Tracking:
         self.changed = {}
         for prefix in sorted(changed):
             keys = sorted(changed[prefix])
-            encoded = request_bytes(keys)
+            encoded = self.encode(keys, len(self.prefixes.get(prefix, {})))
             writers = set(changed[prefix].values())
             for client in list(self.prefixes.get(prefix, {})):
                 state = client.tracking
@@ -227,11 +232,16 @@ class Tracking:
                     self.send(client, state, encoded)
                 elif len(writers) > 1:
                     news = [key for key in keys if changed[prefix][key] is not client]
-                    self.send(client, state, request_bytes(news))
+                    self.send(client, state, self.encode(news, 1))
 
     # -- messages -----------------------------------------------------------------------------------------
 
-    def send(self, client: Client, state: TrackingState, keys: bytes) -> None:
+    def encode(self, keys: list[bytes], receivers: i64) -> SharedMessage:
+        data = request_bytes(keys)
+        self.loop_state.record_message(len(data), receivers, is_worth_sharing(len(data), 1))
+        return SharedMessage(data)
+
+    def send(self, client: Client, state: TrackingState, keys: SharedMessage) -> None:
         """Send a message with these encoded keys to a client, or to the client that it redirects to."""
         receiver = client
         if state.redirect != 0:
@@ -250,7 +260,10 @@ class Tracking:
             reply.bulk(CHANNEL)
         else:
             return
-        receiver.write_shared(reply, keys)
+        if is_worth_sharing(len(keys.data), 1):
+            receiver.write_shared(reply, keys)
+        else:
+            reply.raw(keys.data)
         receiver.mark_pending()
 
     def notify_redirect_broken(self, client: Client, state: TrackingState) -> None:

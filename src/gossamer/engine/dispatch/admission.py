@@ -3,8 +3,9 @@
 Owns the order of the checks, which matches Redis. The conditions are the server flags (`server_flags.py`) and the
 client flags (`client.py`); if no flag is set, admission is skipped.
 
-Admission returns a verdict, and the engine acts on it. It has only three side effects: it evicts keys when needed,
-it has a running snapshot save a write's keys, and it clears a client's ASKING flag once a command has used it.
+Admission returns a verdict, and the engine acts on it. It has only four side effects: it evicts keys when needed,
+it ends a pause that is over, it has a running snapshot save a write's keys, and it clears a client's ASKING flag
+once a command has used it.
 
 Invariant: no server state rejects a command from the primary, because the replication offset advances whatever the
 reply is. A replicated command that cannot run now is held back before it reaches the engine.
@@ -32,6 +33,7 @@ from gossamer.engine.client import (
     Client,
 )
 from gossamer.engine.clients.pausing import BY_FAILOVER, BY_SAFE_START, Pausing
+from gossamer.engine.dispatch.backpressure import reason_to_wait
 from gossamer.engine.dispatch.forwarding import ROLE_IS_ELECTED, SETTING_ROLE, Forwarding, needs_primary
 from gossamer.engine.dispatch.lookup import CommandTable
 from gossamer.engine.dispatch.probation import refusal_on_probation
@@ -45,6 +47,7 @@ from gossamer.engine.reply_hold import ReplyHold, accesses_data
 from gossamer.engine.scripts.functions import Functions
 from gossamer.engine.server_flags import (
     SERVER_ASYNC_LOADING,
+    SERVER_BEHIND,
     SERVER_BUSY,
     SERVER_DISK_ERROR,
     SERVER_FORWARDING,
@@ -55,6 +58,7 @@ from gossamer.engine.server_flags import (
     SERVER_OUTDATED,
     SERVER_PAUSED,
     SERVER_READ_ONLY,
+    SERVER_RESUMING,
     SERVER_STALE,
     SERVER_TOO_FEW_REPLICAS,
     SERVER_WRITE_PROTECTED,
@@ -145,6 +149,12 @@ class Admission:
             if too_many is not None:
                 return too_many
         if not client.is_replay_source:
+            if self.server_flags.bits & (SERVER_PAUSED | SERVER_RESUMING | SERVER_BEHIND):
+                if client.wait is None and not client.loop_state.runs_command():
+                    self.pausing.end_if_over()
+                reason = reason_to_wait(self.server_flags.bits, client, command)
+                if reason is not None:
+                    return reason
             if self.forwarding.is_on:
                 group_verdict = self.group_verdict(client, command)
                 if group_verdict is not None:

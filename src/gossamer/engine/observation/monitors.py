@@ -13,6 +13,10 @@ from gossamer.base.quoting import quote
 from gossamer.commands.table import Command
 from gossamer.engine.access.enforcing import without_secrets
 from gossamer.engine.client import REPLY_ON, Client
+from gossamer.engine.clients.shared_output import (
+    SharedMessage,
+    is_worth_sharing,
+)
 from gossamer.engine.server_flags import SERVER_MONITORED, ServerFlags
 
 
@@ -41,9 +45,14 @@ class Monitors:
     def feed(self, now_us: i64, client: Client, command: Command, argv: list[bytes]) -> None:
         """Send a command to every client in MONITOR."""
         line = monitor_line(now_us, client, without_secrets(command, argv, client.limits.compat))
+        shared = SharedMessage(line) if is_worth_sharing(len(line), len(self.clients)) else None
+        client.loop_state.record_message(len(line), len(self.clients), shared is not None)
         for monitor in self.clients:
             if monitor.reply_mode == REPLY_ON:  # these lines are replies, not pushes
-                monitor.write_shared(monitor.reply, line)
+                if shared is None:
+                    monitor.reply.raw(line)
+                else:
+                    monitor.write_shared(monitor.reply, shared)
                 monitor.mark_pending()
 
 

@@ -16,8 +16,10 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.commands.table import Command
-from gossamer.engine.client import CLIENTS_PER_ITERATION, Client, LoopState
+from gossamer.engine.client import Client, LoopState
+from gossamer.engine.deferring.budgets import SHORT, Budget
 from gossamer.engine.dispatch.calls import Calls
+from gossamer.engine.server_flags import SERVER_RESUMING
 from gossamer.engine.waits.queue import WaitQueue
 from gossamer.engine.waits.reasons import (
     CONGESTION,
@@ -53,6 +55,7 @@ class Waits:
         self.queued: i64 = 0  # the number of clients in them
         self.timed: i64 = 0  # those of them that are blocked with a timeout
         self.woken: deque[Client] = deque()
+        self.timeout_budget: Budget = Budget(self.loop_state.budgets, SHORT)
         # Heap of (deadline in monotonic ms, client id). Entries of waits that have ended are skipped.
         self.deadlines: list[tuple[int, int]] = []
         self.use_queue(WaitQueue(), [PAUSE, QUORUM, CONGESTION, SNAPSHOT])  # see readmit()
@@ -128,6 +131,12 @@ class Waits:
         clients = self.queues[reason.index].clients
         return [(client, wait) for client, wait in clients.items() if wait.queued_for is reason]
 
+    def first_waiting_for(self, reason: Reason) -> Client | None:
+        """The client that has waited longest, for a reason with a queue of its own."""
+        for client in self.queues[reason.index].clients:
+            return client
+        return None
+
     def blocked(self) -> list[tuple[Client, Wait]]:
         """The waits of the commands that are blocked or under way, as opposed to held."""
         found: list[tuple[Client, Wait]] = []
@@ -149,19 +158,29 @@ class Waits:
         if wait is not None and wait.phase == WAITING:
             self.dequeue(client, wait)
             wait.phase = WOKEN
+            wait.woken_in = self.loop_state.budgets.iteration
             self.woken.append(client)
 
     def readmit(self) -> None:
-        """Wake the requests that admission holds, in order of arrival. Those that must still wait are held again."""
+        """Wake the requests that admission holds, in order of arrival. Those that must still wait are held again.
+
+        They go before the requests that are woken already, which have arrived later, and before all new ones.
+        """
+        count = len(self.woken)
         for client in list(self.queues[PAUSE.index].clients):
             self.wake(client)
+        if len(self.woken) > count:
+            self.woken.rotate(-count)
+            self.calls.server_flags.set(SERVER_RESUMING, True)
 
-    def pop_woken(self) -> Client | None:
+    def first_woken(self) -> Wait | None:
+        """The wait of `woken[0]`, after the removal of the clients that have gone."""
         while self.woken:
-            client = self.woken.popleft()
+            client: Client = self.woken[0]
             wait = client.wait
             if wait is not None and wait.phase == WOKEN:
-                return client
+                return wait
+            self.woken.popleft()
         return None
 
     # -- the end ------------------------------------------------------------------------------------------
@@ -240,11 +259,13 @@ class Waits:
 
     def time_out(self) -> None:
         """Unblock one iteration's share of the clients that have timed out."""
-        left: i64 = CLIENTS_PER_ITERATION
-        while 0 < self.next_deadline_ms() <= self.loop_state.now_us // 1000:
-            if left == 0:
-                self.loop_state.is_behind = True
-                return
-            left -= 1
-            _, client_id = heapq.heappop(self.deadlines)
-            self.unblock(self.clients[client_id], None)
+        if self.has_timed_out() and self.timeout_budget.repeat(self.time_out_next):
+            self.loop_state.is_behind = True
+
+    def has_timed_out(self) -> bool:
+        return 0 < self.next_deadline_ms() <= self.loop_state.now_us // 1000
+
+    def time_out_next(self) -> bool:
+        _, client_id = heapq.heappop(self.deadlines)
+        self.unblock(self.clients[client_id], None)
+        return self.has_timed_out()

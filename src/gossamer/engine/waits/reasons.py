@@ -52,5 +52,7 @@ PRIMARY: Final = Reason(b"primary", HELD, MOVES)
 SHARED_CHANGE: Final = Reason(b"shared-change", HELD, MOVES)
 RELAYED: Final = Reason(b"relayed", HELD, SURVIVES_END)
 BUDGET: Final = Reason(b"budget", HELD, SURVIVES_END | STOPS_READING)
+ORDER: Final = Reason(b"order", HELD, MOVES | SURVIVES_END | STOPS_READING)
+BACKLOG: Final = Reason(b"backlog", HELD, MOVES | SURVIVES_END | STOPS_READING)
 
 REASON_BY_NAME: Final = {reason.name: reason for reason in REASONS}

@@ -27,6 +27,7 @@ class Wait:
         self.queued_for: Reason | None = None  # the reason in whose queue the client is
         self.phase: i64 = ASKED
         self.since_us: i64 = 0  # when it entered that queue
+        self.woken_in: i64 = 0  # the iteration in which it would resume if there were no budget
         self.deadline_ms: i64 = 0  # on the monotonic clock; 0: none
         self.is_timed: bool = False  # it is counted in `Waits.timed`
         self.command: Command | None = None
@@ -42,3 +43,7 @@ class Wait:
         self.db_index: i64 = 0
         self.value_type: bytes = b""
         self.ready_key: bytes | None = None  # see Session.ready_key()
+
+    def stops_reading(self) -> bool:
+        """Whether the client's input stays in its socket. A woken request has run, as far as its client can tell."""
+        return self.reason.stops_reading or self.phase == WOKEN

@@ -14,7 +14,7 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError, ConfigError
 from gossamer.base.event_log import EventLog
 from gossamer.config.group import MEMBERS_MIN
-from gossamer.engine.client import CLIENT_NO_DATA_ACCESS, CLIENTS_PER_ITERATION, Client
+from gossamer.engine.client import CLIENT_NO_DATA_ACCESS, Client
 from gossamer.engine.engine import Engine
 from gossamer.engine.server_flags import SERVER_LOADING, SERVER_NO_QUORUM
 from gossamer.persistence.aof_batches import MEMBERSHIP_FIELD
@@ -454,7 +454,7 @@ class QuorumService(QuorumHooks):
     def release_replies(self) -> None:
         machine = self.machine
         if machine.is_serving:
-            self.engine.reply_hold.release(machine.committed, machine.lease_until_us, CLIENTS_PER_ITERATION)
+            self.engine.reply_hold.release(machine.committed, machine.lease_until_us)
             uncommitted: i64 = self.replicas.stream.offset() - machine.committed
             is_congested: bool = machine.is_stalled or uncommitted > UNCOMMITTED_MAX_BYTES
             if is_congested != self.is_congested or (
@@ -516,7 +516,7 @@ class QuorumService(QuorumHooks):
         hold = engine.reply_hold
         if hold.is_serving and not machine.is_serving:
             committed: i64 = hold.committed if machine.state == LEADER else machine.committed
-            hold.release(committed, hold.lease_until_us, len(hold.queue))
+            hold.release(committed, hold.lease_until_us)
             closed: i64 = hold.stop_serving(list(engine.clients.values()))
             if closed:
                 self.events.notice(f"Closed {int(closed)} clients whose replies no majority has confirmed")

@@ -7,7 +7,7 @@ this node buffer one packet of the declared length, and a packet is decoded only
 (a long script that runs the event loop), PINGs are answered but nothing else is processed: packets and lost links reach
 the state machine afterwards, in order.
 
-Each iteration of the event loop handles, sends and dials only so much. The links that are left take turns in the next
+Handling, sending and dialling each have a share of an iteration's time. The links that are left take turns in the next
 ones, and a link whose packets wait for their turn is not read meanwhile.
 """
 
@@ -43,22 +43,20 @@ from gossamer.cluster.wire import (
     kind_of,
     u32,
 )
+from gossamer.engine.deferring.backlog import (
+    Stage,
+)
+from gossamer.engine.deferring.budgets import LONG, SHORT, Budget
 from gossamer.engine.engine import Engine
 from gossamer.engine.memory import MemoryAccount
-from gossamer.server.cluster.link_queue import LinkQueue, Packet
+from gossamer.server.cluster.link_queue import CHUNK_BYTES, LinkQueue, Packet
 from gossamer.server.log import Log
 from gossamer.server.loop import Loop
-from gossamer.server.network.outgoing import OutgoingConnection
+from gossamer.server.network.outgoing import OUTGOING_READ_BYTES, OutgoingConnection
 
 BAD_PACKETS_LOGGED: Final = 1000
 LINK_BYTES: Final = 1750  # object overhead per link
-# The budgets of an iteration, each worth about two milliseconds.
-READ_BUDGET_BYTES: Final = 256 << 10
-READ_COST_BYTES: Final = 2 << 10  # charged for each read, besides its bytes
-WRITE_BUDGET_BYTES: Final = 2 << 20
-WRITE_COST_BYTES: Final = 16 << 10
-DIAL_BUDGET: Final = 16
-# With so much queued, a sender writes at once: a client must not publish faster than the sockets are written.
+# With so much queued, a sender writes at once: a script must not publish faster than the sockets are written.
 BACKLOG_BYTES: Final = 16 << 20
 # Without `cluster-link-sendbuf-limit`: when all links together hold so much, those that cause it are closed.
 MEMORY_MAX_BYTES: Final = PACKET_MAX_BYTES
@@ -103,7 +101,7 @@ class PacketReader:
 
 
 @final
-class Bus:
+class Bus(Stage):
     """A node's connected links, and the state machine that receives their packets."""
 
     def __init__(self, loop: Loop, log: Log, machine: Cluster, router: Router, memory: MemoryAccount) -> None:
@@ -119,14 +117,20 @@ class Bus:
         self.bad_packets: i64 = 0
         self.encoded: dict[Message, Packet] = {}  # the messages that were sent last
         self.memory_max_bytes: i64 = MEMORY_MAX_BYTES
-        # The connections that wait for their turn, and what is left of this iteration's budgets.
+        # The connections that wait for their turn.
         self.waiting: deque[BusConnection] = deque()  # with deferred events
         self.writers: deque[BusConnection] = deque()
         self.undialled: deque[BusConnection] = deque()
-        self.read_budget: i64 = READ_BUDGET_BYTES
-        self.dial_budget: i64 = DIAL_BUDGET
+        self.read_budget: Budget = Budget(loop.budgets, LONG)
+        self.write_budget: Budget = Budget(loop.budgets, SHORT)
+        self.dial_budget: Budget = Budget(loop.budgets, SHORT)
         self.turns_before_fail: i64 = 0  # turns of `writers` until each link has had one since the last FAIL
         self.is_scheduled: bool = False  # resume() is due
+        loop.engine.loop_state.backlog.stages.append(self)
+
+    def has_passed_mark(self) -> bool:
+        """Whether no link needs more than its next turn. One whose socket is full is not among the writers."""
+        return all([each.queue.size <= CHUNK_BYTES for each in self.writers])
 
     def now_ms(self) -> i64:
         return self.engine.loop_state.now_us // 1000
@@ -134,12 +138,14 @@ class Bus:
     def connect(self, link: Link) -> bool:
         """Dial now, or in a later iteration; False if that has failed already."""
         connection = BusConnection(self, link)
-        if self.dial_budget <= 0 or self.undialled:
+        if self.undialled or not self.dial_budget.start_step():
             self.undialled.append(connection)
-        elif not connection.dial():
+            return True
+        is_dialling = connection.dial()
+        self.dial_budget.stop()
+        if not is_dialling:
             connection.close()
-            return False
-        return True
+        return is_dialling
 
     def packet_of(self, message: Message) -> Packet:
         """A message is encoded once, however many links send it."""
@@ -155,32 +161,45 @@ class Bus:
         """Continue the work that was deferred. This is a timer, so it runs between commands."""
         self.is_scheduled = False
         self.deliver()
-        while self.undialled and self.dial_budget > 0:
-            connection = self.undialled.popleft()
-            if connection.is_open and not connection.dial():
-                connection.on_lost("cannot connect")
+        if self.undialled:
+            self.dial_budget.repeat(self.dial_next)
         return -1
+
+    def dial_next(self) -> bool:
+        connection = self.undialled.popleft()
+        if connection.is_open and not connection.dial():
+            connection.on_lost("cannot connect")
+        return len(self.undialled) > 0
 
     def deliver(self) -> None:
         """Process deferred events, within the budget."""
-        while self.waiting and self.read_budget > 0:
-            connection = self.waiting.popleft()
-            try:
-                connection.deliver()
-            except ServerEnds:
-                raise
-            except Exception as bug:
-                self.loop.survive("a connection", bug, connection.connection)
+        while self.waiting and self.read_budget.start_step():
+            self.deliver_next(True)
+
+    def deliver_next(self, is_budgeted: bool) -> None:
+        """Process a link's deferred events. Within the budget, also read it again, so it can use the whole share."""
+        connection = self.waiting.popleft()
+        try:
+            was_full: bool = 2 * connection.kept_bytes > OUTGOING_READ_BYTES
+            connection.deliver()
+            if is_budgeted:
+                self.read_budget.stop()
+                if was_full and not self.engine.loop_state.backlog.is_overrun():
+                    connection.connection.on_readable()
+        except ServerEnds:
+            raise
+        except Exception as bug:
+            self.loop.survive("a connection", bug, connection.connection)
 
     def end_iteration(self) -> None:
-        """Send within the budget, and renew the budgets."""
-        budget: i64 = WRITE_BUDGET_BYTES
-        while self.writers and budget > 0:
-            budget -= WRITE_COST_BYTES + self.next_turn()
+        """Send within the budget."""
+        if self.writers:
+            self.write_budget.start()
+            while self.writers and self.write_budget.allows():
+                self.next_turn()
+            self.write_budget.stop()
         if self.encoded:
             self.encoded.clear()
-        self.read_budget = READ_BUDGET_BYTES
-        self.dial_budget = DIAL_BUDGET
         self.schedule()
 
     def schedule(self) -> None:
@@ -211,6 +230,7 @@ class Bus:
 
     def answer_pings(self) -> None:
         """Read every link, although the event loop does not run: a script or loading holds it up."""
+        self.loop.budgets.renew(self.engine.clock.wake_us())
         for connection in list(self.connections.values()):
             if connection.link.is_open:
                 connection.connection.on_readable()
@@ -219,8 +239,7 @@ class Bus:
                 connection.answer_kept_ping()
             return
         while self.waiting:
-            self.read_budget = READ_BUDGET_BYTES
-            self.deliver()
+            self.deliver_next(False)
 
     def record_bad_packet(self, reason: str) -> None:
         self.bad_packets += 1
@@ -262,7 +281,6 @@ class BusConnection(OutgoingHandler):
         bus = self.bus
         other = self.link.node
         assert other is not None
-        bus.dial_budget -= 1
         try:
             self.connection.connect(other.ip, int(other.bus_port), bus.client_tls, bus.source_address)
         except OSError as error:
@@ -301,21 +319,19 @@ class BusConnection(OutgoingHandler):
             return
         if not packets:
             bus.machine.on_activity(self.link, bus.now_ms())
-        elif bus.waiting or bus.read_budget <= 0 or bus.engine.loop_state.runs_command():
+        elif bus.waiting or bus.engine.loop_state.runs_command() or not bus.read_budget.start_step():
             self.keep(packets)
         else:
             self.handle(packets)
+            bus.read_budget.stop()
         self.count_memory()
 
     def handle(self, packets: list[bytes]) -> None:
         bus = self.bus
         core = bus.machine.core
-        bus.read_budget -= READ_COST_BYTES
         if not packets or not self.is_open or not core.begin_event(bus.now_ms()):
             return
         for packet in packets:
-            size: i64 = len(packet)
-            bus.read_budget -= size
             kind: i64 = kind_of(packet)
             if kind < TYPE_COUNT:
                 core.received[kind] += 1  # even if it is ignored
@@ -411,7 +427,10 @@ class BusConnection(OutgoingHandler):
             return
         kind: i64 = message.kind
         core.sent_bytes[kind] += len(packet.data)
-        self.queue.put(packet, kind == PUBLISH or kind == PUBLISHSHARD)
+        is_published: bool = kind == PUBLISH or kind == PUBLISHSHARD
+        self.queue.put(packet, is_published)
+        if is_published:
+            bus.engine.loop_state.record_message(size, 1, False)
         self.request_turn()
         if kind == FAIL:
             bus.turns_before_fail = len(bus.writers)

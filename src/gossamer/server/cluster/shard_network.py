@@ -48,7 +48,6 @@ from gossamer.server.network.outgoing import OutgoingConnection
 SILENCE_MAX_MS: Final = (
     30_000  # beyond cluster-node-timeout; also the idle time after which a connection is closed
 )
-READS_MAX: Final = 16
 LOGIN_ERRORS: Final = (b"NOAUTH", b"NOPERM", b"WRONGPASS")
 LASTING_ERRORS: Final = (b"ERR", b"DENIED")
 PASSING_ERRORS: Final = (OTHER_NODE, b"ERR max number of clients")
@@ -81,7 +80,6 @@ class ShardConnection(OutgoingHandler):
         self.login_error: bytes = b""
         self.active_us: int = loop.engine.loop_state.now_us
         self.connection: OutgoingConnection = OutgoingConnection(loop, self)
-        self.connection.reads_max = READS_MAX
 
     def send(self, request: bytes, on_answer: Callable[[bytes, Answer], None]) -> None:
         """An idle node gets the request at once. For a busy one, requests are collected until flush()."""

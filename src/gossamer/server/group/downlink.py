@@ -7,15 +7,17 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable
-from typing import cast, final
+from typing import Final, cast, final
 
+from librt.strings import BytesWriter, write_i64_le
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError, ProtocolError, ServerEnds
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.base.outgoing import OutgoingHandler
 from gossamer.engine.access.users import User
-from gossamer.engine.client import CLIENTS_PER_ITERATION, Client, is_blocked
+from gossamer.engine.client import Client, is_blocked
+from gossamer.engine.deferring.budgets import SHORT, Budget
 from gossamer.engine.dispatch.forwarding import is_movable
 from gossamer.engine.engine import Engine
 from gossamer.engine.waits.wait import WAITING
@@ -27,23 +29,26 @@ from gossamer.server.group.frames import (
     DATA,
     END,
     GO,
-    LINK_READS,
     OPEN,
     RECALL,
     RELEASE,
+    REPEAT,
     RETURN,
     STOP,
+    SYNC,
     WINDOW_BYTES,
     Frame,
     FrameReader,
     FrameWriter,
-    reads_after,
 )
+from gossamer.server.group.sent_messages import SentMessages
 from gossamer.server.group.sessions import read_fields, restore_id, restore_session, take_session
 from gossamer.server.loop import Loop
 from gossamer.server.network.acceptor import Acceptor
 from gossamer.server.network.connection import Connection
 from gossamer.server.network.outgoing import OutgoingConnection
+
+SILENT_TICKS: Final = 3  # after these, producers no longer wait for an entry
 
 
 @final
@@ -63,11 +68,35 @@ class Stream:
 
     def send(self, data: bytes | memoryview) -> int:
         size: i64 = min(i64(len(data)), self.room_bytes)
-        if size == 0:
+        if size <= 0:
             raise BlockingIOError
         self.room_bytes -= size
         self.downlink.writer.put(DATA, self.stream_id, bytes(data[: int(size)]))
         return size
+
+    def sendmsg(self, pieces: list[bytes | memoryview]) -> int:
+        """send() for each piece, but only the number of one that is shared."""
+        downlink = self.downlink
+        shared = downlink.engine.client_memory.shared
+        room: i64 = self.room_bytes
+        numbers = BytesWriter()
+        for piece in pieces:
+            if self.room_bytes <= 0:
+                break
+            message = shared.find(piece) if downlink.keeps_messages and isinstance(piece, bytes) else None
+            if message is None:
+                self.repeat(numbers)
+                self.send(piece)
+            else:
+                write_i64_le(numbers, downlink.messages.number_of(message))
+                self.room_bytes -= len(message.data)
+        self.repeat(numbers)
+        return room - self.room_bytes
+
+    def repeat(self, numbers: BytesWriter) -> None:
+        if len(numbers) > 0:
+            self.downlink.writer.put(REPEAT, self.stream_id, numbers.getvalue())
+            numbers.truncate(0)
 
     def close(self) -> None:
         if self.downlink.forget(self.stream_id):
@@ -103,9 +132,21 @@ class Downlink(OutgoingHandler):
         self.process: bytes = b""  # the entry's
         self.silent_ticks: i64 = 0
         self.connection: OutgoingConnection = OutgoingConnection(self.loop, self)
-        self.connection.reads_max = LINK_READS
         self.connection.take_over(member)
         self.writer: FrameWriter = FrameWriter(self.connection)
+        self.keeps_messages: bool = False  # the entry knows SHARE and SYNC
+        self.messages: SentMessages = SentMessages(self.writer)
+        self.unanswered_syncs: i64 = 0
+        self.return_budget: Budget = Budget(self.loop.budgets, SHORT)
+
+    def sync(self) -> None:
+        if self.keeps_messages and self.connections:
+            self.unanswered_syncs += 1
+            self.writer.put(SYNC, ALL, b"")
+
+    def is_behind(self) -> bool:
+        """Whether the entry is still working on the output before the last sync()."""
+        return self.unanswered_syncs > 0 and self.silent_ticks < SILENT_TICKS and len(self.connections) > 0
 
     def forget(self, stream_id: i64) -> bool:
         self.released.pop(stream_id, None)
@@ -131,17 +172,18 @@ class Downlink(OutgoingHandler):
         if self.ended and not self.engine.loop_state.runs_command():
             for stream_id, connection in list(self.ended.items()):
                 self.end_input(stream_id, connection)
+        self.messages.forget_old()
         self.writer.flush()
 
     def give_back_settled(self) -> None:
-        left: i64 = CLIENTS_PER_ITERATION
+        self.return_budget.start()
         for stream_id, connection in list(self.released.items()):
-            if left == 0:
-                self.engine.loop_state.is_behind = True
-                return
             if is_settled(connection) and not self.must_run_first(stream_id, connection):
-                left -= 1
+                if not self.return_budget.allows():
+                    self.engine.loop_state.is_behind = True
+                    break
                 self.give_back(stream_id, connection)
+        self.return_budget.stop()
 
     def must_run_first(self, stream_id: i64, connection: Connection) -> bool:
         """Whether a released client has a waiting request that the entry would only send here again."""
@@ -206,7 +248,6 @@ class Downlink(OutgoingHandler):
             self.close()
             return
         frames = self.reader.frames
-        self.connection.reads_max = reads_after(len(frames))
         while frames:
             frame: Frame = frames.popleft()
             try:
@@ -222,6 +263,9 @@ class Downlink(OutgoingHandler):
             if self.process:
                 if frame.kind == OPEN:
                     self.open(frame.stream_id, frame.payload)
+                elif frame.kind == SYNC:
+                    self.keeps_messages = True
+                    self.unanswered_syncs = max(self.unanswered_syncs - 1, 0)
             elif frame.kind == ALIVE and self.may_speak_for(self.entry, frame.payload):
                 self.process = frame.payload
             else:

@@ -8,7 +8,11 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.engine.access.confirming import is_login_valid
-from gossamer.engine.client import CLIENT_NO_DATA_ACCESS, CLIENTS_PER_ITERATION, is_blocked
+from gossamer.engine.client import CLIENT_NO_DATA_ACCESS, is_blocked
+from gossamer.engine.deferring.backlog import (
+    Stage,
+)
+from gossamer.engine.deferring.budgets import SHORT, Budget
 from gossamer.engine.dispatch.forwarding import Forwarding, is_movable, stays_local
 from gossamer.engine.engine import Engine
 from gossamer.engine.waits.reasons import PRIMARY, SHUTDOWN
@@ -24,7 +28,7 @@ DEPOSED_TICKS: Final = 5  # how long a former primary has to say that it returns
 
 
 @final
-class Forwarder:
+class Forwarder(Stage):
     def __init__(self, environment: ServerEnvironment, link: PrimaryLink, elector: Elector) -> None:
         self.environment: ServerEnvironment = environment
         self.link: PrimaryLink = link
@@ -33,6 +37,15 @@ class Forwarder:
         self.forwarding: Forwarding = environment.engine.forwarding
         self.uplinks: list[Uplink] = []  # the last is the newest
         self.downlinks: list[Downlink] = []
+        self.budget: Budget = Budget(self.engine.loop_state.budgets, SHORT)
+        self.engine.loop_state.backlog.stages.append(self)
+
+    def mark(self) -> None:
+        for downlink in self.downlinks:
+            downlink.sync()
+
+    def has_passed_mark(self) -> bool:
+        return not any([each.is_behind() for each in self.downlinks])
 
     def uplink(self) -> Uplink | None:
         """The link that takes clients, if any."""
@@ -107,34 +120,37 @@ class Forwarder:
         uplink = self.uplink()
         if uplink is None and not self.downlinks:
             return
-        left: i64 = CLIENTS_PER_ITERATION
+        self.budget.start()
         for client in list(self.forwarding.waiting):
-            if left == 0:
-                self.engine.loop_state.is_behind = True
-                return
             connection = connection_of(client)
             if connection is None or connection.processing:
                 continue
             if client.is_forwarded:
                 recall(connection)  # never forwarded twice, so that links form no loop
-            elif uplink is not None and is_movable(client):
-                left -= 1
+            elif uplink is None:
+                continue
+            elif not self.budget.allows():
+                self.engine.loop_state.is_behind = True
+                break
+            elif is_movable(client):
                 uplink.forward(connection)
-            elif uplink is not None:
-                left -= 1
+            else:
                 connection.close()
+        self.budget.stop()
 
     def move_idle(self) -> None:
         uplink = self.uplink()
         if uplink is None or self.engine.loop_state.resumed:
             return
         idle = self.forwarding.idle
-        self.forwarding.idle = idle[CLIENTS_PER_ITERATION:]
-        for client in idle[:CLIENTS_PER_ITERATION]:
+        self.budget.start()
+        while idle and self.budget.allows():
+            client = idle.pop()
             connection = connection_of(client)
             if connection is not None and not (is_blocked(client) or stays_local(client)):
                 uplink.forward(connection)
-        if self.forwarding.idle:
+        self.budget.stop()
+        if idle:
             self.engine.loop_state.is_behind = True
 
     def stop_serving(self, can_move_sessions: bool, has_shared_scripts: bool) -> None:
@@ -189,6 +205,7 @@ class Forwarder:
             self.environment.loop.closing.finish()
 
     def close(self) -> None:
+        self.engine.loop_state.backlog.remove_stage(self)
         self.forwarding.idle = []
         for client in list(self.forwarding.waiting):
             client.close_soon()

@@ -15,6 +15,15 @@ payload. A stream is one client's connection; the entry is the member that the c
                           STOP     read nothing from the client; only if its session has the field `stoppable`
                           GO       read it again
     from either           CLOSE    the connection is closed
+
+A message for many clients crosses the link once, if the entry has sent SYNC after its first ALIVE. Releases up to 0.6.0
+do not send that frame, and ignore it. Only REPEAT names a stream; numbers have 8 bytes.
+
+    from the primary      SHARE    a message to keep; they are numbered from 0
+                          REPEAT   the numbers of messages, which count as DATA but may exceed the window by one
+                          FORGET   drop the oldest message
+                          SYNC     answer when all earlier output has had its turn at the clients' sockets
+    from the entry        SYNC     that answer
 """
 
 from collections import deque
@@ -24,7 +33,6 @@ from librt.strings import BytesWriter, read_i64_le, write_i64_le
 from mypy_extensions import i64, u8
 
 from gossamer.base.errors import ProtocolError
-from gossamer.engine.client import CLIENTS_PER_ITERATION
 from gossamer.server.network.outgoing import OutgoingConnection
 
 OPEN: Final = 1
@@ -38,12 +46,16 @@ CLOSE: Final = 8
 ALIVE: Final = 9
 STOP: Final = 10
 GO: Final = 11
+SHARE: Final = 12
+REPEAT: Final = 13
+FORGET: Final = 14
+SYNC: Final = 15
 ALL: Final = 0
 
 HEADER_BYTES: Final = 17
+NUMBER_BYTES: Final = 8
 WINDOW_BYTES: Final = 1 << 20
 SESSION_MARGIN_BYTES: Final = 1 << 20
-LINK_READS: Final = 16  # per loop iteration, since a link carries many clients
 
 
 @final
@@ -116,8 +128,3 @@ class FrameWriter:
                 self.out = BytesWriter()
             else:
                 self.out.truncate(0)
-
-
-def reads_after(frames: i64) -> i64:
-    """How often to read a link in this iteration, if a read has brought this many frames. Each may be a client's."""
-    return max(1, min(i64(LINK_READS), 4 * CLIENTS_PER_ITERATION // max(1, frames)))

@@ -22,7 +22,7 @@ from gossamer.replication.group.sharing import Sharing
 from gossamer.replication.group.subscribers import OFFER, REPORT, Subscriber
 from gossamer.replication.primary_link import PrimaryLink
 from gossamer.replication.quorum.messages import MalformedMessage
-from gossamer.server.group.frames import ALL, LINK_READS, Frame, FrameReader, FrameWriter
+from gossamer.server.group.frames import ALL, Frame, FrameReader, FrameWriter
 from gossamer.server.group.logins import MemberConnection
 from gossamer.server.loop import Loop
 from gossamer.server.network.connection import Connection
@@ -48,7 +48,6 @@ class Subscription(MemberConnection):
         self.sent_offer: bytes = b""
         self.has_rejected: bool = False  # a change, since the last keepalive
         super().__init__(environment, link, address, b"STATE")
-        self.connection.reads_max = LINK_READS
         self.writer: FrameWriter = FrameWriter(self.connection)
 
     def on_ready(self) -> None:

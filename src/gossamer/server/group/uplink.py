@@ -6,11 +6,16 @@ the link is lost, the outcome of any request is unknown, and its clients are clo
 
 from __future__ import annotations
 
+from collections import deque
 from typing import Final, final
 
+from librt.strings import read_i64_le
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError, ProtocolError
+from gossamer.engine.clients.shared_output import (
+    SharedMessage,
+)
 from gossamer.engine.engine import Engine
 from gossamer.engine.waits.reasons import RELAYED, SHARED_CHANGE
 from gossamer.replication.primary_link import PrimaryLink
@@ -21,18 +26,21 @@ from gossamer.server.group.frames import (
     CREDIT,
     DATA,
     END,
+    FORGET,
     GO,
-    LINK_READS,
+    NUMBER_BYTES,
     OPEN,
     RECALL,
     RELEASE,
+    REPEAT,
     RETURN,
+    SHARE,
     STOP,
+    SYNC,
     WINDOW_BYTES,
     Frame,
     FrameReader,
     FrameWriter,
-    reads_after,
 )
 from gossamer.server.group.logins import MemberConnection
 from gossamer.server.group.sessions import read_fields, restore_session, take_input, take_session
@@ -78,7 +86,25 @@ class ForwardedClient(Relay):
 
     def deliver(self, replies: bytes) -> None:
         self.uncredited_bytes += len(replies)
+        self.connection.client.output_total_bytes += len(replies)
         self.connection.send_released([replies])
+        if self.connection.owed_bytes != 0:
+            self.uplink.engine.loop_state.backlog.add(len(replies))
+        self.on_drained()
+
+    def deliver_shared(self, numbers: bytes) -> None:
+        """Raises ProtocolError."""
+        client = self.connection.client
+        pieces: list[bytes] = []
+        for index in range(len(numbers) // NUMBER_BYTES):
+            message = self.uplink.messages.get(read_i64_le(numbers, index * NUMBER_BYTES))
+            if message is None:
+                raise ProtocolError(b"unknown shared message")
+            pieces.append(message.data)
+            self.uncredited_bytes += len(message.data)
+            client.output_total_bytes += len(message.data)
+            self.uplink.engine.client_memory.share(client, message, client.output_total_bytes)
+        self.connection.send_released(pieces)
         self.on_drained()
 
     def release(self) -> None:
@@ -127,12 +153,15 @@ class Uplink(MemberConnection):
         self.throttled: dict[ForwardedClient, None] = {}
         self.is_retired: bool = False  # it takes no more clients, and those that it has are coming back
         self.deposed_ticks: i64 = 0  # since another member became the primary
+        self.messages: dict[i64, SharedMessage] = {}  # by number
+        self.forgotten: i64 = 0
+        self.syncs: deque[int] = deque()  # for each unanswered one, the deferred writes that must have run
         super().__init__(environment, link, address, b"FORWARD")
-        self.connection.reads_max = LINK_READS
         self.writer: FrameWriter = FrameWriter(self.connection)
 
     def on_ready(self) -> None:
         self.keep_alive()
+        self.writer.put(SYNC, ALL, b"")
 
     def keep_alive(self) -> None:
         self.writer.put(ALIVE, ALL, self.process)
@@ -161,6 +190,9 @@ class Uplink(MemberConnection):
             client.release()
 
     def flush(self) -> None:
+        while self.syncs and self.syncs[0] <= self.engine.writes.progress.left:
+            self.syncs.popleft()
+            self.writer.put(SYNC, ALL, b"")
         self.writer.flush()
         if self.throttled and self.writer.unsent_bytes() <= UNSENT_MAX_BYTES // 2:
             for client in self.throttled:
@@ -170,19 +202,26 @@ class Uplink(MemberConnection):
     def on_bytes(self, data: bytes) -> None:
         try:
             self.reader.feed(data, self.engine.limits.client_query_buffer_limit_bytes)
+            frames = self.reader.frames
+            while frames:
+                self.handle(frames.popleft())
         except ProtocolError as error:
             self.on_lost(error.reason.decode())
-            return
-        frames = self.reader.frames
-        self.connection.reads_max = reads_after(len(frames))
-        while frames:
-            self.handle(frames.popleft())
 
     def handle(self, frame: Frame) -> None:
         client = self.clients.get(frame.stream_id)
         if client is None:
             if frame.kind == RECALL and frame.stream_id == ALL:
                 self.retire()
+            elif frame.kind == SHARE:
+                self.messages[self.forgotten + len(self.messages)] = SharedMessage(frame.payload)
+            elif frame.kind == FORGET:
+                self.messages.pop(self.forgotten, None)
+                self.forgotten += 1
+            elif frame.kind == SYNC:
+                self.syncs.append(self.engine.writes.progress.entered)
+        elif frame.kind == REPEAT:
+            client.deliver_shared(frame.payload)
         elif frame.kind == DATA:
             client.deliver(frame.payload)
         elif frame.kind == RECALL:

@@ -5,9 +5,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import final
 
-from mypy_extensions import i64
-
-from gossamer.engine.client import CLIENTS_PER_ITERATION
+from gossamer.engine.deferring.budgets import SHORT, Budget
 from gossamer.engine.engine import Engine
 
 LastWords = Callable[[], bytes]  # gives TLS's close_notify alert
@@ -27,31 +25,27 @@ class Closing:
     def __init__(self, engine: Engine) -> None:
         self.engine: Engine = engine
         self.sockets: deque[tuple[socket.socket, LastWords | None]] = deque()
-        self.iteration: i64 = 0
-        self.closed: i64 = 0  # in that iteration
+        self.budget: Budget = Budget(engine.loop_state.budgets, SHORT)
 
     def close(self, sock: socket.socket, last_words: LastWords | None) -> None:
         """Close a socket now or, if this iteration has closed its share, in a later one."""
-        iteration: i64 = self.engine.statistics.loop_cycles
-        if iteration != self.iteration:
-            self.iteration = iteration
-            self.closed = 0
-        self.closed += 1
-        if self.closed <= CLIENTS_PER_ITERATION:
+        if not self.sockets and self.budget.start_step():
             close_socket(sock, last_words)
+            self.budget.stop()
             return
         if not self.sockets:
             self.engine.loop_state.add_work(self.close_some)
         self.sockets.append((sock, last_words))
 
     def close_some(self) -> bool:
-        for _ in range(min(len(self.sockets), CLIENTS_PER_ITERATION)):
-            sock, last_words = self.sockets.popleft()
-            close_socket(sock, last_words)
+        return len(self.sockets) > 0 and self.budget.repeat(self.close_next)
+
+    def close_next(self) -> bool:
+        sock, last_words = self.sockets.popleft()
+        close_socket(sock, last_words)
         return len(self.sockets) > 0
 
     def finish(self) -> None:
         """Close all of them, because the next iteration may be long in coming."""
-        self.closed = 0
         while self.sockets:
-            self.close_some()
+            self.close_next()

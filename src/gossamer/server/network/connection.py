@@ -4,8 +4,11 @@ Owns the socket, the request parser and unsent output. Replies accumulate in the
 per event loop iteration, for all connections together, after writes have been made durable. With `durability quorum`,
 replies are held until the writes are committed, that is, until a majority of servers has them (engine/reply_hold.py).
 
-Invariants: `unsent` is empty unless the socket buffer was full, and then the poller watches for WRITE; a closed
-connection never touches its socket again.
+Output passes through the writer, `gathered`, the reply hold, `owed` (engine/deferring/writes.py) and `unsent`, and
+skips those that it does not need.
+
+Invariants: `owed` is empty unless `unsent` is; `unsent` is empty unless the socket buffer was full, and then the
+poller watches for WRITE; a closed connection never touches its socket again.
 """
 
 import socket
@@ -29,6 +32,9 @@ from gossamer.engine.client import (
     ClientTransport,
     is_blocked,
 )
+from gossamer.engine.clients.shared_output import (
+    SharedMessage,
+)
 from gossamer.engine.dispatch.prefetching import prefetch_keys
 from gossamer.engine.engine import Engine
 from gossamer.keyspace.garbage import HUGE_BYTES
@@ -39,7 +45,7 @@ from gossamer.server.network.endpoint import ClientEndpoint
 from gossamer.server.network.handshakes import is_hello_of_link
 from gossamer.server.network.listener import BARE_SOCKET, tcp_address
 from gossamer.server.network.poller import READ, WRITE
-from gossamer.server.network.send_queue import ITERATION_BYTES, SendQueue
+from gossamer.server.network.send_queue import ITERATION_BYTES, PIECES_MAX, SendQueue
 
 
 class TlsError(GossamerError):
@@ -146,18 +152,27 @@ class ConnectionTransport(ClientTransport):
         self.connection.close()
 
     def flush(self) -> None:
-        self.connection.flush()
+        self.connection.flush_output(False)
+
+    def flush_or_defer(self) -> None:
+        self.connection.flush_or_defer()
+
+    def send_owed(self) -> None:
+        connection = self.connection
+        try:
+            connection.send_owed()
+            connection.after_write()
+        except Exception as bug:
+            connection.loop.survive("sending a reply", bug, connection)
 
     def send_released(self, pieces: list[bytes]) -> None:
         self.connection.send_released(pieces)
 
-    def share(self, message: bytes) -> bool:
+    def share(self, message: SharedMessage) -> bool:
         connection = self.connection
-        if connection.processing:
+        if connection.processing or connection.client.reply.is_discarding:
             return False  # the running command may know positions in the writer
-        connection.gather()
-        connection.gathered.append(message)
-        connection.gathered_bytes += len(message)
+        connection.share(message)
         return True
 
     def prefer(self) -> None:
@@ -220,6 +235,8 @@ class Connection(ClientEndpoint):
         self.unsent: SendQueue = SendQueue()
         self.gathered: list[bytes] = []  # replies with long strings; sent before the writer's buffer
         self.gathered_bytes: i64 = 0
+        self.owed: list[bytes] = []  # final output whose write is deferred
+        self.owed_bytes: i64 = 0
         self.tls: Transport | None = None
         self.unencrypted: SendQueue | None = None  # with TLS: plaintext that follows `unsent`
         self.relay: Relay | None = None
@@ -260,7 +277,7 @@ class Connection(ClientEndpoint):
         if relay is not None and not relay.accepts_input():
             self.unwatch()
             return False
-        if self.client.wait is not None and self.client.wait.reason.stops_reading:
+        if self.client.wait is not None and self.client.wait.stops_reading():
             self.defer_input()
             return False
         asked = self.next_read_bytes()
@@ -325,6 +342,7 @@ class Connection(ClientEndpoint):
         size: i64 = len(data)
         client.input_total_bytes += size
         client.read_events += 1
+        client.has_new_input = True
         engine.statistics.input_bytes += size
         engine.statistics.reads_processed += 1
         argument_bytes: i64 = self.parser.pieces_bytes + size
@@ -429,6 +447,49 @@ class Connection(ClientEndpoint):
 
     def flush(self) -> None:
         """Send the contents of the client's writer."""
+        self.flush_output(False)
+
+    def flush_or_defer(self) -> None:
+        budget = self.engine.writes.direct_budget
+        if self.owed_bytes == 0 and budget.start_step():
+            self.flush_output(False)
+            budget.stop()
+        else:
+            self.flush_output(self.may_defer(len(self.client.reply.out) + self.gathered_bytes))
+
+    def may_defer(self, size: i64) -> bool:
+        """Whether the write of so many more bytes may wait. Deferred output must not add up to a client's limit."""
+        if self.descriptor < 0 or self.unsent.size > 0 or self.client.is_link():
+            return False
+        return self.owed_bytes == 0 or self.owed_bytes + size <= self.loop.reply_watch_bytes
+
+    def defer(self, pieces: list[bytes], size: i64) -> None:
+        if self.owed_bytes == 0:
+            self.engine.writes.add(self.client)
+        self.owed += pieces
+        self.owed_bytes += size
+
+    def send_owed(self) -> None:
+        if self.owed_bytes != 0:
+            pieces = self.owed
+            self.owed = []
+            self.owed_bytes = 0
+            self.send_pieces(pieces)
+
+    def after_write(self) -> None:
+        """Continue whatever has waited for the socket to take all output."""
+        if self.unsent.size > 0 or self.owed_bytes != 0 or self.closed:
+            return
+        relay = self.relay
+        if relay is not None:
+            relay.on_drained()
+        client = self.client
+        if client.close_after_reply and client.uncommitted_bytes == 0 and not client.pending:
+            self.close()
+
+    def flush_output(self, defers: bool) -> None:
+        if self.owed_bytes != 0 and not defers:
+            self.send_owed()
         if self.closed:
             return
         if self.is_input_deferred:
@@ -457,8 +518,11 @@ class Connection(ClientEndpoint):
                 return
             rest = b""
             sent: i64 = 0
-            if self.gathered_bytes != 0:
-                self.send_gathered()
+            if defers:
+                self.defer(self.take_output(), size)
+                client.reply.renew()  # or thousands of clients would each keep two copies
+            elif self.gathered_bytes != 0:
+                self.send_pieces(self.take_output())
             elif self.tls is None:
                 sent = self.send_now(out)
                 if sent < size:
@@ -474,21 +538,29 @@ class Connection(ClientEndpoint):
                 client.reply.renew()
             self.keep_rest(rest, sent)
         if client.close_after_reply and self.unsent.size == 0 and client.uncommitted_bytes == 0:
-            self.close()
+            if self.owed_bytes == 0:
+                self.close()
+
+    def take_output(self) -> list[bytes]:
+        """Remove the output from `gathered` and the writer."""
+        reply = self.client.reply
+        pieces = self.gathered
+        self.gathered = []
+        self.gathered_bytes = 0
+        size: i64 = len(reply.out)
+        if size > 0:
+            pieces.append(reply.out.getvalue())
+            reply.out.truncate(0)
+            if size > 4 * EARLY_FLUSH_BYTES:
+                reply.renew()
+        reply.unchecked_bytes = LIMIT_STEP_BYTES
+        return pieces
 
     def hold_output(self, size: i64) -> None:
         """Hand `size` bytes of output to the engine, which holds them until the writes that they reveal are
         committed."""
         client = self.client
-        pieces = [*self.gathered, client.reply.out.getvalue()]
-        if self.gathered_bytes != 0:
-            self.gathered = []
-            self.gathered_bytes = 0
-        client.reply.out.truncate(0)
-        client.reply.unchecked_bytes = LIMIT_STEP_BYTES
-        if size > 4 * EARLY_FLUSH_BYTES:
-            client.reply.renew()
-        self.engine.reply_hold.add(client, pieces, size)
+        self.engine.reply_hold.add(client, self.take_output(), size)
         if client.uncommitted_bytes > self.loop.reply_watch_bytes:
             self.check_output_limit()
 
@@ -526,20 +598,50 @@ class Connection(ClientEndpoint):
             self.loop.poller.set(self.descriptor, mask, True)
 
     def send_released(self, pieces: list[bytes]) -> None:
+        """Send output that is final: committed here, or by the primary to which the client is forwarded."""
+        budget = self.engine.writes.direct_budget
+        if self.owed_bytes == 0 and budget.start_step():
+            self.send_pieces(pieces)
+            budget.stop()
+        else:
+            self.send_later(pieces)
         client = self.client
-        self.watch_again()
-        tls = self.tls
-        for piece in pieces:
-            if not piece or is_closed(self):
-                continue
-            if tls is None:
-                self.send(piece)
-            elif self.unsent.size == 0 and len(piece) <= ENCRYPTED_BYTES:
-                self.send(tls.send(piece))
-            else:
-                self.send_encrypted(tls, [piece])
         if client.close_after_reply or self.engine.client_memory.is_counting:
             client.mark_pending()  # the next flush closes it, or counts its memory again
+
+    def send_later(self, pieces: list[bytes]) -> None:
+        """Defer the write of final output, if that is possible."""
+        size: i64 = 0
+        for piece in pieces:
+            size += len(piece)
+        if self.may_defer(size):
+            self.defer(pieces, size)
+        else:
+            self.owed += pieces
+            self.owed_bytes += size
+            self.send_owed()
+
+    def share(self, message: SharedMessage) -> None:
+        """Append a message to the replies without copying it. It counts in full towards the output limit."""
+        client = self.client
+        if len(client.reply.out) > 0:
+            self.gather()
+            client.reply.unchecked_bytes = LIMIT_STEP_BYTES
+        self.gathered.append(message.data)
+        self.gathered_bytes += len(message.data)
+        if (
+            self.gathered_bytes + self.queued_bytes() > self.loop.reply_watch_bytes
+            and self.is_over_output_limit(0)
+        ):
+            self.drop_over_limit()
+        else:
+            self.engine.client_memory.share(client, message, client.output_total_bytes + self.gathered_bytes)
+
+    def release_shared(self) -> None:
+        client = self.client
+        if client.shared is not None:
+            unsent: i64 = self.queued_bytes() + self.owed_bytes + client.uncommitted_bytes
+            client.shared.release_until(client.output_total_bytes - unsent)
 
     def may_buffer(self, length: int) -> bool:
         """The writer's limit callback: whether its buffer may grow to `length`. If not, the client is dropped."""
@@ -623,22 +725,35 @@ class Connection(ClientEndpoint):
                 self.gathered.append(piece)
                 self.gathered_bytes += len(piece)
 
-    def send_gathered(self) -> None:
-        self.gather()
-        pieces = self.gathered
-        self.gathered = []
-        self.gathered_bytes = 0
-        if self.tls is not None:
-            self.send_encrypted(self.tls, pieces)
+    def send_pieces(self, pieces: list[bytes]) -> None:
+        """Write to the socket, and queue whatever it does not accept, without copying it."""
+        if self.closed:
             return
-        if not self.has_sendmsg:
-            for piece in pieces:
-                self.send(piece)
-            return
-        sent = self.send_now(pieces)
-        for piece in pieces:
-            self.keep_rest(piece, sent)
+        tls = self.tls
+        if tls is None:
+            self.send_plain(pieces)
+        elif len(pieces) == 1 and self.unsent.size == 0 and len(pieces[0]) <= ENCRYPTED_BYTES:
+            self.send(tls.send(pieces[0]))
+        else:
+            self.send_encrypted(tls, pieces)
+        self.release_shared()
+
+    def send_plain(self, pieces: list[bytes]) -> None:
+        sent: i64 = 0
+        if self.descriptor < 0:
+            gathers: bool = self.client.shared is not None  # a stream's sendmsg() recognizes shared messages
+        else:
+            gathers = self.has_sendmsg and len(pieces) > 1
+        for index in range(len(pieces)):
+            piece = pieces[index]
+            if not gathers:
+                sent = self.send_now(piece)
+            elif index % PIECES_MAX == 0:
+                sent = self.send_now(pieces if index == 0 else pieces[index : index + PIECES_MAX])
+            self.queue_rest(piece, sent)
             sent = max(sent - len(piece), i64(0))
+        if self.unsent.size > 0:
+            self.check_output_limit()
 
     def send_now(self, data: bytes | BytesWriter | list[bytes]) -> i64:
         """Write to the socket and return the bytes accepted; 0 while older data is queued."""
@@ -646,10 +761,12 @@ class Connection(ClientEndpoint):
             return 0
         sent: i64 = 0
         try:
-            if isinstance(data, list):
+            if not isinstance(data, list):
+                sent = transmit(self.socket, self.direct, data)
+            elif self.has_sendmsg:
                 sent = transmit_pieces(self.socket, self.direct, data)
             else:
-                sent = transmit(self.socket, self.direct, data)
+                sent = self.socket.sendmsg(data[:PIECES_MAX])  # type: ignore[attr-defined,unused-ignore]
         except (BlockingIOError, InterruptedError):
             pass
         except OSError:
@@ -659,18 +776,23 @@ class Connection(ClientEndpoint):
         return sent
 
     def keep_rest(self, data: bytes, sent: i64) -> None:
+        if sent < len(data):
+            self.queue_rest(data, sent)
+            self.check_output_limit()
+
+    def queue_rest(self, data: bytes, sent: i64) -> None:
         """Queue the part of `data` after the first `sent` bytes, and poll for writability."""
         if sent >= len(data) or self.closed:
             return
         if self.unsent.size == 0:
+            self.watch_again()
             self.watch(READ | WRITE)
         self.unsent.put(data, sent)
-        self.check_output_limit()
 
     def on_writable(self) -> None:
         before: i64 = self.unsent.size
         try:
-            if self.has_sendmsg:
+            if self.has_sendmsg or self.descriptor < 0:
                 self.unsent.write_gathered(self.socket.sendmsg)  # type: ignore[attr-defined,unused-ignore]
             else:
                 self.unsent.write(self.socket.send)
@@ -679,20 +801,17 @@ class Connection(ClientEndpoint):
         except OSError:
             self.close()
             return
-        if self.unsent.size < before:
-            self.client.last_interaction_us = self.engine.loop_state.now_us
-            if self.engine.client_memory.is_counting:
-                self.engine.client_memory.update(self.client)
+        has_written: bool = self.unsent.size < before
         if self.tls is not None and self.unencrypted is not None:
             self.encrypt_queued(self.tls, self.unencrypted)
-        if self.unsent.size > 0 or self.closed:
-            return
-        self.watch(READ)
-        relay = self.relay
-        if relay is not None:
-            relay.on_drained()
-        if self.client.close_after_reply and self.client.uncommitted_bytes == 0:
-            self.close()
+        if has_written:
+            self.client.last_interaction_us = self.engine.loop_state.now_us
+            self.release_shared()
+            if self.engine.client_memory.is_counting:
+                self.engine.client_memory.update(self.client)
+        if self.unsent.size == 0 and not self.closed:
+            self.watch(READ)
+            self.after_write()
 
     def receive_tls(self, tls: Transport, data: bytes) -> bytes:
         """Decrypt received bytes or, during the handshake, hold them until its turn."""
@@ -746,7 +865,8 @@ class Connection(ClientEndpoint):
         self.close()
 
     def close(self) -> None:
-        """Close the socket and free the client."""
+        """Close the socket and free the client. The socket still gets the output that was only deferred."""
+        self.send_owed()
         if self.closed:
             return
         tls = self.tls if self.unsent.size == 0 else None

@@ -9,12 +9,13 @@ from typing import Final, cast
 from gossamer.base.errors import GossamerError
 from gossamer.base.intrinsics import find_byte
 from gossamer.base.numbers import format_int
+from gossamer.engine.deferring.budgets import Budget
 from gossamer.server.network.endpoint import Endpoint
 from gossamer.server.network.tcp_options import has_inherited, tune, tune_listener
 from gossamer.system.local_sockets import UNIX_FAMILY, is_local_socket, listen_local
 from gossamer.system.sockets import allow_rebinding
 
-ACCEPTS_PER_ITERATION: Final = 100  # unless a directive says otherwise
+ACCEPT_BATCH: Final = 100  # unless a directive says otherwise
 BARE_SOCKET: Final = socket.SocketType  # the base class of socket.socket, written in C
 STREAM: Final = int(socket.SOCK_STREAM)
 COLON: Final = 58
@@ -59,7 +60,8 @@ class Listener(Endpoint):
             self.accept_descriptor = getattr(sock, "_accept", None)
             self.family = int(sock.family)
         self.names_local = names_local or self.accept_descriptor is None or self.family == UNIX_FAMILY
-        self.accepts_max: int = ACCEPTS_PER_ITERATION
+        self.accepts_max: int = ACCEPT_BATCH
+        self.budget: Budget | None = None  # from the event loop
         self.closed = False
         self.keepalive_s: int = 0
         self.must_tune = False  # until an accepted socket has inherited its options: all later ones then have
@@ -71,6 +73,13 @@ class Listener(Endpoint):
         self.must_tune = True
 
     def on_readable(self) -> None:
+        if self.budget is None:
+            self.accept_batch()
+        else:
+            self.budget.repeat(self.accept_batch)
+
+    def accept_batch(self) -> bool:
+        """Returns whether more connections may be waiting."""
         for _ in range(self.accepts_max):
             try:
                 accept_descriptor = self.accept_descriptor
@@ -80,12 +89,12 @@ class Listener(Endpoint):
                     descriptor, peer = accept_descriptor()
                     accepted = cast(socket.socket, BARE_SOCKET(self.family, STREAM, 0, descriptor))
             except (BlockingIOError, InterruptedError):
-                return
+                return False
             except ConnectionError:
                 continue  # this peer is gone already
             except OSError as error:
                 if self.closed or error.errno in PEER_ERRORS:
-                    return
+                    return False
                 raise AcceptFailed(error.strerror or str(error)) from None
             if self.must_tune:
                 self.must_tune = not has_inherited(accepted, self.keepalive_s)
@@ -104,6 +113,7 @@ class Listener(Endpoint):
             self.accept_connection(
                 accepted, printable_address(family, peer, local), local_text, self.over_tls
             )
+        return True
 
     def is_closed(self) -> bool:
         return self.closed

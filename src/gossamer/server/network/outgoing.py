@@ -14,6 +14,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.outgoing import OutgoingHandler
+from gossamer.engine.deferring.budgets import LONG, Budget
 from gossamer.server.host import NotAnAddress
 from gossamer.server.loop import Loop
 from gossamer.server.network.connection import Connection, TlsError, Transport
@@ -42,7 +43,7 @@ class OutgoingConnection(Endpoint):
         self.unsent: SendQueue = SendQueue()
         self.watches_write: bool = False
         self.held: bool = False
-        self.reads_max: i64 = 1  # per loop iteration
+        self.read_budget: Budget = Budget(loop.budgets, LONG)
         self.unresolved: tuple[bytes, int, bytes] | None = None  # host, port and source, during the look-up
 
     def connect(self, host: bytes, port: int, tls_context: object | None = None, source: bytes = b"") -> None:
@@ -202,9 +203,14 @@ class OutgoingConnection(Endpoint):
             self.handler.on_connected()
 
     def on_readable(self) -> None:
-        reads: i64 = 1
-        while self.read() and reads < self.reads_max:
-            reads += 1
+        """Read for one share of the iteration; less, if the messages that links bring must be sent first."""
+        budget = self.read_budget
+        backlog = self.loop.engine.loop_state.backlog
+        budget.start()
+        budget.free_steps = 0  # the first read is not asked for
+        while self.read() and not (self.held or backlog.is_overrun()) and budget.allows():
+            pass
+        budget.stop()
 
     def read(self) -> bool:
         """Read once; returns whether more may be waiting."""

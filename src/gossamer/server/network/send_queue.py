@@ -63,7 +63,7 @@ class SendQueue:
         pieces: list[bytes | memoryview] = []
         size: i64 = -self.offset
         for piece in self.pieces:
-            pieces.append(piece if pieces else memoryview(piece)[self.offset :])
+            pieces.append(piece if pieces or self.offset == 0 else memoryview(piece)[self.offset :])
             size += len(piece)
             if size >= ITERATION_BYTES or len(pieces) == PIECES_MAX:
                 break

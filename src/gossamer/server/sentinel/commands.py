@@ -60,7 +60,7 @@ class CommandContext:
         self.engine: Engine = engine
         self.machine: Sentinel = machine
         self.now_ms: Callable[[], int] = now_ms
-        self.turns: Turns = Turns(engine, machine.state)
+        self.turns: Turns = Turns(engine)
         self.awaiting_save: list[Client] = []  # the clients of machine.unsaved_replies
 
     def commit(self) -> None:
@@ -98,8 +98,12 @@ class MachineHandler:
     def run(self, client: Caller, argv: list[bytes]) -> None:
         if self.machine.state.resolve_hostnames and self.waits_for_names(client, argv):
             return
-        if self.lists_primaries and self.context.turns.must_wait(client):
-            return
+        if self.lists_primaries:
+            self.context.turns.run(client, lambda: self.call(client, argv))
+        else:
+            self.call(client, argv)
+
+    def call(self, client: Caller, argv: list[bytes]) -> None:
         self.machine.now_ms = self.context.now_ms()
         unsaved_replies = self.machine.unsaved_replies
         count = len(unsaved_replies)
@@ -121,8 +125,7 @@ class SentinelInfo:
         self.turns: Turns = context.turns
 
     def run(self, client: Client, argv: list[bytes]) -> None:
-        if not self.turns.must_wait(client):
-            client.reply.verbatim(b"txt", self.text(argv[1:]))
+        self.turns.run(client, lambda: client.reply.verbatim(b"txt", self.text(argv[1:])))
 
     def text(self, words: list[bytes]) -> bytes:
         """The sections that are asked for, in order; unknown names are ignored."""

@@ -17,6 +17,7 @@ from typing import Final, final
 from gossamer.base.errors import ProtocolError
 from gossamer.base.outgoing import OutgoingHandler
 from gossamer.config.config import Config
+from gossamer.engine.deferring.budgets import LONG, Budget
 from gossamer.resp.reply_reader import NOTHING, ReplyReader
 from gossamer.resp.requests import request_bytes
 from gossamer.sentinel.instances import MESSAGES, Connection, Request
@@ -31,8 +32,7 @@ from gossamer.system.resolver import POLL_MS, REFRESH_WAIT_S
 
 REPLY_MAX_BYTES: Final = 32 * 1024 * 1024  # enough for the INFO of a primary with thousands of replicas
 UNSENT_MAX_BYTES: Final = 1024 * 1024
-# Budgets, in messages. A long reply, which is an INFO, counts as one for every REPLY_UNIT_BYTES.
-REPLIES_PER_ITERATION: Final = 256
+# In messages. A long reply, which is an INFO, counts as one for every REPLY_UNIT_BYTES.
 REPLIES_PER_TURN: Final = 64  # of one connection
 REPLY_UNIT_BYTES: Final = 256
 TLS_CONTEXT_MS: Final = 1000  # how long the certificate files are not read again
@@ -65,7 +65,13 @@ class SentinelConnection(OutgoingHandler):
         self.take_replies()
 
     def take_replies(self) -> None:
-        """Deliver replies within the budget, and read no more until all are.
+        budget = self.links.budgets[self.connection.purpose].for_new
+        has_turn = budget.start_step()
+        self.take_turn(REPLIES_PER_TURN if has_turn else 0)
+        budget.stop()
+
+    def take_turn(self, most: int) -> None:
+        """Deliver up to `most` replies, and read no more until all are.
 
         Short replies to commands never wait: they are cheap, and there are only as many as were asked for.
         """
@@ -85,13 +91,12 @@ class SentinelConnection(OutgoingHandler):
                 return
             cost = len(value) // REPLY_UNIT_BYTES if isinstance(value, bytes) else 0
             cost += self.connection.purpose == MESSAGES
-            if cost and (taken >= REPLIES_PER_TURN or budget.left <= 0):
+            if cost and taken >= most:
                 budget.postpone(self)
             elif self.has_pending_names(value):
                 links.loop.add_timer(POLL_MS, self.resume)
             else:
                 taken += cost
-                budget.left -= cost
                 self.deliver(value)
                 continue
             self.postponed = value
@@ -170,7 +175,8 @@ class ReplyBudget:
 
     def __init__(self, loop: Loop) -> None:
         self.loop: Loop = loop
-        self.left: int = REPLIES_PER_ITERATION
+        self.for_new: Budget = Budget(loop.budgets, LONG)
+        self.for_backlog: Budget = Budget(loop.budgets, LONG)  # so that new replies cannot starve old ones
         self.backlog: deque[SentinelConnection] = deque()
         self.has_timer: bool = False
 
@@ -181,12 +187,13 @@ class ReplyBudget:
             self.loop.add_timer(0, self.serve_backlog)
 
     def serve_backlog(self) -> int:
-        """A timer. It renews the budget, so that new replies cannot starve old ones."""
-        self.left = REPLIES_PER_ITERATION
-        while self.backlog and self.left > 0:
-            self.backlog.popleft().take_replies()
-        self.has_timer = bool(self.backlog)
-        return 0 if self.backlog else -1
+        """A timer."""
+        self.has_timer = self.for_backlog.repeat(self.serve_next)
+        return 0 if self.has_timer else -1
+
+    def serve_next(self) -> bool:
+        self.backlog.popleft().take_turn(REPLIES_PER_TURN)
+        return len(self.backlog) > 0
 
 
 class SentinelLinks:
@@ -206,8 +213,6 @@ class SentinelLinks:
         loop.after_replies = self.end_iteration
 
     def end_iteration(self) -> None:
-        for budget in self.budgets:
-            budget.left = REPLIES_PER_ITERATION
         for connection in self.unflushed:
             connection.flush()
         self.unflushed.clear()

@@ -52,9 +52,6 @@ class SentinelLoopHooks(LoopHooks):
     def __init__(self, server: "SentinelServer") -> None:
         self.server: SentinelServer = server
 
-    def before_wait(self) -> None:
-        self.server.commands.turns.next_iteration()
-
     def log_closing(self, client: Client, reason: str) -> None:
         self.server.log.warning(f"Client id={client.client_id} addr={client.address.decode()} {reason}")
 

@@ -222,6 +222,7 @@ class DataInstance(Instance):
             raise
         self.log.configure(config.choice("loglevel"), config.text("logfile"))
         self.server = Server(config, self.log, runtime.clock, self.host)
+        self.server.loop.budgets.lift()
         self.server.engine.keyspace.modules.builds_synchronously = True
         self.server.engine.scripts.may_use_signals = False
         self.server.engine.scripts.real_clock = runtime.clock.system
