@@ -25,6 +25,7 @@ from bench import (
     stalls,
 )
 from bench.bursts import part as burst_part
+from bench.bursts import sustained
 from bench.commands import part as command_part
 from bench.loads import FURTHER_LOADS, LOADS
 from bench.machine import SUBJECT, chosen_commands
@@ -42,6 +43,7 @@ USUAL_PARTS = (
 )
 PARTS = (
     *USUAL_PARTS,
+    "sustained",
     "commands",
     "further",
     "speed",
@@ -108,6 +110,7 @@ def arguments() -> argparse.Namespace:
         *restarts.DATA_SETS,
         *command_part.CASES,
         *burst_part.BURSTS,
+        *sustained.BURSTS,
     )
     unknown += [word for word in chosen.rows if not named([word], rows)]
     if unknown:
@@ -147,8 +150,9 @@ def main() -> None:
         missed += run_group(chosen, commands, output)
     if "recovery" in chosen.only and not chosen.rows:
         missed += recovery.run(chosen, commands, output)
-    if "bursts" in chosen.only:
-        missed += burst_part.run(named(chosen.rows, burst_part.BURSTS), chosen, commands, output)
+    for part, bursts in (("bursts", burst_part.BURSTS), ("sustained", sustained.BURSTS)):
+        if part in chosen.only:
+            missed += burst_part.run(part, named(chosen.rows, bursts), chosen, commands, output)
     if "commands" in chosen.only:
         missed += command_part.run(chosen, commands, output)
     if output is not None and set(chosen.only) & set(USUAL_PARTS):

@@ -14,6 +14,7 @@ from pathlib import Path
 from bench.bursts.pinger import WAITS, pinging
 from bench.bursts.sockets import PATIENCE_S, connect
 from bench.bursts.trial import BACKLOG, Burst, Trial, at_most
+from bench.machine import BenchmarkServer
 from support.network.certificates import make_certificates
 from support.servers import free_port
 
@@ -56,17 +57,28 @@ class Handshake:
         return False
 
 
-def storm(clients: int, trial: Trial) -> None:
-    count, port = trial.scaled(clients), free_port()
-    server = trial.server(["--maxclients", str(count + 100), "--tls-port", str(port)])
+def tls_server(trial: Trial, arguments: list[str]) -> tuple[BenchmarkServer, int]:
+    """A started server, and its TLS port."""
+    port = free_port()
+    server = trial.server([*arguments, "--tls-port", str(port)])
     make_certificates(server.directory)
     server.arguments += ["--tls-auth-clients", "no"]
     for name, file in (("cert", "server.crt"), ("key", "server.key"), ("ca-cert", "ca.crt")):
         server.arguments += [f"--tls-{name}-file", str(server.directory / file)]
     server.start()
+    return server, port
+
+
+def client_context() -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the clients share one core
     context.set_ecdh_curve(GROUP)
+    return context
+
+
+def storm(clients: int, trial: Trial) -> None:
+    count, context = trial.scaled(clients), client_context()
+    server, port = tls_server(trial, ["--maxclients", str(count + 100)])
     waiting = [Handshake(context) for _ in range(count)]
     at_once = min(BACKLOG, int(Path("/proc/sys/net/core/somaxconn").read_text()))
     begun: dict[int, Handshake] = {}

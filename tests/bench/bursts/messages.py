@@ -77,12 +77,12 @@ BURSTS = (
         "Small messages among 48 nodes, default mode",
         partial(small_messages, []),
         {TOTAL_CPU: no_more_than(REFERENCE), PUBLISHER_CPU: None},
-        left_out=VALKEY,
+        left_out=[VALKEY],
     ),
     Burst(
         "Small messages among 48 nodes, `valkey:9.1`",
         partial(small_messages, ["--compat", "valkey:9.1"]),
         {TOTAL_CPU: no_more_than(VALKEY), PUBLISHER_CPU: None},
-        left_out=REFERENCE,
+        left_out=[REFERENCE],
     ),
 )

@@ -1,4 +1,4 @@
-"""The part `bursts`: many things at once, for each kind of server in turn. A trial that fails loses no other."""
+"""The parts `bursts` and `sustained`, for each kind of server in turn. A trial that fails loses no other."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Result:
             self.figures[trial.name] = trial.figures
         except Exception as error:
             traceback.print_exc()
-            self.errors[trial.name] = f"{type(error).__name__}: {error}".splitlines()[0]
+            self.errors[trial.name] = (str(error) or type(error).__name__).splitlines()[0]
 
     def by_server(self, figure: str) -> dict[str, float]:
         return {name: figures[figure] for name, figures in self.figures.items()}
@@ -87,6 +87,7 @@ def description(name: str, command: list[str]) -> str:
 
 
 def run(
+    part: str,
     bursts: Sequence[Burst],
     chosen: argparse.Namespace,
     commands: Mapping[str, list[str]],
@@ -102,12 +103,12 @@ def run(
     options = "a fifth of each size" if chosen.quick else "one run"
     provenance = report.provenance([description(name, commands[name]) for name in names], options)
     header = ["burst", *[TITLES.get(name, name) for name in names], "bound"]
-    print(f"bursts: {provenance}", flush=True)
+    print(f"{part}: {provenance}", flush=True)
     results = []
     for burst in bursts:
         began_s, result = time.monotonic(), Result(burst, names)
         for name in names:
-            if name != burst.left_out:
+            if name not in burst.left_out:
                 result.measure(Trial(name, commands[name], chosen.quick))
         results.append(result)
         took = f"measured in {time.monotonic() - began_s:.0f} s"
@@ -117,5 +118,5 @@ def run(
         lines = [provenance, "", *report.table(header, [row for each in results for row in each.rows()])]
         if failures:
             lines += ["", "These trials failed:", "", *[f"- {line}" for line in failures]]
-        report.replace_section(output, "bursts", lines)
+        report.replace_section(output, part, lines)
     return [line for result in results for line in result.missed_bounds()] + failures

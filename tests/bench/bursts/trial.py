@@ -47,7 +47,7 @@ class Burst:
     name: str
     measure: Callable[[Trial], None]
     figures: Mapping[str, Bound | None]
-    left_out: str = ""  # a peer that does not take part
+    left_out: Sequence[str] = ()  # the peers that do not take part
 
 
 @dataclass
