@@ -10,6 +10,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.monitor.symptoms.best_copy import first_steps, safe_remedy
 from gossamer.ops.admin.doctor_evidence import Evidence, collect_evidence, connect_briefly
 from gossamer.ops.admin.doctor_gaps import gaps
 from gossamer.ops.admin.doctor_output import print_findings, print_gaps
@@ -122,6 +123,8 @@ def examine(evidence: Evidence) -> list[Finding]:
     nodes = [node for node in evidence.reading.sample.nodes if node.fields and node.role != SENTINEL]
     discovered = [node for node in nodes if node.system not in evidence.undiscovered]
     risks = [*server_risks(nodes, evidence), *system_risks(discovered, evidence)]
+    steps = first_steps(evidence.reading.sample, evidence.reading.alerts)
+    risks = [replace(each, remedy=safe_remedy(each.kind, each.where, each.remedy, steps)) for each in risks]
     findings += sorted(risks, key=lambda finding: SEVERITIES.index(finding.severity))
     merged: dict[tuple[str, ...], Finding] = {}
     for found in findings:

@@ -140,7 +140,8 @@ def membership(primary: NodeSample) -> Iterator[Finding]:
         yield Finding(
             CRITICAL if twin.is_refused else NOTICE, "quorum-twin", primary.address,
             "A server runs on a copy of a member's directory", f"{twin}.",
-            "Stop it, delete its *.quorum file, and start it again." if twin.is_refused
+            "Stop it, and copy its directory if it has writes of its own, which it will lose. Then delete its "
+            "*.quorum file, and start it again." if twin.is_refused
             else "If it is not meant to be a member, stop it and run `gossamer quorum remove`.",
         )  # fmt: skip
     count = len(status.members)

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Final
 
+from gossamer.ops.monitor.symptoms.best_copy import RESTART_RISK
 from gossamer.ops.admin.config import differences
 from gossamer.ops.admin.doctor_evidence import Evidence
 from gossamer.ops.admin.finding import Finding
@@ -70,7 +71,7 @@ def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) 
         yield Finding(
             WARNING if serious else NOTICE, "no-replica", node.address, "No replica could take over",
             "If this server fails, you lose its keys" + (" and its slots." if serious else "."),
-            "`gossamer cluster add-node --replica`" if serious else "Start a second server with `replicaof`.",
+            "`gossamer cluster add-node --replica`" if serious else "Start a new, empty server with `replicaof`.",
         )  # fmt: skip
         return
     for replica in mine:
@@ -109,7 +110,7 @@ def unlike(nodes: Sequence[NodeSample], evidence: Evidence) -> Iterator[Finding]
         if len(versions) > 1:
             yield Finding(
                 NOTICE, "versions", name, "The servers have different versions", ", ".join(versions),
-                "Update the older ones, replicas first: `gossamer cluster rolling`.",
+                f"Update the older ones, replicas first: `gossamer cluster rolling`. {RESTART_RISK}",
             )  # fmt: skip
             continue
         settings = {

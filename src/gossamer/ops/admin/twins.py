@@ -29,7 +29,8 @@ EFFECTS: Final = {
     SENTINEL: "They count as one but vote separately, and the copy can reconfigure the original's replicas.",
 }
 REMEDIES: Final = {
-    CLUSTER_NODE: "Stop the copy, delete its nodes.conf, and check the shard with `gossamer compare`.",
+    CLUSTER_NODE: "Save the data of both, because each may have writes that the other lacks. Stop the copy, delete its "
+    "nodes.conf, and check the shard with `gossamer compare`.",
     SENTINEL: "Stop the copy, and delete its lines `sentinel myid`, `sentinel known-*` and `sentinel *-epoch`.",
 }
 COPY_REMEDY: Final = (

@@ -15,6 +15,7 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import Final
 
+from gossamer.ops.monitor.symptoms.best_copy import first_steps, safe_remedy
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, size
 from gossamer.ops.monitor.followed import NOT_CONNECTED
@@ -70,6 +71,8 @@ class AlertEvaluator:
         running = {alert.where for alert in alerts if alert.kind in PROVE_RUNNING}
         alerts = [alert for alert in alerts if alert.kind != "down" or alert.where not in running]
         alerts = [self.dated(alert, sample.at) for alert in with_sites(alerts, sample)]
+        if steps := first_steps(sample, alerts):
+            alerts = [replace(a, remedy=safe_remedy(a.kind, a.where, a.remedy, steps)) for a in alerts]
         self.since = {(alert.kind, alert.where): alert.since for alert in alerts}
         self.events = [alert for alert in self.events if sample.at - alert.since < REMEMBER_S]
         return causes_first(alerts + self.events, sample)

@@ -103,6 +103,13 @@ class FollowedSystem:
         self.shards = [Shard(DiscoveredNode(seed)) for seed in seeds]
         self.number_shards()
 
+    def add_replicas(self, shard: Shard) -> None:
+        """Accept the replicas of our primary that another target has led to. It lists none that has no link."""
+        known = self.addresses()
+        if self.follows and self.kind != "cluster" and shard.primary.address in known:
+            self.shards[0].replicas.extend(node for node in shard.replicas if node.address not in known)
+            self.number_shards()
+
     def nodes(self) -> list[DiscoveredNode]:
         return [node for shard in self.shards for node in shard.nodes()]
 

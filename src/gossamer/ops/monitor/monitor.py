@@ -277,6 +277,9 @@ class Monitor:
                 system.kind = ""
             if not (finds_others and any(self.knows(address) for address in system.addresses())):
                 self.systems.append(system)
+            elif system.kind == "replication":
+                for known in self.systems:
+                    known.add_replicas(system.shards[0])
         if not any(system.kind for system in self.systems):
             for problem in self.undiscovered.values():
                 if not is_thorough or isinstance(problem, SeveralPrimaries):

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.monitor.symptoms.best_copy import RESTART_RISK
 from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.console import printable
 from gossamer.ops.monitor.alert import CRITICAL, WARNING, Alert, cli_command
@@ -38,7 +39,8 @@ def refusal_alert(node: NodeSample) -> Alert | None:
         if kill:
             remedy = (
                 f"{cli_command(address, kill, 'KILL')} aborts it, unless it has written. In that case wait, or send "
-                "SHUTDOWN NOSAVE, which loses all writes that are not on disk. Then the slow log names its client."
+                f"SHUTDOWN NOSAVE, which loses all writes that are not on disk. {RESTART_RISK} "
+                "Once the script has ended, the slow log names its client."
             )
         return Alert(
             CRITICAL, "busy-script", address, "A script blocks the server", f"Every command gets: {problem}",
@@ -80,7 +82,7 @@ def as_pause(down: Alert) -> Alert:
         down, severity=CRITICAL, kind="paused", text="All commands are paused", who="",
         why="The server runs, and refuses a malformed request, but holds valid ones back, as after CLIENT PAUSE.",
         remedy="Stop the tool that has sent it, and wait for its timeout: CLIENT UNPAUSE is held back too. A restart "
-        "ends the pause, but loses all writes that are not on disk.",
+        f"ends the pause, but loses all writes that are not on disk. {RESTART_RISK}",
     )  # fmt: skip
 
 

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from gossamer.ops.monitor.symptoms.best_copy import most_complete, saving, starting
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command, typed
 from gossamer.ops.monitor.cluster_views import ClusterView, Peer, cluster_view
 from gossamer.ops.monitor.samples import PRIMARY, NodeSample
@@ -14,7 +15,6 @@ from gossamer.ops.monitor.symptoms.systems import (
     SystemWindow,
     host_and_port,
     listed,
-    most_complete,
     settings_of,
 )
 
@@ -78,7 +78,8 @@ def cluster_down(system: SystemWindow) -> Iterator[Alert]:
             CRITICAL if any(each.slots for each in failing) else WARNING, "cluster-down", system.name,
             f"{len(failing)} of {len(system.servers)} nodes refuse commands with CLUSTERDOWN",
             f"For {node.address}, {reasons}.{system.suffering(failing, *DOWN)}",
-            remedy=f"Start the missing primaries. {typed('cluster', 'check', node.address)} shows what each node sees.",
+            remedy="Start no primary before you have read its own finding, because its replicas can lose their data. "
+            f"{typed('cluster', 'check', node.address)} shows what each node sees.",
             explains=DOWN,
         )  # fmt: skip
 
@@ -105,13 +106,15 @@ def bus(system: SystemWindow) -> Iterator[Alert]:
     why = f"{listed(accusers)} get no reply on its bus port{port}, although its client port answers."
     if not accusers:
         why = f"It gets no reply from {listed(other for viewer, other in waits if viewer == worst)} on their bus ports."
+    backup = ""
     if own and any(here == worst and there for _, _, here, there in own.disputed):
         why += " They have replaced it: once it is back, it loses the writes that it accepted after it was cut off."
+        backup = f"First save the writes that only it has: {saving(system.nodes[worst])}. "
     is_failing = any(node.info.get("cluster_state") == "fail" for node in system.servers)
     yield Alert(
         CRITICAL if is_failing else WARNING, "cluster-bus", worst, "The cluster bus to this node is blocked",
         why + system.suffering(system.servers, *DOWN), system.now - max(waits.values()),
-        remedy="Open the bus port in the firewall, in both directions. Check `cluster-announce-ip`, "
+        remedy=f"{backup}Open the bus port in the firewall, in both directions. Check `cluster-announce-ip`, "
         "`cluster-announce-bus-port` and `tls-cluster` on this node.",
         explains=DOWN, leads_to=("cluster-down", "cluster-views", "two-primaries"),
     )  # fmt: skip
@@ -260,13 +263,14 @@ def not_replaced(
         why = f"The cluster waits for its cluster-node-timeout of {timeout_s:.0f} s."
     else:
         return
-    remedy = "Start it. If its data is gone for good, this shows how its slots can go to other nodes: "
-    remedy += f"{typed('cluster', 'fix', system.servers[0].address, '--fix-with-unreachable-primaries', '--dry-run')}."
     if replicas:
-        best = most_complete(replicas)
-        keys = "" if (count := best.info.known_key_count()) is None else f", which has {count:,} keys"
-        command = cli_command(best.address, "CLUSTER", "FAILOVER", "FORCE" if has_majority else "TAKEOVER")
-        remedy = f"Start it. Or promote {best.address}{keys}, and lose the writes that it lacks: {command}."
+        mode = "FORCE" if has_majority else "TAKEOVER"
+        command = cli_command(most_complete(replicas).address, "CLUSTER", "FAILOVER", mode)
+        remedy = starting(node, system.window.latest, f"{command}.")
+    else:
+        fix = typed("cluster", "fix", system.servers[0].address, "--fix-with-unreachable-primaries", "--dry-run")
+        remedy = starting(node, system.window.latest)
+        remedy += f" If its data is gone for good, this shows how its slots can go to other nodes: {fix}."
     yield Alert(
         CRITICAL, "failover-blocked", node.address, "The primary is down, and the cluster does not replace it",
         why + system.suffering(system.servers, *DOWN),

@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
+from gossamer.ops.monitor.symptoms.best_copy import RESTART_RISK
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, size
 from gossamer.ops.monitor.client_list import FLUSHES
 from gossamer.ops.monitor.samples import REPLICA
@@ -102,7 +103,8 @@ def resident_memory(server: Server) -> Iterator[Alert]:
     if used >= LARGE_BYTES and 0 < resident < used * SWAPPED_SHARE:
         yield server.alert(
             WARNING, "swapping", "Part of the data is probably in swap", f"{figures}.",
-            "Check VmSwap in the process's status file. Free memory on the host, or lower maxmemory.",
+            "Check VmSwap in the process's status file. Free memory on the host, or lower maxmemory, which can "
+            "evict keys.",
             leads_to=["slow-commands", "stalls"],
         )  # fmt: skip
     elif resident >= LARGE_BYTES and resident >= host * NEAR_SHARE > 0:
@@ -117,7 +119,7 @@ def resident_memory(server: Server) -> Iterator[Alert]:
         yield server.alert(
             NOTICE, "fragmentation", "The process holds much more memory than its data needs", f"{figures}.",
             f"If the host needs that memory: {server.config_set('activedefrag', 'yes')}. If its build lacks that, "
-            "only a restart frees it, which loses all writes that are not on disk.",
+            f"only a restart frees it, which loses all writes that are not on disk. {RESTART_RISK}",
         )  # fmt: skip
 
 

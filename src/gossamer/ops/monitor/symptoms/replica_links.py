@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.monitor.symptoms.best_copy import RESTART_RISK, is_member, lacks_most_keys, may_have_keys
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.monitor.acl_log import denials
-from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command, size
+from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command, size, typed
 from gossamer.ops.monitor.samples import REPLICA, NodeSample, Sample
 from gossamer.ops.monitor.symptoms.systems import SystemWindow, host_and_port, listed, settings_of
 from gossamer.ops.monitor.symptoms.window import part_of
@@ -83,8 +84,9 @@ def broken_link(system: SystemWindow, node: NodeSample) -> Alert | None:
         return alert(
             CRITICAL, "sync-refused",
             f"safe-start-guard keeps its {keys}, and refuses the data of {status.primary}: "
-            f"{status.refusal}. `gossamer failover {node.address} --force` promotes the replica.",
-            "To discard the replica's data instead: REPLICAOF NO ONE on the primary if that has "
+            f"{status.refusal}.",
+            f"{typed('failover', node.address, '--to', node.address, '--force')} promotes the replica. "
+            "Or, to discard the replica's data: REPLICAOF NO ONE on the primary if that has "
             "safe-start-guard, else CONFIG SET safe-start-guard no on the replica until it is in sync.",
         )  # fmt: skip
     if upstream is not None and upstream.status.guard_refuses_replicas and not status.is_syncing:
@@ -96,7 +98,8 @@ def broken_link(system: SystemWindow, node: NodeSample) -> Alert | None:
             if refused := refused_login(system, node, upstream):
                 return refused
     if is_loading_data(system, node):
-        loading = alert(NOTICE, "cut-off", f"From {status.primary}.", "Wait until it has loaded the data.")
+        is_loss = upstream is not None and not (status.is_loading or is_member(node)) and lacks_most_keys(upstream, node)
+        loading = alert(WARNING if is_loss else NOTICE, "cut-off", f"From {status.primary}.", "Wait until it has loaded the data.")
         return replace(loading, text="The replica is loading the data set")
     if upstream is not None and (
         system.has_begun(node, lambda each: each.status.is_link_down) or system.has_new_role(node.shard)
@@ -104,7 +107,7 @@ def broken_link(system: SystemWindow, node: NodeSample) -> Alert | None:
         return alert(NOTICE, "cut-off", f"It is connecting to {status.primary}.", "Wait a few seconds.")
     state = f"has been unreachable for {status.unlinked_s} s" if status.unlinked_s else "is unreachable"
     why = f"{status.primary} {state}. Reads return stale data."
-    remedy = "Start its primary if that is down. Otherwise the replica's log says why the link fails."
+    remedy = "The replica's log says why the link fails."
     primary = system.primary_of(node)
     if upstream is not None:
         why += f" {upstream.address} answers from here."
@@ -117,6 +120,10 @@ def broken_link(system: SystemWindow, node: NodeSample) -> Alert | None:
             "To replace its data with that of the primary: "
             f"{cli_command(node.address, 'REPLICAOF', *host_and_port(primary.address))}."
         )
+    elif primary is None:
+        remedy += " If its primary is down, follow the finding for that server."
+        if may_have_keys(node) and not is_member(node):
+            remedy += f" {RESTART_RISK}"
     return alert(WARNING, "cut-off", why, remedy)
 
 
@@ -166,7 +173,7 @@ def refused_strangers(system: SystemWindow, primary: NodeSample) -> Iterator[Ale
             "The primary keeps refusing a replica's handshake: its masterauth or masteruser is wrong or missing, "
             "or that user lacks the rights +psync and +replconf.",
             who=listed(each.client for each in denials(primary)[:1]),
-            remedy=f"Run the doctor on that replica. {cli_command(primary.address, 'ACL', 'LOG')} may show its host.",
+            remedy=f"Correct that login. {cli_command(primary.address, 'ACL', 'LOG')} may show the replica's host.",
             explains=LOGIN_ERRORS, leads_to=(*CONSEQUENCES, *DENIALS),
         )  # fmt: skip
 
@@ -270,7 +277,8 @@ def diverged(system: SystemWindow) -> Iterator[Alert]:
         if node.role != REPLICA:
             continue
         remedy = (
-            "Fix the cause in its log, force a full resynchronization, and check with `gossamer compare`."
+            "Fix the cause in its log, and force a full resynchronization, which loses what only the replica has. "
+            "Then check with `gossamer compare`."
         )
         if reason := node.status.divergence:
             why = f"{reason}. Its data differs from the primary's, so it will not be promoted."

@@ -6,6 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.monitor.symptoms.best_copy import RETURN_RISK, is_member, lacks_most_keys, most_complete, replicas_of, rescue, starting, with_keys
+from gossamer.ops.monitor.symptoms.sentinels import may_reset
 from gossamer.ops.common.replication import HEARD_WITHIN_S
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command, typed
 from gossamer.ops.monitor.client_list import clients_of
@@ -18,7 +20,6 @@ from gossamer.ops.monitor.symptoms.systems import (
     SystemWindow,
     host_and_port,
     listed,
-    most_complete,
     settings_of,
 )
 from gossamer.ops.monitor.symptoms.window import WINDOW_S, Window
@@ -58,7 +59,7 @@ def two_primaries(system: SystemWindow) -> Iterator[Alert]:
             yield Alert(NOTICE, "two-primaries", where, "A failover is running", why, remedy=remedy)
             continue
         kept = max(found, key=lambda node: (named.count(node.address), node.status.connected_replicas))
-        remedy = "Demote the one with the older data, then find out why that was not automatic."
+        remedy = "Back up both. Demote the one with the older data, which loses the writes that only it has."
         if system.kind != "cluster":
             remedy = demotion([node for node in found if node is not kept], kept)
         yield Alert(
@@ -92,9 +93,10 @@ def demotion(others: Sequence[NodeSample], kept: NodeSample) -> str:
     commands = ", ".join(
         cli_command(node.address, "REPLICAOF", *host_and_port(kept.address)) for node in others
     )
+    rescues = "".join(f"{rescue(node, kept)} " for node in others if lacks_most_keys(kept, node))
     return (
-        f"Back up both, and point all clients at one. To keep {kept.address}, and lose the writes that only "
-        f"{listed(node.address for node in others)} has: {commands}."
+        f"{rescues}Back up both, and point all clients at one. To keep {with_keys(kept)}, and lose the writes that "
+        f"only {listed(map(with_keys, others))} has: {commands}."
     )
 
 
@@ -116,27 +118,28 @@ def with_next_step(alert: Alert, node: NodeSample, sample: Sample, kind: str) ->
     """Adds to the alert for a server that is down what its system offers, and when its replicas lost it."""
     if alert.kind != "down":
         return alert
-    shard = sample.shards[node.system, node.shard]
-    replicas = (
-        [each for each in shard if each.role == REPLICA and each.fields] if node.role == PRIMARY else []
-    )
-    step = ""
+    replicas = replicas_of(node, sample) if node.role == PRIMARY else []
+    step = promotion = ""
     if kind == "cluster":
         seed = next((each.address for each in sample.nodes if each.system == node.system and each.fields), "")
         if seed and not node.slots:
             forget = typed("cluster", "forget", seed, node.address)
             step = f" If it is gone for good, have {seed} and the other nodes forget it: {forget}."
-    elif kind == "sentinel" and node.role != PRIMARY:
-        step = " If it is gone for good, send SENTINEL RESET to each Sentinel, 30 s apart."
-    elif kind == "replication" and replicas and not any(each.status.quorum.state for each in replicas):
-        forced = typed("failover", most_complete(replicas).address, "--force")
-        step = f" Or replace it, and lose the writes that no replica has: {forced}."
+    elif kind == "sentinel":
+        if may_reset([each for each in sample.nodes if each.system == node.system]):
+            step = " If it is gone for good, send SENTINEL RESET to each Sentinel, 30 s apart."
+    elif replicas and not any(map(is_member, replicas)):
+        forced = typed("failover", ",".join(each.address for each in replicas), "--force")
+        promotion = f"{forced}. Add any other replicas, with commas; it chooses the best."
+    steps = [alert.remedy, starting(node, sample, promotion)]
+    if replicas and not any(each.status.is_linked for each in replicas):
+        steps.reverse()  # a repair of the network would reconnect them too
     unlinked = max(map(unlinked_since, replicas), default=0.0)
     return replace(
         alert,
         since=unlinked or missed_since(node, sample),
         is_lower_bound=not unlinked,  # a Sentinel begins its count again at a failover
-        remedy=(alert.remedy or "Start it, or check its log.") + step,
+        remedy=" ".join(filter(None, steps)) + step,
         explains=("READONLY", "CLUSTERDOWN") * bool(replicas or node.slots),
     )
 
@@ -246,8 +249,8 @@ def too_few_replicas(system: SystemWindow) -> Iterator[Alert]:
             f"min-replicas-to-write is {needed or 'not met'}, and {good} replicas are online and within "
             f"min-replicas-max-lag.{missing_replicas(system, node, lag_max_s or 10)}{suffering}",
             max([*lost, *(node.at - each for each in late_s)], default=0.0),
-            remedy="Bring the replicas back. To accept writes meanwhile, which a failure of the primary can then "
-            f"lose: {cli_command(node.address, 'CONFIG', 'SET', 'min-replicas-to-write', good)}.",
+            remedy=f"{RETURN_RISK} Bring the replicas back. To accept writes meanwhile, which a failure of the "
+            f"primary can then lose: {cli_command(node.address, 'CONFIG', 'SET', 'min-replicas-to-write', good)}.",
             explains=("NOREPLICAS",),
         )  # fmt: skip
 
@@ -273,7 +276,8 @@ def waits(system: SystemWindow) -> Iterator[Alert]:
                 f"{heard} of {len(node.status.entries)} connected replicas acknowledge."
                 f"{missing_replicas(system, node, HEARD_WITHIN_S)} Each WAIT lasts until its timeout.",
                 who=f"WAIT from {waiting[0].label}" if waiting else system.senders(node, ["wait"]),
-                remedy="Start or add the missing replicas, or lower the number that the application passes to WAIT.",
+                remedy=f"{RETURN_RISK} Start or add the missing replicas, or lower the number that the application "
+                "passes to WAIT.",
             )  # fmt: skip
 
 
@@ -351,7 +355,7 @@ def guarded(system: SystemWindow) -> Iterator[Alert]:
                 CRITICAL,
                 "A replica may have data that the primary lacks, and is not synchronized",
             )
-            remedy = "Copy the keys that you need from the replica, then run REPLICAOF NO ONE on the primary"
+            remedy = "First run the doctor on that replica, and save its data"
         elif state == "waiting":
             uptime_s = node.number("uptime_in_seconds")
             severity = NOTICE if uptime_s is not None and uptime_s < USUAL_START_S else CRITICAL
@@ -360,6 +364,6 @@ def guarded(system: SystemWindow) -> Iterator[Alert]:
         else:
             continue
         yield Alert(
-            severity, "guarded", node.address, text, f"safe-start-guard is in the state {state}. {remedy}.",
-            remedy=GUARD_REMEDY, explains=("GUARDED", "NOREPLICAS", "LOADING"),
+            severity, "guarded", node.address, text, f"safe-start-guard is in the state {state}.",
+            remedy=f"{remedy}. {GUARD_REMEDY}", explains=("GUARDED", "NOREPLICAS", "LOADING"),
         )  # fmt: skip

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from gossamer.ops.monitor.symptoms.best_copy import RETURN_RISK, has_all_writes, may_have_keys, most_complete, starting
 from gossamer.base.info import is_numbered
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.monitor.alert import CRITICAL, WARNING, Alert, cli_command
@@ -24,7 +25,6 @@ from gossamer.ops.monitor.symptoms.systems import (
     cli_commands,
     host_and_port,
     listed,
-    most_complete,
 )
 from gossamer.ops.monitor.symptoms.window import part_of
 
@@ -56,6 +56,14 @@ def primary_in(system: SystemWindow) -> NodeSample | None:
     """Of the servers that answer as a primary, the one with the most replicas."""
     primaries = [node for node in system.servers if node.role == PRIMARY]
     return max(primaries, key=lambda node: node.status.connected_replicas, default=None)
+
+
+def may_reset(nodes: Sequence[NodeSample]) -> bool:
+    """After SENTINEL RESET, a Sentinel finds only the replicas that are linked to a primary which it reaches."""
+    primaries = {node.address for node in nodes if node.role == PRIMARY and node.fields}
+    named = [view.primary for node in nodes if (view := sentinel_view(node))]
+    is_reached = bool(named) and all(each.address in primaries and not each.is_down for each in named)
+    return is_reached and not any(node.status.is_link_down for node in nodes)
 
 
 def watching(system: SystemWindow, sentinels: Sequence[str], primary: str, *, removes: bool) -> str:
@@ -291,20 +299,21 @@ def quorum(system: SystemWindow) -> Iterator[Alert]:
     views = [view for view in system.sentinel_views if view.sentinel in lacking]
     gone = [each for view in views for each in view.peers if each.is_down]
     running = [each.address for each in gone if system.answering(each.address)]
-    remedy = "Start those that are missing; SENTINEL RESET removes those that are gone for good."
+    remedy = "Start the missing Sentinels."
     if running:
         why += f". They do not reach {listed(running)}, which answers from here"
         remedy = "Check the firewall between the Sentinels, and their `announce-ip` and `announce-port`."
-    elif gone and primary_in(system) is None:  # after SENTINEL RESET, they would know no replica
-        why += f". They still count {listed(each.address for each in gone)}, which does not answer"
-        remedy = (
-            "Start the missing Sentinels. Or replace the primary without them, and lose the writes that no "
-        )
-        remedy += f"replica has: {forced_failover(views[0])}"
     elif gone:
         why += f". They still count {listed(each.address for each in gone)}, which does not answer"
-        resets = cli_commands(addresses(views), "SENTINEL", "RESET", name)
-        remedy = f"Start the missing Sentinels. If they are gone for good, run these 30 s apart: {resets}."
+        replicas = [node for node in system.servers if node.role == REPLICA]
+        if may_reset(list(system.nodes.values())):
+            resets = cli_commands(addresses(views), "SENTINEL", "RESET", name)
+            remedy += f" If they are gone for good, run these 30 s apart: {resets}."
+        elif primary_in(system) is None and any(map(may_have_keys, replicas)):
+            remedy += " Or replace the primary without them, and lose the writes that no replica has: "
+            remedy += promotion(system, views[0], replicas)
+        elif primary_in(system) is None and replicas:
+            remedy = f"Bring the primary back first, or they may promote an empty replica and lose all keys. {remedy}"
     elif views:
         known, needed = len(views[0].peers) + 1, views[0].primary.fields.get("quorum")
         why += f". The quorum is {needed}, but only {known} Sentinels know each other"
@@ -335,14 +344,14 @@ def obstacle(system: SystemWindow, view: SentinelView, replica: Watched) -> str:
     return "has never synchronized" if node.number("master_link_down_since_seconds") == -1 else ""
 
 
-def forced_failover(view: SentinelView) -> str:
-    """It needs no agreement of the other Sentinels."""
-    return f"{cli_command(view.sentinel.address, 'SENTINEL', 'FAILOVER', view.name)}."
-
-
-def promotion(system: SystemWindow, replicas: Sequence[NodeSample]) -> str:
-    """The steps of a failover by hand."""
-    best = most_complete(replicas).address
+def promotion(system: SystemWindow, view: SentinelView, replicas: Sequence[NodeSample]) -> str:
+    """A failover that needs no agreement. A Sentinel chooses by priority, so it does so only among equal copies."""
+    complete = most_complete(replicas)
+    choices = [system.answering(each.address) for each in view.replicas if not obstacle(system, view, each)]
+    is_running = any(each.primary.fields.get("failover-state") for each in system.sentinel_views)
+    if choices and not is_running and all(each and has_all_writes(each, complete) for each in choices):
+        return f"{cli_command(view.sentinel.address, 'SENTINEL', 'FAILOVER', view.name)}."
+    best = complete.address
     others = [node.address for node in replicas if node.address != best]
     steps = [
         cli_command(best, "REPLICAOF", "NO", "ONE"),
@@ -365,7 +374,8 @@ def candidates(system: SystemWindow) -> Iterator[Alert]:
         node for node in replicas if node.info.get("slave_priority") == "0" and not node.status.quorum.state
     ]
     is_stuck = len(stuck) == len(views)
-    remedy = "Bring a replica back. If one runs, check its `replica-announce-ip` and `replica-announce-port`."
+    remedy = (f"{RETURN_RISK} Bring a replica back. If one runs, check its `replica-announce-ip` and "
+ "`replica-announce-port`.")
     if unwilling:
         allowed = cli_command(most_complete(unwilling).address, "CONFIG", "SET", "replica-priority", 100)
         remedy = f"Allow a promotion: {allowed}. Change its configuration file too."
@@ -390,12 +400,10 @@ def candidates(system: SystemWindow) -> Iterator[Alert]:
             if state
             else "Their last attempt was aborted; their logs say why."
         )
-    remedy = (
-        "Start the primary. If it has a new address, tell each Sentinel with SENTINEL REMOVE and MONITOR."
-    )
-    if replicas:
-        steps = promotion(system, replicas) if is_stuck or state else forced_failover(view)
-        remedy = f"Start the primary. Or replace it, and lose the writes that no replica has: {steps}"
+    dead = system.nodes.get(view.primary.address) or NodeSample(view.primary.address, system.name, 1)
+    remedy = starting(dead, system.window.latest, promotion(system, view, replicas) if replicas else "")
+    if not replicas:
+        remedy += " If it has a new address, tell each Sentinel with SENTINEL REMOVE and MONITOR."
     yield Alert(
         CRITICAL, "failover-blocked", view.primary.address, "The primary is down, and the Sentinels do not replace it",
         why, system.now - view.primary.silent_s, remedy=remedy, explains=("READONLY", "MASTERDOWN"),

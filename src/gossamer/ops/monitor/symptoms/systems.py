@@ -29,7 +29,7 @@ NETWORK_PROBLEM: Final = re.compile(
 SETTING_NAMES: Final = (
     "min-replicas-to-write", "min-replicas-max-lag", "repl-timeout", "repl-ping-replica-period", "repl-diskless-sync",
     "client-output-buffer-limit", "masteruser", "cluster-node-timeout", "cluster-replica-validity-factor",
-    "cluster-voters",
+    "cluster-voters", "replica-serve-stale-data",
 )  # fmt: skip
 
 
@@ -208,8 +208,3 @@ def host_and_port(address: str) -> tuple[str, int]:
 
 def cli_commands(addresses: Iterable[str], *words: object) -> str:
     return ", ".join(cli_command(address, *words) for address in addresses)
-
-
-def most_complete(replicas: Iterable[NodeSample]) -> NodeSample:
-    """The replica to promote. One that has keys comes before an empty one, whatever their offsets."""
-    return max(replicas, key=lambda node: (bool(node.info.known_key_count()), node.status.known_offset or 0))
