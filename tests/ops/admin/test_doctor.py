@@ -197,7 +197,7 @@ def test_a_quorum_is_not_advised_to_force_a_failover() -> None:
 def test_a_missing_link_is_no_reason_to_suspect_a_password(primary: NodeSample, is_syncing: int) -> None:
     replica = node("b:1", REPLICA, master_link_status="down", master_sync_in_progress=is_syncing)
     found = findings(primary, replica)
-    assert ("Wait" if is_syncing else "Start its primary") in found["cut-off"].remedy
+    assert ("Wait" if is_syncing else "log says why") in found["cut-off"].remedy
     assert not any("masterauth" in finding.remedy for finding in found.values())
 
 

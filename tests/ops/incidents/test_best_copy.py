@@ -53,7 +53,9 @@ def findings_at_once(*arguments):
 
 def remedy_of(findings, kind, server=None):
     return next(
-        each["remedy"] for each in findings if each["kind"] == kind and (not server or at(server) in each["where"])
+        each["remedy"]
+        for each in findings
+        if each["kind"] == kind and (not server or at(server) in each["where"])
     )
 
 
@@ -121,7 +123,9 @@ def test_a_dead_primary_does_not_overwrite_its_best_replica(stack, product, choi
 @mainly_on(VALKEY)
 @each_alternative
 def test_a_dead_primary_of_a_cluster_does_not_overwrite_its_replica(stack, product, choice, tmp_path):
-    primary, replica = stack.enter_context(ClusterOfProcesses([product], 1, 1, [*QUICK, *DEFAULT_SAVES])).nodes
+    primary, replica = stack.enter_context(
+        ClusterOfProcesses([product], 1, 1, [*QUICK, *DEFAULT_SAVES])
+    ).nodes
     fill(primary, replica)
     kill(primary, replica)
     wait_until(lambda: b"disconnected" in replica.value("CLUSTER", "NODES"))
@@ -129,7 +133,9 @@ def test_a_dead_primary_of_a_cluster_does_not_overwrite_its_replica(stack, produ
 
 
 def watched(stack, product, sentinels, *options):
-    group = SentinelGroup([product] * sentinels, [product] * 2, server_arguments=[*QUICK, *DEFAULT_SAVES, *options])
+    group = SentinelGroup(
+        [product] * sentinels, [product] * 2, server_arguments=[*QUICK, *DEFAULT_SAVES, *options]
+    )
     stack.enter_context(group).wait_ready()
     group.tolerate_pauses()
     fill(*group.servers)
@@ -145,7 +151,9 @@ def findings_once_down(sentinel, down_after_ms, *lists):
 @pytest.mark.processes
 @mainly_on(VALKEY)
 @each_alternative
-def test_a_primary_that_sentinels_cannot_replace_does_not_overwrite_its_replica(stack, product, choice, tmp_path):
+def test_a_primary_that_sentinels_cannot_replace_does_not_overwrite_its_replica(
+    stack, product, choice, tmp_path
+):
     primary, replica, sentinel = watched(stack, product, 1, "--replica-priority", "0")
     kill(primary, replica)
     findings = findings_once_down(sentinel, 1000, "MASTER")
@@ -160,7 +168,11 @@ def test_sentinels_without_a_primary_keep_their_replicas(stack, product, tmp_pat
     kill(primary, replica)
     findings = findings_once_down(sentinel, 5000, "MASTER", "SENTINELS")
     if_gone = remedy_of(findings, "down", gone).partition("gone for good")[2]
-    for text in (if_gone, remedy_of(findings, "no-quorum"), alternatives(remedy_of(findings, "down", primary))[0]):
+    for text in (
+        if_gone,
+        remedy_of(findings, "no-quorum"),
+        alternatives(remedy_of(findings, "down", primary))[0],
+    ):
         follow(text, primary, replica, tmp_path, [sentinel])
     check_keys(primary, replica)
 
@@ -210,7 +222,9 @@ def data(keys, history="a", offset=1000):
 
 
 def orphan(address="b:1", **fields):
-    return node(address, REPLICA, master_host="a", master_port=1, master_link_status="down", **data(KEYS) | fields)
+    return node(
+        address, REPLICA, master_host="a", master_port=1, master_link_status="down", **data(KEYS) | fields
+    )
 
 
 def remedies(*nodes, kind="replication"):
@@ -270,6 +284,21 @@ def test_a_sentinel_does_not_choose_between_unequal_replicas():
     nodes = down(), orphan(), orphan("c:1", **data(KEYS - 1, offset=900), slave_priority=1)
     found = remedies(*nodes, node("s:1", SENTINEL, 0, probe_sentinel_view=view), kind="sentinel")
     assert "-h b -p 1 REPLICAOF NO ONE" in found["failover-blocked"]
+
+
+def test_sentinels_are_not_repaired_before_the_only_copy_is_saved():
+    found = remedies(down(), orphan(**data(0)), down("s:1", SENTINEL, 0), kind="sentinel")
+    assert found["down"].startswith("First copy the primary's data directory")
+
+
+def test_a_failing_synchronization_is_not_repaired_before_the_replica_is_saved():
+    primary = node(**data(KEYS - 1, "b"), sync_full=9, client_output_buffer_limit_disconnections=9)
+    assert remedies(primary, orphan(master_sync_in_progress=1))["sync-loop"].startswith("First save")
+
+
+def test_a_primary_that_refuses_every_login_may_be_empty():
+    nodes = down(problem="login refused: NOAUTH Authentication required."), orphan(master_sync_in_progress=1)
+    assert remedies(*nodes)["login"].startswith("First save")
 
 
 def test_the_kinds_that_can_relink_exist():

@@ -79,7 +79,9 @@ def alternatives(remedy):
 
 def apply_remedy(incident, remedy):
     """Do the step that is no command, if there is one, then type the commands of the first alternative with any."""
-    commands = next(filter(None, (re.findall(r"`(gossamer [^`]+)`", each) for each in alternatives(remedy))), [])
+    commands = next(
+        filter(None, (re.findall(r"`(gossamer [^`]+)`", each) for each in alternatives(remedy))), []
+    )
     assert commands or incident.by_hand, remedy
     if incident.by_hand:
         words, step = incident.by_hand

@@ -10,7 +10,6 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.monitor.symptoms.best_copy import first_steps, safe_remedy
 from gossamer.ops.admin.doctor_evidence import Evidence, collect_evidence, connect_briefly
 from gossamer.ops.admin.doctor_gaps import gaps
 from gossamer.ops.admin.doctor_output import print_findings, print_gaps
@@ -31,6 +30,7 @@ from gossamer.ops.monitor.samples import PRIMARY, SENTINEL
 from gossamer.ops.monitor.standby_view import statuses, summaries
 from gossamer.ops.monitor.symptoms import server_rules, system_rules
 from gossamer.ops.monitor.symptoms.availability import as_pause, refuses_everyone
+from gossamer.ops.monitor.symptoms.best_copy import first_steps, safe_remedy
 
 SAMPLE_INTERVAL_S: Final = 2.0  # from the first sample to the last
 UNHEALTHY: Final = 3

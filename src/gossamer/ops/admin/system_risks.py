@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Final
 
-from gossamer.ops.monitor.symptoms.best_copy import RESTART_RISK
 from gossamer.ops.admin.config import differences
 from gossamer.ops.admin.doctor_evidence import Evidence
 from gossamer.ops.admin.finding import Finding
@@ -22,6 +21,7 @@ from gossamer.ops.data import mixed_releases
 from gossamer.ops.monitor.alert import NOTICE, WARNING, size
 from gossamer.ops.monitor.readings import total, version_of
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample
+from gossamer.ops.monitor.symptoms.best_copy import RESTART_RISK
 
 BACKLOG_MIN_S: Final = 60.0  # enough for a replica that restarts, or a network switch that reboots
 SENTINELS_MIN: Final = 3

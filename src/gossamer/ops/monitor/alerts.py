@@ -15,7 +15,6 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import Final
 
-from gossamer.ops.monitor.symptoms.best_copy import first_steps, safe_remedy
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, size
 from gossamer.ops.monitor.followed import NOT_CONNECTED
@@ -23,6 +22,7 @@ from gossamer.ops.monitor.rows import Row
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample
 from gossamer.ops.monitor.symptoms import server_rules, system_rules
 from gossamer.ops.monitor.symptoms.availability import refusal_alert, with_cause_of_hang
+from gossamer.ops.monitor.symptoms.best_copy import first_steps, safe_remedy
 from gossamer.ops.monitor.symptoms.causes import causes_first, systems_of
 from gossamer.ops.monitor.symptoms.replica_links import unreachable
 from gossamer.ops.monitor.symptoms.roles import with_next_step

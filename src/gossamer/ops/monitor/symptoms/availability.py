@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.monitor.symptoms.best_copy import RESTART_RISK
 from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.console import printable
 from gossamer.ops.monitor.alert import CRITICAL, WARNING, Alert, cli_command
 from gossamer.ops.monitor.client_list import clients_of
 from gossamer.ops.monitor.samples import PRIMARY, NodeSample
 from gossamer.ops.monitor.slow_log import slow_commands
+from gossamer.ops.monitor.symptoms.best_copy import RESTART_RISK
 from gossamer.ops.monitor.symptoms.client_rules import PROTECTED_REMEDY
 from gossamer.ops.monitor.symptoms.latency_rules import STALL_US, culprit
 from gossamer.ops.monitor.symptoms.server_view import RECENT_S, Server, command_text, duration

@@ -26,8 +26,16 @@ RELINKING: Final = frozenset(
     sentinel-name no-quorum no-candidate cluster-down cluster-bus cluster-views no-password users-differ config-differs
     versions encodings same-host""".split()
 )
-RESTART_RISK: Final = "Promote a replica before you start its primary again, or it loses every write that the primary's files lack."
-RETURN_RISK: Final = "A replica that connects drops its own data, so copy its directory first if the primary has lost keys."
+RESTART_RISK: Final = (
+    "Promote a replica before you start its primary again, or it loses every write that the primary's files "
+    "lack."
+)
+RETURN_RISK: Final = (
+    "A replica that connects drops its own data, so copy its directory first if the primary has lost keys."
+)
+FETCHING: Final = (
+    "The replica is loading the data set"  # the alert for a full synchronization that needs no repair
+)
 
 
 def copy_of(node: NodeSample) -> Copy:
@@ -74,14 +82,9 @@ def saving(holder: NodeSample) -> str:
     return f"{', '.join(commands)}, and copy its RDB file to another directory"
 
 
-def is_fetching(holder: NodeSample, source: NodeSample) -> bool:
-    """Whether a replica without a link receives the source's snapshot, or the source prepares it."""
-    return holder.status.is_syncing or holder.address in map(str, source.status.entries)
-
-
-def rescue(holder: NodeSample, source: NodeSample) -> str:
+def rescue(holder: NodeSample, source: NodeSample, is_fetching: bool = False) -> str:
     """The steps that must precede the holder's synchronization with the source."""
-    if is_fetching(holder, source) and holder.info.get("cluster_enabled") != "1":
+    if is_fetching and holder.info.get("cluster_enabled") != "1":
         return (
             f"{with_keys(holder)} is about to load the data of {with_keys(source)}. To keep its own, detach it at "
             f"once, and back it up: {cli_command(holder.address, 'REPLICAOF', 'NO', 'ONE')}. Or, to lose its data:"
@@ -98,7 +101,9 @@ def rescue(holder: NodeSample, source: NodeSample) -> str:
     return f"{steps} With that file safe:"
 
 
-def worse_source(holder: NodeSample, sample: Sample, nodes: Mapping[str, NodeSample]) -> NodeSample | None:
+def worse_source(
+    holder: NodeSample, sample: Sample, nodes: Mapping[str, NodeSample], is_fetching: bool
+) -> NodeSample | None:
     """A server that a replica without a link may come to replicate, and that may lack some of its writes."""
     primary, address = sample.primary_of(holder), str(holder.status.primary)
     sources = [
@@ -106,14 +111,28 @@ def worse_source(holder: NodeSample, sample: Sample, nodes: Mapping[str, NodeSam
         for each in (primary, nodes.get(address) or primary or NodeSample(address))
         if each and not NETWORK_PROBLEM.search(each.problem) and not each.status.is_link_down
     ]
-    if sources and not any(is_fetching(holder, each) for each in sources):
+    if sources and not is_fetching:
         return next((each for each in sources if not has_all_writes(each, holder)), None)
     # Any failover may lose the last writes, and is often followed by a full synchronization.
     candidates = sources or sample.shards[holder.system, holder.shard]
     return next((each for each in candidates if lacks_most_keys(each, holder)), None)
 
 
-def first_steps(sample: Sample, alerts: Iterable[Alert]) -> dict[str, str]:
+def before_empty_failover(sample: Sample) -> dict[str, str]:
+    """Repaired Sentinels would promote an empty replica, and later make the dead primary copy it."""
+    steps = {}
+    for sentinel in (node for node in sample.nodes if node.role == SENTINEL):
+        answering = [node for node in sample.shards.get((sentinel.system, 1), ()) if node.fields]
+        if answering and not any(
+            node.role == PRIMARY or may_have_keys(node) or is_member(node) for node in answering
+        ):
+            steps[sentinel.system] = steps[sentinel.address] = (
+                "First copy the primary's data directory: the replicas are empty, so a failover loses all keys."
+            )
+    return steps
+
+
+def first_steps(sample: Sample, alerts: Sequence[Alert]) -> dict[str, str]:
     """What must precede a repair, by address and by the system's name. Empty while no copy is in danger."""
     nodes = {node.address: node for node in sample.nodes}
     steps, by_system = {}, {}
@@ -123,11 +142,19 @@ def first_steps(sample: Sample, alerts: Iterable[Alert]) -> dict[str, str]:
                 "First run the doctor on the replica that cannot log in: once it can, it loses whatever "
                 f"{with_keys(node)} lacks. After that:"
             )
+    # A replica whose login is refused can report a synchronization too. Only its primary tells the difference.
+    fetching = {
+        each.where for each in alerts if each.text == FETCHING and sample.primary_of(nodes[each.where])
+    }
     endangered: dict[str, list[NodeSample]] = {}
     for node in sample.nodes:
-        if node.status.is_link_down and may_have_keys(node) and not (node.status.is_loading or is_member(node)):
-            if source := worse_source(node, sample, nodes):
-                steps[node.address] = rescue(node, source)
+        if (
+            node.status.is_link_down
+            and may_have_keys(node)
+            and not (node.status.is_loading or is_member(node))
+        ):
+            if source := worse_source(node, sample, nodes, node.address in fetching):
+                steps[node.address] = rescue(node, source, node.address in fetching)
                 endangered.setdefault(node.system, []).append(node)
     for system, holders in endangered.items():
         if len(holders) > 1:
@@ -136,7 +163,7 @@ def first_steps(sample: Sample, alerts: Iterable[Alert]) -> dict[str, str]:
         by_system[system] = steps[most_complete(holders).address]
     # A password or a firewall is often repaired for all servers at once.
     shared = {node.address: by_system[node.system] for node in sample.nodes if node.system in by_system}
-    return by_system | shared | steps
+    return before_empty_failover(sample) | by_system | shared | steps
 
 
 def safe_remedy(kind: str, where: str, remedy: str, steps: Mapping[str, str]) -> str:
@@ -151,7 +178,8 @@ def replicas_of(primary: NodeSample, sample: Sample) -> list[NodeSample]:
         node.address: node
         for node in sample.nodes
         if node.role == REPLICA and node.fields
-        if (node.system, node.shard) == (primary.system, primary.shard) or str(node.status.primary) == primary.address
+        if (node.system, node.shard) == (primary.system, primary.shard)
+        or str(node.status.primary) == primary.address
     }
     return list(found.values())
 

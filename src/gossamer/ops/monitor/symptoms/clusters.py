@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from gossamer.ops.monitor.symptoms.best_copy import most_complete, saving, starting
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command, typed
 from gossamer.ops.monitor.cluster_views import ClusterView, Peer, cluster_view
 from gossamer.ops.monitor.samples import PRIMARY, NodeSample
+from gossamer.ops.monitor.symptoms.best_copy import most_complete, saving, starting
 from gossamer.ops.monitor.symptoms.replica_links import unlinked_since
 from gossamer.ops.monitor.symptoms.systems import (
     SystemWindow,
@@ -268,7 +268,9 @@ def not_replaced(
         command = cli_command(most_complete(replicas).address, "CLUSTER", "FAILOVER", mode)
         remedy = starting(node, system.window.latest, f"{command}.")
     else:
-        fix = typed("cluster", "fix", system.servers[0].address, "--fix-with-unreachable-primaries", "--dry-run")
+        fix = typed(
+            "cluster", "fix", system.servers[0].address, "--fix-with-unreachable-primaries", "--dry-run"
+        )
         remedy = starting(node, system.window.latest)
         remedy += f" If its data is gone for good, this shows how its slots can go to other nodes: {fix}."
     yield Alert(

@@ -6,11 +6,11 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
-from gossamer.ops.monitor.symptoms.best_copy import RESTART_RISK
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, size
 from gossamer.ops.monitor.client_list import FLUSHES
 from gossamer.ops.monitor.samples import REPLICA
 from gossamer.ops.monitor.slow_log import slow_commands
+from gossamer.ops.monitor.symptoms.best_copy import RESTART_RISK
 from gossamer.ops.monitor.symptoms.latency_rules import STALL_US, culprit
 from gossamer.ops.monitor.symptoms.server_view import RECENT_S, Server, command_text, duration, of_application
 from gossamer.ops.monitor.symptoms.window import part_of

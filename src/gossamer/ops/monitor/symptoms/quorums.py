@@ -14,7 +14,9 @@ COMMIT_LAG_MS: Final = 1000
 GROUP_MIN: Final = 3
 NOT_FORWARDED: Final = "clients cannot be forwarded"
 ERRORS: Final = ("NOREPLICAS", "CLUSTERDOWN", "NOMASTERLINK", "MASTERDOWN", "TRYAGAIN")
-COPY_FIRST: Final = "First copy each server's directory: one that is emptied or follows another loses its own writes."
+COPY_FIRST: Final = (
+    "First copy each server's directory: one that is emptied or follows another loses its own writes."
+)
 # By words of `quorum_problem`: what keeps a server out of its group although it reaches the others.
 DATA_CONFLICTS: Final = {
     "have data of their own": "Choose the server whose data you want, and send the others REPLICAOF with its address.",
@@ -66,7 +68,10 @@ def quorum(system: SystemWindow, node: NodeSample) -> Iterator[Alert]:
             remedy = (
                 f"All members answer from here: check the network and the logins between them. {overview}"
             )
-        remedy = next((f"{COPY_FIRST} {text}" for words, text in DATA_CONFLICTS.items() if words in status.problem), remedy)
+        remedy = next(
+            (f"{COPY_FIRST} {text}" for words, text in DATA_CONFLICTS.items() if words in status.problem),
+            remedy,
+        )
         yield alert(CRITICAL, "isolated", "The member is cut off from its group", status.problem, remedy)
     elif status.state == "conflict":
         yield alert(

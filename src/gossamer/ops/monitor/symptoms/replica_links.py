@@ -6,11 +6,17 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.monitor.symptoms.best_copy import RESTART_RISK, is_member, lacks_most_keys, may_have_keys
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.monitor.acl_log import denials
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command, size, typed
 from gossamer.ops.monitor.samples import REPLICA, NodeSample, Sample
+from gossamer.ops.monitor.symptoms.best_copy import (
+    FETCHING,
+    RESTART_RISK,
+    is_member,
+    lacks_most_keys,
+    may_have_keys,
+)
 from gossamer.ops.monitor.symptoms.systems import SystemWindow, host_and_port, listed, settings_of
 from gossamer.ops.monitor.symptoms.window import part_of
 
@@ -98,9 +104,18 @@ def broken_link(system: SystemWindow, node: NodeSample) -> Alert | None:
             if refused := refused_login(system, node, upstream):
                 return refused
     if is_loading_data(system, node):
-        is_loss = upstream is not None and not (status.is_loading or is_member(node)) and lacks_most_keys(upstream, node)
-        loading = alert(WARNING if is_loss else NOTICE, "cut-off", f"From {status.primary}.", "Wait until it has loaded the data.")
-        return replace(loading, text="The replica is loading the data set")
+        is_loss = (
+            upstream is not None
+            and not (status.is_loading or is_member(node))
+            and lacks_most_keys(upstream, node)
+        )
+        loading = alert(
+            WARNING if is_loss else NOTICE,
+            "cut-off",
+            f"From {status.primary}.",
+            "Wait until it has loaded the data.",
+        )
+        return replace(loading, text=FETCHING)
     if upstream is not None and (
         system.has_begun(node, lambda each: each.status.is_link_down) or system.has_new_role(node.shard)
     ):

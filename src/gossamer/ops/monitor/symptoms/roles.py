@@ -6,15 +6,24 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.monitor.symptoms.best_copy import RETURN_RISK, is_member, lacks_most_keys, most_complete, replicas_of, rescue, starting, with_keys
-from gossamer.ops.monitor.symptoms.sentinels import may_reset
 from gossamer.ops.common.replication import HEARD_WITHIN_S
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command, typed
 from gossamer.ops.monitor.client_list import clients_of
 from gossamer.ops.monitor.cluster_views import cluster_view
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, Sample
 from gossamer.ops.monitor.sentinel_views import sentinel_view
+from gossamer.ops.monitor.symptoms.best_copy import (
+    RETURN_RISK,
+    is_member,
+    lacks_most_keys,
+    most_complete,
+    replicas_of,
+    rescue,
+    starting,
+    with_keys,
+)
 from gossamer.ops.monitor.symptoms.replica_links import GUARD_REMEDY, STALL_MIN_S, unlinked_since
+from gossamer.ops.monitor.symptoms.sentinels import may_reset
 from gossamer.ops.monitor.symptoms.server_view import of_application
 from gossamer.ops.monitor.symptoms.systems import (
     SystemWindow,

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from gossamer.ops.monitor.symptoms.best_copy import RETURN_RISK, has_all_writes, may_have_keys, most_complete, starting
 from gossamer.base.info import is_numbered
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.monitor.alert import CRITICAL, WARNING, Alert, cli_command
@@ -17,6 +16,13 @@ from gossamer.ops.monitor.sentinel_views import (
     Watched,
     quorum_reply,
     sentinel_view,
+)
+from gossamer.ops.monitor.symptoms.best_copy import (
+    RETURN_RISK,
+    has_all_writes,
+    is_member,
+    most_complete,
+    starting,
 )
 from gossamer.ops.monitor.symptoms.replica_links import DENIALS, LOGIN_ERRORS, STALL_MIN_S, is_loading_data
 from gossamer.ops.monitor.symptoms.systems import (
@@ -309,11 +315,9 @@ def quorum(system: SystemWindow) -> Iterator[Alert]:
         if may_reset(list(system.nodes.values())):
             resets = cli_commands(addresses(views), "SENTINEL", "RESET", name)
             remedy += f" If they are gone for good, run these 30 s apart: {resets}."
-        elif primary_in(system) is None and any(map(may_have_keys, replicas)):
+        elif primary_in(system) is None and replicas:
             remedy += " Or replace the primary without them, and lose the writes that no replica has: "
             remedy += promotion(system, views[0], replicas)
-        elif primary_in(system) is None and replicas:
-            remedy = f"Bring the primary back first, or they may promote an empty replica and lose all keys. {remedy}"
     elif views:
         known, needed = len(views[0].peers) + 1, views[0].primary.fields.get("quorum")
         why += f". The quorum is {needed}, but only {known} Sentinels know each other"
@@ -349,7 +353,8 @@ def promotion(system: SystemWindow, view: SentinelView, replicas: Sequence[NodeS
     complete = most_complete(replicas)
     choices = [system.answering(each.address) for each in view.replicas if not obstacle(system, view, each)]
     is_running = any(each.primary.fields.get("failover-state") for each in system.sentinel_views)
-    if choices and not is_running and all(each and has_all_writes(each, complete) for each in choices):
+    are_equal = all(each and (is_member(each) or has_all_writes(each, complete)) for each in choices)
+    if choices and are_equal and not is_running:
         return f"{cli_command(view.sentinel.address, 'SENTINEL', 'FAILOVER', view.name)}."
     best = complete.address
     others = [node.address for node in replicas if node.address != best]
@@ -374,8 +379,10 @@ def candidates(system: SystemWindow) -> Iterator[Alert]:
         node for node in replicas if node.info.get("slave_priority") == "0" and not node.status.quorum.state
     ]
     is_stuck = len(stuck) == len(views)
-    remedy = (f"{RETURN_RISK} Bring a replica back. If one runs, check its `replica-announce-ip` and "
- "`replica-announce-port`.")
+    remedy = (
+        f"{RETURN_RISK} Bring a replica back. If one runs, check its `replica-announce-ip` and "
+        "`replica-announce-port`."
+    )
     if unwilling:
         allowed = cli_command(most_complete(unwilling).address, "CONFIG", "SET", "replica-priority", 100)
         remedy = f"Allow a promotion: {allowed}. Change its configuration file too."
