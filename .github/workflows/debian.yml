@@ -22,7 +22,7 @@ jobs:
       - run: apt-get update -q && apt-get install -q -y --no-install-recommends ca-certificates git
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 2 # the stage `changed` compares with the first parent
+          fetch-depth: 0 # tests run earlier releases from the history, and the stage `changed` needs the first parent
       - uses: actions/cache@v5
         with:
           path: ~/.cache/gossamer/build
