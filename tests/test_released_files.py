@@ -1,22 +1,45 @@
-"""What release 0.5.0 wrote and sent is still understood. `support/released_files.py` recorded it."""
+"""What the releases since 0.5.0 wrote and sent is still understood. `support/released_files.py` recorded it."""
 
+import json
+import shlex
 import shutil
+import socket
 from pathlib import Path
 
 import pytest
 
 import gossamer
+from gossamer.base.limits import Limits
+from gossamer.ops.admin.member_copy import MemberCopy
 from gossamer.ops.backup import copy_marker, source_guard
-from support.released_files import LATER_MS, MARKER, SOURCE_PORT, run
-from support.tools.data_path import succeeds
+from gossamer.ops.backup.copy_checkpoint import Checkpoint
+from gossamer.ops.standby.records import Heartbeat, Report, Saved, Sent, SiteState, record_key
+from gossamer.resp.parser import RequestParser
+from support.released_files import (
+    LATER_MS,
+    MARKER,
+    SOURCE_PORT,
+    group_at_recorded_ports,
+    run,
+    site,
+)
+from support.servers import ServerProcess, free_port, wait_until
+from support.tools.data_path import do, fails, succeeds
 from support.tools.live_copies import copying
+from support.tools.standby_pairs import Run, done, wait_until_healthy
 
-RELEASED = Path(__file__).parent / "data/released/0.5.0"
+RELEASES = [Path(__file__).parent / "data/released" / version for version in ("0.5.0", "0.6.0")]
+since_0_6_0 = pytest.mark.parametrize("released", RELEASES[1:], ids=lambda path: path.name)
+
+
+@pytest.fixture(params=RELEASES, ids=lambda path: path.name)
+def released(request):
+    return request.param
 
 
 @pytest.mark.parametrize("source", ["rdb", "aof-with-preamble", "aof-of-commands"])
-def test_set_members_keep_their_expiry(source, tmp_path):
-    shutil.copytree(RELEASED / "expiring-members" / source, tmp_path, dirs_exist_ok=True)
+def test_set_members_keep_their_expiry(released, source, tmp_path):
+    shutil.copytree(released / "expiring-members" / source, tmp_path, dirs_exist_ok=True)
     with gossamer.Server(dir=tmp_path, appendonly="no" if source == "rdb" else "yes") as server:
         found = {
             (key, member): run(server, ["SPEXPIRETIME", key, "MEMBERS", 1, member])[0]
@@ -34,8 +57,8 @@ def test_set_members_keep_their_expiry(source, tmp_path):
         assert run(server, "PEXPIRETIME numbers") == LATER_MS + 3
 
 
-def test_a_saved_removal_is_undone():
-    (saved,) = RELEASED.glob("removed/*.rdb")
+def test_a_saved_removal_is_undone(released):
+    (saved,) = released.glob("removed/*.rdb")
     with gossamer.Server() as server:
         run(server, "SET kept 1")
         succeeds("restore", saved, server, "--replace", "--ttl", "keep")
@@ -49,10 +72,10 @@ def test_a_saved_removal_is_undone():
 
 
 @pytest.fixture
-def interrupted_copy(tmp_path, monkeypatch):
+def interrupted_copy(released, tmp_path, monkeypatch):
     """A copy of database 0 was killed. The target has an index of its own, and a key in database 3."""
     monkeypatch.setattr(copy_marker, "MISSED_HEARTBEATS", 1)
-    shutil.copytree(RELEASED / "interrupted-copy", tmp_path, dirs_exist_ok=True)
+    shutil.copytree(released / "interrupted-copy", tmp_path, dirs_exist_ok=True)
     with (
         gossamer.Server(dir=tmp_path / "source", repl_diskless_sync_delay=0) as source,
         gossamer.Server(dir=tmp_path / "target") as target,
@@ -81,3 +104,94 @@ def test_an_interrupted_copy_remembers_the_history_of_its_source(interrupted_cop
     (position,) = source_guard.recorded(run(target, ["GET", MARKER]).split(b"\n")[2], None)
     assert position.slots == [(0, 16383)] and len(position.process) == 40
     assert position.history.replication_id == source.client().info("replication")["master_replid2"]
+
+
+def is_read_whole(kind, text):
+    return json.loads(text).items() <= json.loads(kind.decode(text).encode()).items()
+
+
+@since_0_6_0
+def test_an_interrupted_copy_has_its_checkpoint(interrupted_copy):
+    source, target = interrupted_copy
+    text = run(target, ["GET", MARKER]).split(b"\n")[6]
+    (stream,) = Checkpoint.decode(text).streams
+    assert is_read_whole(Checkpoint, text)
+    assert stream.position.replication_id == source.client().info("replication")["master_replid2"]
+
+
+@since_0_6_0
+def test_a_cloned_directory_founds_a_group(released):
+    with group_at_recorded_ports() as group:
+        for node in group.nodes:
+            node.kill()
+            shutil.rmtree(directory := Path(node.directory))
+            directory.mkdir()
+        copy = MemberCopy(str(shutil.copytree(released / "clone", node.directory, dirs_exist_ok=True)))
+        copy.inspect()
+        assert copy.is_cloned
+        for node in group.nodes:
+            node.restart()
+        group.wait_until_ok()
+        assert sorted(run(group.primary, "KEYS *")) == [b"greeting", b"list", b"online"]
+
+
+@since_0_6_0
+def test_the_records_of_a_standby_pair_are_read_whole(released, tmp_path):
+    kinds = {b"state": SiteState, b"saved": Saved, b"sent": Sent, b"heartbeat": Heartbeat, b"report": Report}
+    with gossamer.Server(
+        dir=shutil.copytree(released / "standby/gossamer/standby", tmp_path / "site")
+    ) as server:
+        record = {
+            name.partition(b":")[0]: text for name, text in server.client().hgetall(record_key(0)).items()
+        }
+    assert all(is_read_whole(kind, record[name]) for name, kind in kinds.items())
+    assert is_read_whole(Checkpoint, Saved.decode(record[b"saved"]).checkpoint.encode())
+
+
+@since_0_6_0
+@pytest.mark.processes
+@pytest.mark.parametrize("kind", ["gossamer", pytest.param("redis-server", marks=pytest.mark.peers)])
+def test_a_standby_stays_protected_catches_up_and_takes_over(released, kind, tmp_path):
+    shutil.copytree(released / "standby" / kind, tmp_path, dirs_exist_ok=True)
+    with site(kind, tmp_path / "active") as active, site(kind, tmp_path / "standby") as standby:
+        assert standby.call("SET", "key", 1).is_error
+        do(active, "RPUSH list c")
+        with Run(active, standby):
+            wait_until(lambda: standby.value("LLEN", "list") == 3)
+            wait_until_healthy(standby)
+        done("switchover", active, standby)
+        assert do(standby, "RPUSH list d", "LRANGE list 0 -1") == [b"a", b"b", b"c", b"d"]
+        assert standby.value("ACL", "USERS") == [b"app", b"default"]
+        assert do(standby, "ACL DRYRUN app SET key 1") == b"OK"
+        assert standby.value("ACL", "DRYRUN", "app", "DEL", "key") != b"OK"
+
+
+@since_0_6_0
+@pytest.mark.processes
+def test_a_replica_takes_the_write_protection_of_its_primary(released):
+    with (
+        socket.create_server(("127.0.0.1", port := free_port())) as listener,
+        ServerProcess("gossamer", ["--replicaof", "127.0.0.1", str(port)]) as replica,
+        listener.accept()[0] as link,
+    ):
+        parser = RequestParser(Limits())
+        while not (words := parser.next()) or words[0] != b"PSYNC":
+            if words:
+                link.sendall(b"+PONG\r\n" if words[0] == b"PING" else b"+OK\r\n")
+            else:
+                assert (data := link.recv(1 << 16))
+                parser.feed(data)
+        for name, state in ("snapshot", "on"), ("off", "off"), ("on", "on"):
+            link.sendall((released / f"protected-stream/{name}.bin").read_bytes())
+            replica.wait_for_info(master_link_status="up", gossamer_write_protection=state)
+        assert replica.value("GET", "key") == b"1"
+
+
+@since_0_6_0
+@pytest.mark.processes
+def test_a_flush_that_an_archive_has_marked_is_undone(released):
+    output = fails("backup", "list", released / "flushed-archive", status=3)
+    words = shlex.split(output.partition(", run: ")[2].splitlines()[0])
+    with gossamer.Server() as server:
+        succeeds("restore", words[2], server, *words[4:])
+        assert run(server, "DBSIZE") == 101

@@ -121,10 +121,11 @@ def test_a_recording_is_replayed_as_the_same_lines(run, tmp_path) -> None:
 
 
 @pytest.mark.processes
-def test_a_recording_of_release_0_4_0_is_replayed_as_the_lines_that_it_printed(run) -> None:
-    released = Path(__file__).parents[1] / "data/released/monitor"
-    replayed = run("--replay", str(released / "0.4.0.jsonl"), "--csv")
-    assert replayed.stdout == (released / "0.4.0.csv").read_text()
+@pytest.mark.parametrize("name", ["monitor/0.4.0", "0.6.0/monitor/recording"])
+def test_a_released_recording_is_replayed_as_the_lines_that_it_printed(run, name) -> None:
+    released = Path(__file__).parents[1] / "data/released"
+    replayed = run("--replay", str(released / f"{name}.jsonl"), "--csv")
+    assert replayed.stdout == (released / f"{name}.csv").read_text()
 
 
 @pytest.mark.processes

@@ -7,6 +7,8 @@ It uses fixed ports, which the files contain, so run it in a network namespace o
 
 import contextlib
 import gzip
+import json
+import re
 import shutil
 import subprocess
 import sys
@@ -16,13 +18,32 @@ from pathlib import Path
 
 import gossamer
 from gossamer.modules.shards.encoding import encode
+from gossamer.replication.group.confirmation import process_of
+from gossamer.replication.group.heartbeat import decode_heartbeat
+from gossamer.replication.group.identity import read_identity
+from gossamer.replication.quorum.messages import Words, decode_membership, decode_report, decode_status
 from gossamer.testing.server import Node
+from support.servers import ServerProcess, wait_until
 
 GROUP_PORTS = (3901, 3902, 3903)
 SOURCE_PORT, TARGET_PORT = 3911, 3912
 LATER_MS = 4_000_000_000_000
 SCRIPT = "return 'shared'"
 MARKER = b"gossamer:restore:unfinished"
+DECODERS = {
+    "Heartbeat": decode_heartbeat,
+    "Identity": lambda text: read_identity(Words(text)),
+    "Membership": decode_membership,
+    "Report": decode_report,
+    "Status": decode_status,
+}
+ON_THE_WIRE = {
+    "Report": rb"\nREPORT\r\n\$\d+\r\n(.*)\r",
+    "Status": rb"\+STATUS (.*)\r",
+    "Heartbeat": rb"\+HEARTBEAT (.*)\r",
+    "Identity": rb"group-identity\r\n\$\d+\r\n(.*) \w+\r",
+}
+APPLICATION = "app on nopass ~* resetchannels -@all +get +set"
 
 
 def run(server, *lines):
@@ -55,6 +76,31 @@ def frames_of(links, purpose):
         for link in links
         if (requests := link["requests"].partition(b"\r\n%b\r\n" % purpose)[2])
     ]
+
+
+def as_json(value):
+    if isinstance(value, bytes):
+        return value.decode()
+    attributes = {name: getattr(value, name) for name in dir(value) if not name.startswith("_")}
+    return {name: each for name, each in attributes.items() if not callable(each)}
+
+
+def write_messages(path, traffic):
+    """The first and the last message of each kind, with what the release read from them."""
+    with path.open("w") as file:
+        for kind, pattern in ON_THE_WIRE.items():
+            texts = re.findall(pattern, traffic)
+            for text in dict.fromkeys([texts[0], texts[-1]]):
+                print(
+                    json.dumps({"kind": kind, "text": text, "fields": DECODERS[kind](text)}, default=as_json),
+                    file=file,
+                )
+
+
+def proof_in(traffic):
+    """A member's heartbeat, and the identity and secret with which it began a link."""
+    proof = re.findall(rb"group-identity\r\n\$\d+\r\n(.*)\r", traffic)[-1]
+    return [re.findall(rb"\+HEARTBEAT (%b .*)\r" % process_of(proof.split()[-1]), traffic)[-1], proof]
 
 
 def write_group(directory):
@@ -100,6 +146,9 @@ def write_group(directory):
         group.clock.shift(1)
         (forwarding,) = [each for each in frames_of(links, b"FORWARD") if b"GETNAME" in each["requests"]]
         recorded = {"founding": founding, "restarted": frames_of(links, b"STATE"), "forwarding": forwarding}
+        traffic = b"".join(each for link in links for each in link.values())
+    recorded["proof"] = proof_in(traffic)
+    write_messages(directory / "messages.jsonl", traffic)
     (directory / "links.gz").write_bytes(gzip.compress(encode(recorded), mtime=0))
 
 
@@ -157,9 +206,83 @@ def write_interrupted_copy(directory):
             run(server, "SAVE")
 
 
+def write_clone(member, directory):
+    shutil.copytree(member, directory)
+    subprocess.run(tool("quorum", "clone", directory, "--yes"), check=True)
+
+
+def site(kind, directory, port=None):
+    arguments = ["--repl-diskless-sync-delay", "0", "--aclfile", str(directory / "users.acl")]
+    return ServerProcess(kind, arguments, port, directory)
+
+
+def write_standby(directory, kind):
+    """Both sites after `standby run` was stopped. Gossamer protects itself, and Redis is protected by its users."""
+    for name in "active", "standby":
+        (directory / name).mkdir(parents=True)
+        (directory / name / "users.acl").write_text(f"user {APPLICATION}\n")
+    with (
+        site(kind, directory / "active", SOURCE_PORT) as active,
+        site(kind, directory / "standby", TARGET_PORT) as standby,
+    ):
+        first, second = (f"127.0.0.1:{each.port}" for each in (active, standby))
+        active.call("RPUSH", "list", "a")
+        with subprocess.Popen(tool("standby", "run", first, second)) as copy:
+            wait_until(lambda: subprocess.call(tool("standby", "status", second)) == 0)
+            active.call("RPUSH", "list", "b")
+            wait_until(lambda: standby.value("LLEN", "list") == 2)
+            copy.terminate()
+        assert active.value("SAVE") == standby.value("SAVE") == b"OK"
+
+
+def write_protected_stream(directory):
+    """What a protected primary sent for PSYNC, and then at two changes of its protection."""
+    directory.mkdir()
+    with ServerProcess("gossamer", ["--repl-diskless-sync", "no"]) as primary, primary.client() as link:
+        primary.call("SET", "key", 1)
+        link.socket.settimeout(1)
+        for name, state in ("snapshot", "on"), ("off", "off"), ("on", "on"):
+            assert primary.value("REPLCONF", "WRITE-PROTECTION", state) == b"OK"
+            if name == "snapshot":
+                link.send("PSYNC", "?", -1)
+            with (directory / f"{name}.bin").open("wb") as file, contextlib.suppress(TimeoutError):
+                while data := link.socket.recv(1 << 16):
+                    file.write(data)
+
+
+def write_flushed_archive(directory):
+    with gossamer.Server(port=SOURCE_PORT, repl_diskless_sync_delay=0) as server:
+        run(server, *[f"SET key:{n} {n}" for n in range(100)])
+        with subprocess.Popen(tool("backup", "follow", f"127.0.0.1:{server.port}", directory)) as archiver:
+            wait_until(lambda: any(directory.glob("*/manifest.json")))
+            run(server, "SET later 1")
+            wait_until(lambda: any(directory.glob("*/stream/0/*.zst")))
+            run(server, "FLUSHALL")
+            wait_until(lambda: any(directory.rglob("flush*")))
+            archiver.terminate()
+
+
+def write_recording(directory):
+    directory.mkdir()
+    with gossamer.Server(port=SOURCE_PORT) as server, (directory / "recording.csv").open("w") as lines:
+        run(server, "SET key 1")
+        words = tool(
+            "stat", f"127.0.0.1:{server.port}", 1, 2, "--csv", "--record", directory / "recording.jsonl"
+        )
+        subprocess.run(words, stdout=lines, check=True)
+
+
 if __name__ == "__main__":
     root = Path(sys.argv[1]).absolute()
     write_group(root / "group")
     write_expiring_members(root / "expiring-members")
     write_saved_removal(root / "removed")
     write_interrupted_copy(root / "interrupted-copy")
+    write_clone(root / "group/a", root / "clone")
+    for kind in "gossamer", "redis-server":
+        write_standby(root / "standby" / kind, kind)
+    write_protected_stream(root / "protected-stream")
+    write_flushed_archive(root / "flushed-archive")
+    write_recording(root / "monitor")
+    for path in [*root.rglob("*.log"), *root.rglob("*.lock")]:
+        path.unlink()

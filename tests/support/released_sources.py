@@ -1,4 +1,4 @@
-"""Servers that run release 0.5.0, from this repository's history."""
+"""Servers that run an earlier release, from this repository's history."""
 
 import io
 import subprocess
@@ -9,14 +9,15 @@ import pytest
 
 from support.servers import ServerProcess
 
-RELEASED_COMMIT = "d1be3f9a"
+RELEASED_COMMITS = {"0.6.0": "e1b223db", "0.5.0": "d1be3f9a"}  # the newest first: `sample(1)` runs that one
 
 
-def released_sources(directory):
-    words = ["git", "archive", RELEASED_COMMIT, "src"]
+def released_sources(directory, version):
+    commit = RELEASED_COMMITS[version]
+    words = ["git", "archive", commit, "src"]
     archive = subprocess.run(words, cwd=Path(__file__).parents[2], capture_output=True, check=False)
     if archive.returncode:
-        pytest.skip(f"the history lacks commit {RELEASED_COMMIT}")
+        pytest.skip(f"git cannot read commit {commit}: {archive.stderr.decode(errors='replace')}")
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
         tar.extraction_filter = getattr(tarfile, "data_filter", None)
         tar.extractall(directory)

@@ -18,10 +18,11 @@ from support.systems.shard_messages import (
 )
 from support.systems.shards import call, error_of
 
-RECORDED, RECORDED_05 = (
+RECORDED, *LATER = (
     decode(gzip.decompress((Path(__file__).parents[2] / f"data/released/shards/{version}.gz").read_bytes()))
-    for version in ("0.4.0", "0.5.0")
+    for version in ("0.4.0", "0.5.0", "0.6.0")
 )
+since_release_05 = pytest.mark.parametrize("released", LATER, ids=["0.5.0", "0.6.0"])
 
 
 def as_release_04(node, request):
@@ -97,15 +98,17 @@ def fields_like(recorded, value):
     return value
 
 
-def test_a_shard_answers_the_requests_of_release_05_as_it_did(links):
-    for argv, _, exchanges in RECORDED_05["queries"]:
+@since_release_05
+def test_a_shard_answers_the_requests_of_a_later_release_as_it_did(links, released):
+    for argv, _, exchanges in released["queries"]:
         assert exchanges
         for node, request, answer in exchanges:
             found = fields_like(decode(answer), answer_of(links.cluster.nodes[node], request))
             assert comparable(found) == comparable(decode(answer)), argv
 
 
-def test_a_coordinator_asks_as_release_05_did_and_understands_its_answers(links):
+@since_release_05
+def test_a_coordinator_asks_as_a_later_release_did_and_understands_its_answers(links, released):
     def replayed(node, request):
         if not reads_documents(request):
             return None
@@ -115,13 +118,13 @@ def test_a_coordinator_asks_as_release_05_did_and_understands_its_answers(links)
         return bulk(answer)
 
     reconnect(links, replayed)
-    for argv, reply, exchanges in RECORDED_05["queries"]:
+    for argv, reply, exchanges in released["queries"]:
         unused, asked = list(exchanges), []
         assert reply_to(links, links.cluster.nodes[-1], argv) == reply and not unused
         assert [each[0] for each in asked] == [each[1] for each in asked]
 
 
-def test_cursors_definitions_and_moving_slots_use_the_messages_of_release_05():
+def test_cursors_definitions_and_moving_slots_use_the_messages_of_the_later_releases():
     def forms(recording):
         """The names of the fields of each operation's requests and answers."""
         found = set()
@@ -133,9 +136,10 @@ def test_cursors_definitions_and_moving_slots_use_the_messages_of_release_05():
                     found |= {(request["operation"], side, name) for name in names}
         return found
 
-    present, recorded = record_other_operations(), RECORDED_05["others"]
-    assert present["replies"] == recorded["replies"]
-    assert len(forms(recorded)) > 50 and forms(recorded) - forms(present) == set()
+    present = record_other_operations()
+    for recorded in (each["others"] for each in LATER):
+        assert present["replies"] == recorded["replies"]
+        assert len(forms(recorded)) > 50 and forms(recorded) - forms(present) == set()
 
 
 def test_a_cursor_is_continued_on_nodes_that_know_only_the_operations_of_release_04(links):

@@ -334,7 +334,7 @@ def test_a_group_of_the_former_release_stays_protected_through_its_upgrade(tmp_p
     def states(step):
         return {(each.is_protected, each.problem) for each in once(step, *group.members)}
 
-    sources = released_sources(tmp_path)
+    sources = released_sources(tmp_path, "0.5.0")
     with GroupOfProcesses(arguments=["--quorum-timeout", "60"], start=False) as group:
         for member in group.members:
             run_from(sources, member)

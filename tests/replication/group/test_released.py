@@ -1,4 +1,4 @@
-"""The directories and messages of a group of releases 0.4.0 and 0.5.0, recorded from their servers."""
+"""The directories and messages of a group of each release since 0.4.0, recorded from their servers."""
 
 import contextlib
 import gzip
@@ -13,35 +13,35 @@ import pytest
 
 from gossamer.base.limits import Limits
 from gossamer.modules.shards.encoding import decode
+from gossamer.replication.group.confirmation import UNCONFIRMED
 from gossamer.replication.group.heartbeat import decode_heartbeat
-from gossamer.replication.group.identity import read_identity
 from gossamer.replication.group.shared_state import decode_change, unpack
 from gossamer.replication.group.subscribers import ANSWER, CHANGE, OFFER, REPORT, Subscriber
-from gossamer.replication.quorum.messages import Words, decode_membership, decode_report, decode_status
+from gossamer.replication.quorum.messages import Words
 from gossamer.resp.parser import RequestParser
 from gossamer.server.group.frames import ALIVE, DATA, RETURN, FrameReader
 from gossamer.testing.group import member_of
 from sim.quorum.clone_run import keep_member_id
-from support.released_files import LATER_MS, SCRIPT, group_at_recorded_ports
+from support.released_files import DECODERS, LATER_MS, SCRIPT, group_at_recorded_ports
 from support.servers import wait_until
 from support.systems.groups import GroupOfProcesses
 
 RELEASED = Path(__file__).resolve().parents[2] / "data/released/group"
 MESSAGES = [
     json.loads(line)
-    for file in sorted(RELEASED.glob("messages-*.jsonl"))
+    for file in sorted([*RELEASED.glob("messages-*.jsonl"), *RELEASED.parent.glob("*/group/messages.jsonl")])
     for line in file.read_text().splitlines()
 ]
-GROUP_05 = RELEASED.parent / "0.5.0/group"
-LINKS_05 = decode(gzip.decompress((GROUP_05 / "links.gz").read_bytes()))
-FORWARDING_PROCESS = "726e7ceccb1c5159"
-DECODERS = {
-    "Heartbeat": decode_heartbeat,
-    "Identity": lambda text: read_identity(Words(text)),
-    "Membership": decode_membership,
-    "Report": decode_report,
-    "Status": decode_status,
+GROUPS = {release: RELEASED.parent / release / "group" for release in ("0.5.0", "0.6.0")}
+LINKS = {
+    release: decode(gzip.decompress((path / "links.gz").read_bytes())) for release, path in GROUPS.items()
 }
+FORWARDING_PROCESS = "726e7ceccb1c5159"
+
+
+@pytest.fixture(params=GROUPS)
+def release(request):
+    return request.param
 
 
 def put_in_place(group, source):
@@ -81,10 +81,10 @@ def test_a_crashed_group_elects_a_primary_with_its_members_and_all_its_data():
         assert group.primary.client().fcall("answer", 0) == 42
 
 
-def test_a_crashed_group_of_release_0_5_0_also_has_its_users_settings_and_scripts():
+def test_a_crashed_group_since_0_5_0_also_has_its_users_settings_and_scripts(release):
     """Its password was changed at run time, so the members' own configuration is outdated."""
     with group_at_recorded_ports(requirepass="first") as group:
-        ids = put_in_place(group, GROUP_05)
+        ids = put_in_place(group, GROUPS[release])
         for node in group.nodes:
             node.restart()
         group.wait_until_ok()
@@ -113,39 +113,39 @@ def payloads(kind, *streams):
     return found
 
 
-def sent(phase, direction, kind):
-    return payloads(kind, *(link[direction] for link in LINKS_05[phase]))
+def sent(release, phase, direction, kind):
+    return payloads(kind, *(link[direction] for link in LINKS[release][phase]))
 
 
 @pytest.fixture
-def lone_member():
-    """A member on its directory of release 0.5.0, and its part in sharing."""
+def lone_member(release):
+    """A member on its directory of that release, and its part in sharing."""
     with group_at_recorded_ports(requirepass="first") as group:
-        put_in_place(group, GROUP_05)
+        put_in_place(group, GROUPS[release])
         node = group.nodes[2]
         node.restart()
         with group.runtime.lock:
             yield node, member_of(node).sharing
 
 
-def test_a_member_applies_the_changes_and_leases_of_release_0_5_0(lone_member):
+def test_a_member_applies_the_changes_and_leases_of_a_release(lone_member, release):
     """Another member had started with a new `timeout`, and a client had created the user `later`."""
     node, sharing = lone_member
-    for change in sent("restarted", "replies", CHANGE):
+    for change in sent(release, "restarted", "replies", CHANGE):
         sharing.on_message(CHANGE, change)
     assert sharing.engine.acl.users[b"later"].accepts(b"pw")
     assert sharing.engine.config.settings.timeout == 500
-    answer = [each for each in sent("restarted", "replies", ANSWER) if each][-1]
+    answer = [each for each in sent(release, "restarted", "replies", ANSWER) if each][-1]
     sharing.on_message(ANSWER, answer)
     assert sharing.engine.acl.current_until_us > int(unpack(answer)[b"time"])
-    for change in sent("founding", "replies", CHANGE):
+    for change in sent(release, "founding", "replies", CHANGE):
         assert decode_change(change).encode() == change
 
 
-def test_reports_and_offers_have_the_fields_of_release_0_5_0(lone_member):
+def test_reports_and_offers_have_the_fields_of_a_release(lone_member, release):
     _, sharing = lone_member
     subscriber = Subscriber(lambda kind, payload: None)
-    for report in sent("restarted", "requests", REPORT):
+    for report in sent(release, "restarted", "requests", REPORT):
         sharing.on_request(subscriber, REPORT, report)
         fields = unpack(report)
         assert fields.keys() - {b"time", b"keepalive", b"rejected"} <= sharing.report().keys()
@@ -156,11 +156,11 @@ def test_reports_and_offers_have_the_fields_of_release_0_5_0(lone_member):
         assert subscriber.is_saved == (fields[b"saved"] == b"1")
     assert subscriber.is_saved and subscriber.group == sharing.state.version.group
     proposed = {}
-    for offer in sent("restarted", "requests", OFFER):
+    for offer in sent(release, "restarted", "requests", OFFER):
         sharing.on_request(subscriber, OFFER, offer)
         proposed |= subscriber.proposals
     assert {key: proposal.value for key, proposal in proposed.items()} == {b"setting:timeout": b"=500"}
-    sharing.on_request(subscriber, OFFER, sent("founding", "requests", OFFER)[0])
+    sharing.on_request(subscriber, OFFER, sent(release, "founding", "requests", OFFER)[0])
     assert b"setting:requirepass" in subscriber.configuration
 
 
@@ -182,6 +182,21 @@ def test_a_message_is_read_and_written_as_it_was(kind):
         message = DECODERS[kind](each["text"].encode())
         assert fields_of(message, each["fields"]) == each["fields"]
         assert message.encode().split()[: len(words)] == words  # a later release may append words
+
+
+def test_a_member_of_release_0_6_0_proves_its_address_with_its_secret():
+    """The heartbeat is what answered at that member's address, and the proof is what its links began with."""
+    heartbeat, proof = LINKS["0.6.0"]["proof"]
+    with group_at_recorded_ports(requirepass="first") as group:
+        put_in_place(group, GROUPS["0.6.0"])
+        (node := group.nodes[2]).restart()
+        with group.runtime.lock:
+            member = member_of(node)
+            link = member.sharing.engine.new_client()
+            assert member.incoming.refusal(link, Words(proof)) == UNCONFIRMED
+            next(iter(member.elector.views.values())).heartbeat = decode_heartbeat(heartbeat)
+            assert member.incoming.refusal(link, Words(proof + b"0")) == UNCONFIRMED
+            assert member.incoming.refusal(link, Words(proof)) == b""
 
 
 def read_until_returned(receive):
@@ -235,13 +250,13 @@ def forwarded(release):
     """The bytes of a forwarding link in both directions, as from the process that OlderMember stands for."""
     if release == "0.4.0":
         return [(RELEASED / f"forwarded-{name}-0.4.0.bin").read_bytes() for name in ("requests", "replies")]
-    link = LINKS_05["forwarding"]
+    link = LINKS[release]["forwarding"]
     process = payloads(ALIVE, link["requests"])[0]
     return link["requests"].replace(process, FORWARDING_PROCESS.encode()), link["replies"]
 
 
 @pytest.mark.processes
-@pytest.mark.parametrize("release", ["0.4.0", "0.5.0"])
+@pytest.mark.parametrize("release", ["0.4.0", *GROUPS])
 def test_a_forwarded_client_gets_the_same_replies_and_its_session_back(primary, release):
     """The client has logged in, taken a name, and chosen RESP3 and database 2. It runs a transaction."""
     requests, recorded_replies = forwarded(release)

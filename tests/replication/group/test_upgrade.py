@@ -1,4 +1,4 @@
-"""Members and clones that run release 0.5.0, from this repository's history."""
+"""Members and clones that run an earlier release, from this repository's history."""
 
 from contextlib import ExitStack
 
@@ -6,7 +6,7 @@ import pytest
 
 from sim.quorum.clone_run import copy_disk
 from support.fork_server import ForkServer
-from support.released_sources import released_sources
+from support.released_sources import RELEASED_COMMITS, released_sources
 from support.servers import ServerProcess, free_port, server_environment, wait_until
 from support.systems.groups import GroupOfProcesses
 from support.systems.quorum import Writer
@@ -25,15 +25,6 @@ class FormerRelease(ForkServer):
         return True
 
 
-@pytest.fixture(scope="module")
-def released(tmp_path_factory):
-    return FormerRelease(released_sources(tmp_path_factory.mktemp("released")))
-
-
-def is_former(server):
-    return server.info("server")["gossamer_version"] == "0.5.0"
-
-
 def start_clone(released, original, disk, arguments, port=None):
     clone = ServerProcess("gossamer", arguments, port, start=False)
     with original.standing_still():
@@ -43,7 +34,13 @@ def start_clone(released, original, disk, arguments, port=None):
     return clone
 
 
-def test_a_group_upgrades_under_writes_and_then_refuses_clones_of_the_former_release(released):
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("version", RELEASED_COMMITS)
+def test_a_group_upgrades_under_writes_and_then_refuses_clones_of_the_former_release(version, tmp_path):
+    def is_former(server):
+        return server.info("server")["gossamer_version"] == version
+
+    released = FormerRelease(released_sources(tmp_path, version))
     with GroupOfProcesses(arguments=["--quorum-timeout", "60"], start=False) as group, ExitStack() as stack:
         for member in group.members:
             member.fork_server = released
@@ -87,8 +84,11 @@ def test_a_group_upgrades_under_writes_and_then_refuses_clones_of_the_former_rel
         wait_until(lambda: "group_refused_hosts" in first.info() or first.value("EXISTS", "later") == 0)
         for clone in clones:
             with clone.client() as client:
-                client.send("FLUSHALL")
-                assert client.read_to_end() == []
+                if version != "0.5.0" and clone is clones[0]:  # it knows that its log names other members
+                    assert client.call("FLUSHALL").is_error
+                else:
+                    client.send("FLUSHALL")
+                    assert client.read_to_end() == []
             assert clone.info("keyspace")["db0"].startswith("keys=2,")
         assert first.value("MGET", "later", "forwarded") == [b"1", b"2"]
         for member in group.members:
