@@ -95,6 +95,23 @@ def test_both_states_survive_a_crash_and_neither_is_in_a_snapshot(server, tmp_pa
     assert server.value("GET", "key") == b"1" and not refuses(server)
 
 
+def test_the_role_mark_survives_a_crash_and_a_failure_to_store_it_is_an_error(server):
+    def mark_after_crash():
+        server.crash()
+        server.start()
+        return server.info()["gossamer_role_mark"]
+
+    assert server.value(*PROTECTION, "MARK", "active/2") == b"OK"
+    assert all(server.call(*PROTECTION, "MARK", bad).is_error for bad in ("", "a\r\nb", "a" * 5000))
+    (server.directory / "dump.rdb.standby-role.tmp").mkdir()
+    assert server.value(*PROTECTION, "MARK", "active/3").startswith(b"-MISCONF")
+    assert mark_after_crash() == "active/2"
+    (server.directory / "dump.rdb.standby-role").write_bytes(b"")
+    assert mark_after_crash() == "unreadable"
+    server.call(*PROTECTION, "MARK", "none")
+    assert mark_after_crash() == "none"
+
+
 def test_a_replica_has_the_state_of_its_primary(server):
     def replica_state():
         with server.client() as client:

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 UNHEALTHY: Final = 3
 READING: Final = f"{DISCOVERY} {STANDBY_STATUS}"
 CHANGING: Final = (
-    f"{READING} hset hsetnx hdel del wait multi exec client|setname client|kill client|unblock "
+    f"{READING} hset hsetnx hdel del bgsave wait multi exec client|setname client|kill client|unblock "
     "acl|setuser acl|deluser acl|save config|get config|set config|rewrite replconf|write-protection"
 )
 COMPARING: Final = f"{CHANGING} {SNAPSHOT_COMMANDS} {SCAN_COMMANDS} mget {FIND_SENTINELS}"
@@ -244,7 +244,7 @@ SUBCOMMANDS: Final = (
             Option("site", help=f"the standby: {SITE_HELP}"),
             flag(
                 "--allow-loss",
-                help="open a site whose first copy is unfinished, or that a promotion has replaced",
+                help="open a site whose first copy is unfinished, or that was replaced or has lost its role",
             ),
             JSON,
         ],

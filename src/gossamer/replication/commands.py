@@ -33,6 +33,7 @@ from gossamer.replication.replicas import Replicas
 from gossamer.replication.rights import require_allowed, require_member, require_own_user, require_replica
 from gossamer.replication.role import Role
 from gossamer.replication.write_protection import OPTION as PROTECTION_OPTION
+from gossamer.replication.write_protection import is_valid_mark
 from gossamer.resp.errors import NOT_INTEGER, SYNTAX
 
 PENDING_OUTPUT: Final = b"ERR SYNC and PSYNC are invalid with pending output"
@@ -196,8 +197,8 @@ def replconf(client: Caller, argv: list[bytes]) -> None:
         listener.on_file_applied(client, argv[2].lower() == b"applied")
         client.reply.ok()
         return
-    if n == 3 and argv[1].lower() == PROTECTION_OPTION:
-        write_protection(replicas, client, argv[2].lower())
+    if n in (3, 4) and argv[1].lower() == PROTECTION_OPTION:
+        write_protection(replicas, client, argv)
         return
     shards = client.engine.backends.shards
     if n == 4 and shards is not None and argv[1].lower() == b"shard":
@@ -235,11 +236,20 @@ def replconf(client: Caller, argv: list[bytes]) -> None:
         client.reply.ok()
 
 
-def write_protection(replicas: Replicas, client: Caller, action: bytes) -> None:
-    """REPLCONF WRITE-PROTECTION ON | OFF | ADMIT. Replicas and backup tools have REPLCONF, but may not use this."""
+def write_protection(replicas: Replicas, client: Caller, argv: list[bytes]) -> None:
+    """REPLCONF WRITE-PROTECTION ON | OFF | ADMIT | MARK text.
+
+    Replicas and backup tools have REPLCONF, but may not use this.
+    """
     if not client.user.may_run(b"acl|setuser"):
         raise CommandError(b"NOPERM Only a user with ACL SETUSER may use REPLCONF WRITE-PROTECTION")
-    if action == b"admit":
+    action = argv[2].lower()
+    if len(argv) == 4:
+        if action != b"mark" or not is_valid_mark(argv[3]):
+            raise CommandError(SYNTAX)
+        if not replicas.protection.set_role_mark(argv[3]):
+            raise CommandError(b"MISCONF The role mark could not be stored; see the log")
+    elif action == b"admit":
         client.writes_to_standby = True
     elif action not in (b"on", b"off"):
         raise CommandError(SYNTAX)

@@ -8,6 +8,9 @@ primary's in three ways, all of which other servers ignore:
     a partial resync  a protected replica says so in the handshake, and the primary adds a marker if they differ
 
 A server that was never protected sends and writes nothing.
+
+A second file has the role mark: a text in which `gossamer standby` tells each server its site's role. It is not
+replicated, so a replica keeps it even if its primary has lost it.
 """
 
 from typing import Final, final
@@ -23,6 +26,13 @@ from gossamer.resp.errors import WRITE_PROTECTED
 OPTION: Final = b"write-protection"  # of REPLCONF; also the capability and the auxiliary field
 MARKER_ON: Final = OPTION + b" on"
 MARKER_OFF: Final = OPTION + b" off"
+NO_MARK: Final = b"none"
+MARK_MAX: Final = 4096
+
+
+def is_valid_mark(mark: bytes) -> bool:
+    """One word of printable ASCII, so that INFO can show it."""
+    return 0 < len(mark) <= MARK_MAX and min(mark) > 32 and max(mark) < 127
 
 
 @final
@@ -33,6 +43,7 @@ class WriteProtection:
         self.disk: Disk | None = None
         self.is_saved: bool = True
         self.is_marker_due: bool = False  # a replica may have another state
+        self.role_mark: bytes = NO_MARK
 
     def is_on(self) -> bool:
         return self.engine.server_flags.bits & SERVER_WRITE_PROTECTED != 0
@@ -41,8 +52,9 @@ class WriteProtection:
         return self.engine.config.settings.dbfilename.decode("utf-8", "surrogateescape") + ".standby"
 
     def load(self, disk: Disk) -> None:
-        """Only the file's existence counts."""
+        """For the protection, only the file's existence counts."""
         self.disk = disk
+        self.load_role_mark(disk)
         if disk.inode(self.file_name()) != 0:
             self.engine.server_flags.set(SERVER_WRITE_PROTECTED, True)
             self.engine.backends.log.notice(f"Write protection is on, because {self.file_name()} exists")
@@ -90,6 +102,53 @@ class WriteProtection:
         """`dir` or `dbfilename` has changed."""
         if self.is_on():
             self.save()
+        if self.role_mark != NO_MARK:
+            self.set_role_mark(self.role_mark)
+
+    # -- the role mark ------------------------------------------------------------------------------------
+
+    def mark_file_name(self) -> str:
+        return self.file_name() + "-role"
+
+    def load_role_mark(self, disk: Disk) -> None:
+        """A file that cannot be used gives a mark that the tool rejects, because it must not pass for no role."""
+        if disk.inode(self.mark_file_name()) == 0:
+            return
+        mark = b""
+        try:
+            file = disk.open(self.mark_file_name())
+            if file is not None:
+                try:
+                    mark = file.read(MARK_MAX + 1).strip()
+                finally:
+                    file.close()
+        except OSError as error:
+            self.engine.backends.log.warning(f"Cannot read {self.mark_file_name()}: {error}")
+        self.role_mark = mark if is_valid_mark(mark) else b"unreadable"
+
+    def set_role_mark(self, mark: bytes) -> bool:
+        """Returns False if it could not be stored, and so lasts only until a restart."""
+        self.role_mark = mark
+        disk = self.disk
+        if disk is None:
+            return True
+        name = self.mark_file_name()
+        try:
+            if mark == NO_MARK:
+                disk.remove(name)
+            else:
+                file = disk.create(name + ".tmp")
+                try:
+                    file.write(mark)
+                    file.sync()
+                finally:
+                    file.close()
+                disk.rename(name + ".tmp", name)
+            disk.sync_directory()
+        except OSError as error:
+            self.engine.backends.log.warning(f"Cannot update {name}: {error}")
+            return False
+        return True
 
     # -- replication --------------------------------------------------------------------------------------
 
@@ -124,3 +183,4 @@ class WriteProtection:
         info_fields[b"gossamer_write_protection"] = b"on" if self.is_on() else b"off"
         if not self.is_saved:
             info_fields[b"gossamer_write_protection_unsaved"] = 1
+        info_fields[b"gossamer_role_mark"] = self.role_mark

@@ -9,11 +9,12 @@ from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.router import Router
 from gossamer.ops.standby.protection import NodeProtection, WriteProtection, admit, login_differences
 from support.released_sources import released_sources, run_from
-from support.servers import ServerProcess, packaged_program, program_of, wait_until
+from support.servers import ServerProcess, packaged_program, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.systems.groups import GroupOfProcesses
 from support.systems.replicas import attach
 from support.tools.manager import run, run_real
+from support.tools.standby_pairs import FileServer
 
 pytestmark = [pytest.mark.processes, pytest.mark.peers]
 
@@ -26,19 +27,6 @@ PEERS = [
 ]
 
 REPLICATION_USER = "on >pw ~* +psync +replconf +ping +select +cluster|syncslots +@write"
-
-
-class FileServer(ServerProcess):
-    """A server with a configuration file."""
-
-    def __init__(self, kind, directory, text=""):
-        directory.mkdir(exist_ok=True)
-        (directory / "server.conf").write_text(text)
-        super().__init__(kind, directory=directory)
-
-    def command_line(self):
-        program = program_of(self.kind)
-        return [*program, str(self.directory / "server.conf"), *super().command_line()[len(program) :]]
 
 
 def address_of(server):

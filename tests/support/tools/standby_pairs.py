@@ -12,10 +12,23 @@ from gossamer.ops.backup.restore_source import BackupRestoreOptions
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.dataset import MARKER, STANDBY_PREFIX
 from gossamer.ops.standby.follow import Follower
-from support.servers import wait_until
+from support.servers import ServerProcess, program_of, wait_until
 from support.tools.data_path import at, data, do
 
 WAIT_S = 120
+
+
+class FileServer(ServerProcess):
+    """A server with a configuration file."""
+
+    def __init__(self, kind, directory, text="", arguments=()):
+        directory.mkdir(exist_ok=True)
+        (directory / "server.conf").write_text(text)
+        super().__init__(kind, arguments, directory=directory)
+
+    def command_line(self):
+        program = program_of(self.kind)
+        return [*program, str(self.directory / "server.conf"), *super().command_line()[len(program) :]]
 
 
 class Run:

@@ -14,7 +14,13 @@ from gossamer.engine.engine import Caller
 Shown = Callable[[Caller, list[bytes]], list[bytes] | None]
 
 PASSWORD_RULES: Final = (b">", b"<", b"#", b"!")
-REPLCONF_CHANGES: Final = (b"quorum remove", b"quorum force", b"write-protection on", b"write-protection off")
+REPLCONF_CHANGES: Final = (
+    b"quorum remove",
+    b"quorum force",
+    b"write-protection on",
+    b"write-protection off",
+    b"write-protection mark",
+)
 # Options of SENTINEL SET and SENTINEL CONFIG SET, and how many secret values follow each.
 SENTINEL_SECRETS: Final = {
     b"auth-pass": 1,

@@ -300,6 +300,7 @@ SECTIONS: Final = {
         safe_start_state -
         gossamer_write_protection -
         gossamer_write_protection_unsaved -
+        gossamer_role_mark -
         connected_slaves 0
         min_slaves_good_slaves -
         slave* -

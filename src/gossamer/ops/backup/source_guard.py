@@ -3,7 +3,8 @@
 A live copy (live_copy.py) keeps a target equal to a running source.
 After a break in a shard's replication history, its keys are compared with the target's. The copy stops if a loss is
 proven (restarts.py); otherwise the target's differing keys are saved in a file, and it goes on. The histories are saved
-in a key of the target (copy_marker.py), so they survive a restart of the copy.
+in a key of the target (copy_marker.py), so they survive a restart of the copy. So does a refusal, because the source's
+next restart or write destroys the proof.
 """
 
 from __future__ import annotations
@@ -37,7 +38,12 @@ from gossamer.rdb.format import VERSION_LAST, VERSION_WITH_MEMBER_EXPIRY
 from gossamer.rdb.transfer.conversion import Losses
 
 BATCH_KEYS: Final = 1000
+REFUSED: Final = "refused"
 EMPTIED_MIN_KEYS: Final = 100  # fewer may be a queue that was drained just after the restart
+
+
+class SourceLostData(DataError):
+    """The source may not replace the target's data."""
 
 
 @dataclass
@@ -49,6 +55,7 @@ class ShardPosition:
     history: Copy
     process: str = ""  # the run ID of its primary
     is_exact: bool = True  # the target had every write when the stream ended
+    is_refused: bool = False  # a source was seen to have lost some of these writes
 
     def is_continued_by(self, candidate: Copy) -> bool:
         return relation(candidate, self.history) == CONTINUES
@@ -59,9 +66,11 @@ def ranges_of(shard: Shard) -> list[tuple[int, int]]:
 
 
 def record_of(shards: Iterable[ShardPosition]) -> bytes:
-    return json.dumps(
-        [[s.name, s.slots, s.history.replication_id, s.history.offset, s.process] for s in shards]
-    ).encode()
+    rows = []
+    for shard in shards:
+        row = [shard.name, shard.slots, shard.history.replication_id, shard.history.offset, shard.process]
+        rows.append([*row, REFUSED] if shard.is_refused else row)
+    return json.dumps(rows).encode()
 
 
 def recorded(record: bytes, source: System) -> list[ShardPosition]:
@@ -76,8 +85,9 @@ def recorded(record: bytes, source: System) -> list[ShardPosition]:
                 [(int(a), int(b)) for a, b in slots],
                 Copy(0, str(history), int(offset)),
                 str(process),
+                is_refused=REFUSED in flags,
             )
-            for name, slots, history, offset, process in json.loads(record)
+            for name, slots, history, offset, process, *flags in json.loads(record)
         ]
     except (ValueError, TypeError):
         shards = []
@@ -119,8 +129,15 @@ class SourceGuard:
                 if not any(each.is_continued_by(history) for each in [*self.dropped, *running]):
                     for each in broken:
                         if slots := covered_slots(each.slots) & covered_slots(ranges_of(shard)):
-                            self.check_shard(each, shard, history, slots)
+                            try:
+                                self.check_shard(each, shard, history, slots)
+                            except SourceLostData:
+                                self.remember_refusal(each)
+                                raise
             self.accepted = len(self.dropped), source.processes()
+
+    def remember_refusal(self, copied: ShardPosition) -> None:
+        copied.is_refused = True
 
     def check_shard(self, copied: ShardPosition, shard: Shard, history: Copy, slots: set[int]) -> None:
         address = shard.primary.address
@@ -141,6 +158,8 @@ class SourceGuard:
                 raise self.refusal(f"{address} has lost data, and is almost empty: {keys}")
             if has_restarted and copied.is_exact and is_proven(proof_of_loss(info), missing > 0):
                 raise self.refusal(f"{address} has lost data in a restart: {keys}")
+            if copied.is_refused:
+                raise self.refusal(f"{address} has lost data earlier: {keys}")
             text = f"warning: {address} has a new replication history, and may have lost writes: {keys}"
             if not is_dry_run():
                 path = self.save(name for name, _ in endangered(comparison, slots))
@@ -168,8 +187,8 @@ class SourceGuard:
             file.finish()
         return path
 
-    def refusal(self, text: str) -> DataError:
-        return DataError(
+    def refusal(self, text: str) -> SourceLostData:
+        return SourceLostData(
             f"{text}. The copy has stopped, and {self.writing.target} keeps its keys. To discard them, run it "
             "again with --replace --allow-shrink"
         )

@@ -21,6 +21,7 @@ from gossamer.ops.common.waiting import retry_refused
 from gossamer.ops.data.server_info import release_of
 from gossamer.ops.monitor.client_list import client_fields
 from gossamer.ops.standby.acl_rules import (
+    ROLE,
     SAVED,
     UNSAVED,
     WRITER,
@@ -28,6 +29,7 @@ from gossamer.ops.standby.acl_rules import (
     Edits,
     User,
     is_own,
+    is_temporary,
     parse_users,
     protecting_edits,
     unprotecting_edits,
@@ -84,7 +86,7 @@ class Reading:
         return self.shares_users() and self.info.get("group_state") != "leading"
 
     def has_traces(self) -> bool:
-        return any(map(is_own, self.users))
+        return any(map(is_temporary, self.users))
 
     def loads_as_default(self) -> bool:
         return self.info.get("aof_enabled") != "0" and self.would_load_as_default()
@@ -246,6 +248,19 @@ class AclProtection:
         )
         warning = "" if self.save_warning == NO_FILE else self.save_warning
         return NodeProtection(False, restart_warning=warning, was_changed=True)
+
+    def mark(self, reading: Reading, mark: str) -> NodeProtection:
+        if reading.denial is not None:
+            raise reading.denial
+        if reading.is_locked():  # saving lifts the lock
+            self.protect(reading)
+            reading = self.read()
+        edit = ["ACL", "SETUSER", ROLE, "reset", f"~{mark}"] if mark else ["ACL", "DELUSER", ROLE]
+        self.apply(
+            reading, [edit], reading.has_traces(), self.saving(reading, SAVED + DEFAULT in reading.users)
+        )
+        is_harmless = self.save_warning == DEFAULT_IS_SAVED or (self.save_warning == NO_FILE and not mark)
+        return NodeProtection(None, restart_warning="" if is_harmless else self.save_warning)
 
     def can_log_in_as_writer(self, reading: Reading) -> bool:
         """A login by certificate cannot be copied."""

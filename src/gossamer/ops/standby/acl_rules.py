@@ -5,6 +5,8 @@ A protected node has these users besides its own:
     gossamer-standby:NAME         the tool writes as this copy of its login user, which keeps the write commands
     gossamer-standby-saved:NAME   disabled and without a password; has the rights that NAME had before
 
+The disabled user `gossamer-standby-role` stays when the node is opened. Its key pattern is the role mark (marks.py).
+
 Invariant: only rules for commands are changed, so passwords, keys, channels and databases are always the present ones.
 """
 
@@ -19,6 +21,7 @@ from gossamer.ops.common.client import Reply, text_of
 WRITER: Final = "gossamer-standby:"
 SAVED: Final = "gossamer-standby-saved:"
 UNSAVED: Final = "gossamer-standby-unsaved"  # exists while the node's files lack the present users
+ROLE: Final = "gossamer-standby-role"
 FLAGS: Final = ("on", "off", "nopass", "sanitize-payload", "skip-sanitize-payload")
 MOVING_SLOTS: Final = ("migrate", "restore-asking")  # a cluster cannot be resharded without them
 
@@ -73,6 +76,11 @@ def parse_users(listed: Reply) -> dict[str, User]:
 
 def is_own(name: str) -> bool:
     """Whether the tool has made this user."""
+    return is_temporary(name) or name == ROLE
+
+
+def is_temporary(name: str) -> bool:
+    """Whether the tool needs this user only while the node is protected."""
     return name.startswith((WRITER, SAVED)) or name == UNSAVED
 
 
@@ -207,5 +215,5 @@ def unprotecting_edits(table: CommandTable, users: Mapping[str, User]) -> Edits:
         for name, user in users.items()
         if SAVED + name in users
     ]
-    own = [name for name in users if is_own(name)]
+    own = [name for name in users if is_temporary(name)]
     return [*edits, ["ACL", "DELUSER", *own]] if own else []

@@ -9,6 +9,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
+from dataclasses import replace
 from typing import Final
 
 from gossamer.base.copies import Copy
@@ -17,13 +18,14 @@ from gossamer.ops.backup.copy_job import CopyJob
 from gossamer.ops.backup.copy_shards import DISCOVERY_PERIOD_S, SourceShards
 from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
-from gossamer.ops.backup.source_guard import ShardPosition, SourceGuard, recorded
+from gossamer.ops.backup.source_guard import ShardPosition, SourceGuard, SourceLostData, recorded
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, Shard
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import DataError, KeyTally, loss_lines
 from gossamer.ops.data.removed_keys import NOWHERE, default_directory
 from gossamer.ops.data.router import SystemRouter
+from gossamer.ops.standby.durability import make_durable
 from gossamer.ops.standby.findings import Findings
 from gossamer.ops.standby.pair import Pair
 from gossamer.ops.standby.progress import StoredProgress
@@ -34,10 +36,6 @@ from gossamer.ops.standby.site import Site, StandbyChanged, Superseded
 ROUND_S: Final = 0.1  # the pause between two checkpoints
 HEARTBEAT_S: Final = 0.5
 ENDING_S: Final = 1.0
-
-
-class ActiveLostData(DataError):
-    """The active site may not replace the standby's data."""
 
 
 class Ended(Exception):
@@ -56,16 +54,42 @@ class StandbyGuard(SourceGuard):
     def check_shard(self, copied: ShardPosition, shard: Shard, history: Copy, slots: set[int]) -> None:
         active = self.pair.active
         active.refresh()
-        is_blank = active.read() is None or bool(slots.intersection(active.slots) - active.slots_with_role())
+        active.read()
+        is_blank = active.has_lost_records() or bool(
+            slots.intersection(active.slots) - active.slots_with_role()
+        )
         if is_blank and self.pair.standby.key_count():
             raise self.refusal(
                 f"{shard.primary.address} has come back without its data, or is another server"
             )
         super().check_shard(copied, shard, history, slots)
 
-    def refusal(self, text: str) -> ActiveLostData:
+    def remember_refusal(self, copied: ShardPosition) -> None:
+        self.store_refusal(True)
+
+    def store_refusal(self, has_refused: bool) -> None:
         standby = self.pair.standby
-        return ActiveLostData(
+        if standby.known_state.has_refused != has_refused:
+            standby.read_as_owner()
+            standby.write(replace(standby.known_state, has_refused=has_refused))
+            standby.renew_marks()
+            for line in make_durable(standby, self.job.print_line) if has_refused else []:
+                self.job.print_line(f"warning: {line}")
+
+    def check_stored(self, histories: bytes) -> None:
+        """Before a copy continues. A refusal ends with --allow-shrink, or when the active site has the data again."""
+        has_refused = self.pair.standby.known_state.has_refused
+        is_due = has_refused or histories not in (b"", b"[]") or self.pair.active.has_lost_records()
+        if is_due and not self.job.options.allows_shrink:
+            positions = recorded(histories, self.reading.system)
+            self.dropped = [replace(each, is_refused=has_refused) for each in positions]
+            self.check()
+            self.dropped = positions
+        self.store_refusal(False)
+
+    def refusal(self, text: str) -> SourceLostData:
+        standby = self.pair.standby
+        return SourceLostData(
             f"{text}. {standby} keeps its keys. To go on with them, run `gossamer standby promote {standby}`; "
             "to discard them, start `gossamer standby run` once with --allow-shrink"
         )
@@ -108,9 +132,7 @@ class StandbyCopy(CopyJob):
         self.applier = Applier(self.router(active), forwarding, self.scope)
         self.shards = self.resources.enter_context(closing(SourceShards(self, self.applier, guard)))
         self.mirror = Mirror(self.shards)
-        if not self.options.allows_shrink and (stored.histories not in (b"", b"[]") or active.state is None):
-            guard.dropped = recorded(stored.histories, self.reading.system)
-            guard.check()
+        guard.check_stored(stored.histories)
         if stored.checkpoint is not None:
             self.mirror.resume(stored.checkpoint, stored.sent)
         else:
@@ -148,8 +170,7 @@ class StandbyCopy(CopyJob):
     def stored_progress(self) -> StoredProgress:
         """Read the records once the connections are open, so that no failover can pass unnoticed in between."""
         standby = self.pair.standby
-        if standby.read() is None or standby.known_state.owner != standby.token:
-            raise Superseded(standby)
+        standby.read_as_owner()
         return StoredProgress.of(standby)
 
     def advance(self) -> None:

@@ -22,8 +22,10 @@ from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.router import is_transient
 from gossamer.ops.data.shards import with_nodes
 from gossamer.ops.standby.copying import ROUND_S, StandbyCopy
+from gossamer.ops.standby.durability import drop_doubtful_role
 from gossamer.ops.standby.findings import Findings
 from gossamer.ops.standby.pair import (
+    COPY_FIELDS,
     Pair,
     PairError,
     Waiting,
@@ -143,12 +145,19 @@ class Follower:
         self.findings.set_problems("copy", [str(error)])
         for site in sites:
             with suppress(Superseded, *FAILURES):
-                state = site.read()
+                site.read_marks()
+                drop_doubtful_role(site, self.print_line)
+                state = site.state
                 if state is None or site.has_live_owner() or (len(sites) < 2 and site.reporter_name()):
                     continue
                 site.follow_owner()
-                if state.role == STANDBY:
+                if state.is_promoted and site.has_lost_records():
+                    site.write(replace(state), COPY_FIELDS)
+                if state.role == STANDBY and site.recorded() is not None:
                     protect_standby(site, self.findings)
+                site.renew_marks()
+                if site.recorded() is None:
+                    continue
                 earlier, found = site.anchor().report(), self.findings.report()
                 found.losses = earlier.losses
                 found.needs_audit = state.role == STANDBY and (found.needs_audit or earlier.needs_audit)
@@ -159,7 +168,9 @@ class Follower:
     def follow(self, first: Site, second: Site) -> None:
         if not self.wait_for_turn(first, second):
             return
-        pair = roles_of(first, second)
+        for site in (first, second):
+            drop_doubtful_role(site, self.print_line)
+        pair = roles_of(first, second, self.is_paired)
         if pair.is_new():
             create(pair, self.print_line)
         self.is_paired = True

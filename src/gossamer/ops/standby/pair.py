@@ -2,6 +2,8 @@
 
 A switchover takes effect when the old active site stores its role as the standby, with the next generation. If its
 process dies before that, the site is opened again; afterwards, the other site is opened.
+
+Invariant: a site that has lost its role may have been promoted. Without evidence against that, the operator decides.
 """
 
 from __future__ import annotations
@@ -14,10 +16,11 @@ from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, PrintLine, Scope
 from gossamer.ops.data.destination import InfoSnapshot, check_databases
 from gossamer.ops.data.router import SystemRouter
+from gossamer.ops.standby.durability import make_durable
 from gossamer.ops.standby.records import ACTIVE, FORMER, STANDBY, SiteState
 from gossamer.ops.standby.site import Site, new_token
 
-COPY_FIELDS: Final = (b"saved", b"sent", b"report", b"reporter")
+COPY_FIELDS: Final = (b"saved", b"sent", b"report", b"reporter", b"switched")
 
 
 class PairError(DataError):
@@ -53,6 +56,8 @@ class Pair:
 
     def is_new(self) -> bool:
         ours, theirs = self.standby.state, self.active.state
+        if self.is_divided() and self.active.known_state.is_promoted and self.standby.recorded() is None:
+            return self.standby.key_count() == 0  # the replaced site has nothing that `rejoin` could save
         return not self.is_blank and (ours is None or (theirs is not None and ours.pair != theirs.pair))
 
     def is_switching(self) -> bool:
@@ -70,7 +75,7 @@ def open_site(target: Target) -> Site:
     router.is_parallel = True
     site = Site(router)
     try:
-        site.read()
+        site.read_marks()
     except BaseException:
         site.close()
         raise
@@ -79,6 +84,18 @@ def open_site(target: Target) -> Site:
 
 def rejoin_hint(old: Site, active: Site) -> str:
     return f"`gossamer standby rejoin {old} {active}` saves the keys that only {old} has, and makes it the standby"
+
+
+def undecided(reason: str) -> PairError:
+    """It names no direction, because either site may have the newer data."""
+    return PairError(
+        f"{reason}. Both sites keep their data. Choose the one that applications have used last with "
+        "`gossamer standby promote SITE --allow-loss`, and then run `gossamer standby rejoin OTHER SITE`"
+    )
+
+
+def lost_role(site: Site) -> PairError:
+    return undecided(f"{site} has lost its role, and may have been promoted")
 
 
 def check_distinct(first: Site, second: Site) -> None:
@@ -92,8 +109,24 @@ def is_unused(site: Site) -> bool:
     return not has_role and site.key_count() == 0
 
 
-def roles_of(first: Site, second: Site) -> Pair:
+def roles_of(first: Site, second: Site, were_paired: bool = False) -> Pair:
     """The roles that the sites have or will get. It changes nothing. Raises PairError."""
+    if were_paired and first.state is None and second.state is None:
+        raise undecided(f"{first} and {second} have lost their roles")
+    pair = stored_roles(first, second)
+    active, standby = pair.active.state, pair.standby
+    if standby.recorded() is not None or (active is not None and active.is_promoted):
+        return pair
+    if standby.state is None:
+        was_standby = were_paired or (active is not None and active.peer == str(standby))
+    else:  # this mark may be that of a replica which has missed the promotion
+        was_standby = standby.state.role == STANDBY
+    if was_standby and (standby.key_count() or not standby.is_protected()):
+        raise lost_role(standby)
+    return pair
+
+
+def stored_roles(first: Site, second: Site) -> Pair:
     one, other = first.state, second.state
     if one is not None and other is not None and one.pair == other.pair:
         return roles_in_pair(first, second)
@@ -113,10 +146,10 @@ def roles_of(first: Site, second: Site) -> Pair:
             return Pair(site, peer, is_blank=True)
     for site, peer in ((first, second), (second, first)):
         if site.state is not None and site.state.role == ACTIVE:
-            raise PairError(
-                f"{peer} is not the standby of {site}, and is not empty. If you are sure, {rejoin_hint(peer, site)}"
-            )
-    raise PairError(f"neither {first} nor {second} is an active site; see `gossamer standby status`")
+            if peer.state is None and site.state.peer == str(peer):
+                raise lost_role(peer)
+            raise undecided(f"{peer} is not the standby of {site}, and has keys or a role of its own")
+    raise undecided(f"neither {first} nor {second} is an active site")
 
 
 def roles_in_pair(first: Site, second: Site) -> Pair:
@@ -127,6 +160,8 @@ def roles_in_pair(first: Site, second: Site) -> Pair:
     if later.role == ACTIVE and (earlier.role != ACTIVE or earlier.generation < later.generation):
         return Pair(new, old)
     if (earlier.role, later.role) == (STANDBY, STANDBY) and earlier.generation + 1 == later.generation:
+        if b"switched" not in old.anchor().values:
+            raise undecided(f"{old} has gone back to its data from before the last switchover")
         return Pair(old, new)  # a switchover has taken effect
     raise PairError(
         f"the roles contradict each other: {old} is {earlier.role} in generation {earlier.generation}, and {new} is "
@@ -167,6 +202,8 @@ def end_switchover(pair: Pair, print_line: PrintLine) -> None:
     if not is_undone:
         pair.standby.require(nodes, True, "still accepts writes")
     store_active_role(pair)
+    for line in [] if is_undone else make_durable(pair.active, print_line):
+        print_line(f"warning: {line}")
     print_line(
         f"an interrupted switchover was {'undone' if is_undone else 'finished'}: {pair.active} is active"
     )
@@ -176,7 +213,10 @@ def demote(pair: Pair) -> list[str]:
     """Stop the writes of the site that a promotion has replaced. Returns what prevents that."""
     old, state = pair.standby, pair.active.known_state
     check_change(f"make {old} read-only, because {pair.active} has replaced it")
-    if old.state is None or (old.state.role, old.state.generation) != (FORMER, state.generation):
+    if old.has_lost_records() or (old.known_state.role, old.known_state.generation) != (
+        FORMER,
+        state.generation,
+    ):
         old.claim(SiteState(state.pair, state.generation, FORMER, str(old), str(pair.active)))
     old.follow_owner()
     nodes = old.protection.protect(old.nodes())

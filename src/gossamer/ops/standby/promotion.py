@@ -13,12 +13,15 @@ from gossamer.ops.data.dataset import PrintLine
 from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.removed_keys import NOWHERE, save_removed, write_live_keys
 from gossamer.ops.standby.audit import comparing_job, in_batches, log_names
-from gossamer.ops.standby.pair import COPY_FIELDS, Pair, PairError, check_distinct
+from gossamer.ops.standby.durability import make_durable
+from gossamer.ops.standby.marks import needs_mark
+from gossamer.ops.standby.pair import COPY_FIELDS, Pair, PairError, check_distinct, undecided
 from gossamer.ops.standby.progress import StoredProgress
 from gossamer.ops.standby.records import ACTIVE, FORMER, STANDBY, SiteState
-from gossamer.ops.standby.site import Site, Superseded
+from gossamer.ops.standby.site import Site, Superseded, new_token
 from gossamer.ops.standby.status import INCONSISTENT, moment_text, repair_text
 
+UNKNOWN_PEER: Final = "OTHER"
 CLAIMS: Final = 5  # a copy that restarts may claim the site at the same moment
 
 
@@ -36,18 +39,26 @@ class Promoted:
 def promote(site: Site, allows_loss: bool, print_line: PrintLine) -> Promoted:
     """Raises DataError."""
     if site.state is None:
-        raise PairError(f"{site} is no standby")
+        if not allows_loss:
+            raise PairError(
+                f"{site} is no standby, or has lost its role; --allow-loss makes it an active site"
+            )
+        return promote_without_role(site, print_line)
     if site.state.role == ACTIVE and not allows_loss:
         check_change(f"make sure that {site}, which is active already, accepts writes")
-        site.claim(replace(site.state, is_closing=False))
+        site.follow_owner()
+        if site.state.is_promoted or not site.has_lost_records():  # their loss warns the standby
+            site.claim(replace(site.state, is_closing=False))
         site.open(site.live_nodes())
         print_line(f"{site} is active already, and accepts writes")
-        return Promoted(str(site), site.state.generation)
+        return concluded(site, Promoted(str(site), site.state.generation), print_line)
     progress = StoredProgress.of(site)
     if site.state.role == FORMER and not allows_loss:
         raise PairError(
             f"{site} has none of the writes since {site.state.peer} was promoted; --allow-loss opens it anyway"
         )
+    if site.has_lost_records() and not allows_loss:
+        raise PairError(f"{site} has lost keys, including its records; --allow-loss opens it anyway")
     if site.state.role == STANDBY and not progress.was_complete and not allows_loss:
         raise PairError(
             f"the first copy into {site} has not ended, so it lacks keys; --allow-loss opens it anyway"
@@ -72,6 +83,25 @@ def promote(site: Site, allows_loss: bool, print_line: PrintLine) -> Promoted:
         f"{site.known_state.peer} may accept writes until `gossamer standby run` reaches it"
     )
     print_line(f"{site} is active. {loss_text(site, progress)}")
+    return concluded(site, result, print_line)
+
+
+def promote_without_role(site: Site, print_line: PrintLine) -> Promoted:
+    """It begins a new pair, because its generation in the earlier one is unknown."""
+    check_change(f"make {site} an active site")
+    site.claim(SiteState(new_token(), 2, ACTIVE, str(site), UNKNOWN_PEER, is_promoted=True))
+    site.spread((*COPY_FIELDS, b"heartbeat"))
+    site.open(site.live_nodes())
+    print_line(f"{site} is active")
+    warning = (
+        f"the other site may accept writes until you run `gossamer standby rejoin {UNKNOWN_PEER} {site}`"
+    )
+    return concluded(site, Promoted(str(site), site.known_state.generation, warnings=[warning]), print_line)
+
+
+def concluded(site: Site, result: Promoted, print_line: PrintLine) -> Promoted:
+    if needs_mark(site.known_state):
+        result.warnings += make_durable(site, print_line)
     for line in result.warnings:
         print_line(f"warning: {line}")
     return result
@@ -84,11 +114,16 @@ def take_over(site: Site) -> StoredProgress:
         with suppress(*[Superseded] * bool(attempts_left)):
             site.claim(
                 replace(
-                    state, role=ACTIVE, generation=state.generation + 1, is_closing=False, is_promoted=True
+                    state,
+                    role=ACTIVE,
+                    generation=state.generation + 1,
+                    is_closing=False,
+                    is_promoted=True,
+                    has_refused=False,
                 )
             )
             break
-        site.read()
+        site.read_marks()
     progress = StoredProgress.of(site, state.generation) if state.role == STANDBY else StoredProgress()
     site.spread((*COPY_FIELDS, b"heartbeat"))
     return progress
@@ -118,9 +153,12 @@ def rejoin(old: Site, active: Site, directory: str, print_line: PrintLine) -> Re
     state, ours = active.state, old.state
     if state is None or state.role != ACTIVE:
         raise PairError(f"{active} is not an active site; name the site that is to become the standby first")
-    if ours is not None and ours.pair == state.pair and ours.role != FORMER:
-        if ours.generation > state.generation:
+    if ours is not None and ours.generation > state.generation:
+        if ours.pair == state.pair and ours.role != FORMER:
             raise PairError(f"{old} has the newer data; name the site that is to become the standby first")
+        if ours.role == ACTIVE and not state.is_promoted:  # a new standby has given it a new pair ID
+            raise undecided(f"{old} is active in another pair, and has a later generation than {active}")
+    if ours is not None and ours.pair == state.pair:
         if (ours.role, ours.generation) == (STANDBY, state.generation) and old.has_live_owner():
             print_line(f"{old} follows {active} already")
             return Rejoined(str(old), str(active))
@@ -132,9 +170,14 @@ def rejoin(old: Site, active: Site, directory: str, print_line: PrintLine) -> Re
             print_line(f"warning: {address} still accepts writes, which will be lost: {node.problem}")
     result = save_own_keys(Pair(active, old), directory, print_line)
     old.spread((*COPY_FIELDS, b"heartbeat"))
+    if active.read() is not None and active.has_lost_records():  # or the copy would take that for a new loss
+        active.write(replace(active.known_state), COPY_FIELDS)
     old.write(replace(old.known_state, role=STANDBY))
-    if active.read() is not None and active.known_state.is_promoted:
-        active.write(replace(active.known_state, is_promoted=False, peer=str(old)))
+    with suppress(Superseded):  # `run` has begun to copy, and does the same
+        old.renew_marks()
+        if (now := active.read()) is not None and (now.is_promoted or now.peer != str(old)):
+            active.write(replace(now, is_promoted=False, peer=str(old)))
+            active.renew_marks()
     print_line(f"{old} is the standby of {active}; `gossamer standby run` copies the data")
     return result
 

@@ -5,6 +5,7 @@ Owns the connections to the nodes. `server_protection.py` chooses each node's me
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
@@ -25,13 +26,14 @@ from gossamer.ops.standby.acl_protection import (
     checked,
     log_in_as_writer,
 )
-from gossamer.ops.standby.acl_rules import User, is_own, parse_users
+from gossamer.ops.standby.acl_rules import MOVING_SLOTS, User, is_own, is_temporary, parse_users
 from gossamer.ops.standby.node_protection import NodeProtection as NodeProtection
-from gossamer.ops.standby.server_protection import COMMAND, FIELD, ServerProtection
+from gossamer.ops.standby.server_protection import COMMAND, FIELD, ServerProtection, mark_in
 
 DENIED: Final = "allow the tool's user this command, or keep applications from writing in another way"
 NOT_SHARED: Final = "it has not got this change from its group's primary yet"
 OLDER_MEMBER: Final = "it runs an older release, which would accept writes as the primary: upgrade it"
+LATER_ROLE: Final = "it knows of a later generation of its site"
 SHARING_PAUSE_S: Final = 0.005
 
 Step = Callable[[ServerProtection, Reading], NodeProtection]
@@ -48,6 +50,35 @@ class WriteProtection:
         self.connect = connect
         self.nodes: dict[Address, ServerProtection] = {}
         self.readings: dict[Address, Reading] = {}  # from before the last step
+        self.lock = threading.Lock()
+        # Decides by a node's role mark whether a step may run there.
+        self.accepts_mark: Callable[[Address, str], bool] = lambda address, mark: True
+
+    def read(self, nodes: Sequence[Address]) -> dict[Address, str]:
+        """Renew `readings`. Returns the reason for each node that gave none."""
+        results = self.on_each(nodes, lambda node, reading: NodeProtection(None))
+        return {address: each.problem for address, each in results.items() if each.problem}
+
+    def marks(self, nodes: Sequence[Address]) -> dict[Address, str]:
+        """The role marks of those nodes that have answered, as of their last step."""
+        with self.lock:
+            return {address: self.nodes[address].role_mark for address in nodes if address in self.nodes}
+
+    def has_run_writes(self, address: Address) -> bool:
+        """By `readings`, whether a node has executed a write command since its start."""
+        writes = self.nodes[address].acl.table().writes.difference(MOVING_SLOTS)
+        calls = self.readings[address].info.calls() or {}
+        return any(count and name.lower() in writes for name, count in calls.items())
+
+    def mark(self, nodes: Sequence[Address], mark: str) -> dict[Address, NodeProtection]:
+        """Store a role mark, or remove it if this is empty. Only `problem` and `restart_warning` are meaningful."""
+
+        def store(node: ServerProtection, reading: Reading) -> NodeProtection:
+            result = node.mark(reading, mark)
+            node.role_mark = mark
+            return result
+
+        return self.on_each(nodes, store)
 
     def inspect(self, nodes: Sequence[Address]) -> dict[Address, NodeProtection]:
         """Changes nothing."""
@@ -104,7 +135,8 @@ class WriteProtection:
 
     def on_each(self, nodes: Sequence[Address], step: Step) -> dict[Address, NodeProtection]:
         addresses = list(dict.fromkeys(nodes))
-        results = in_parallel(lambda address: self.on_node(address, step), addresses, self.access)
+        with self.lock:
+            results = in_parallel(lambda address: self.on_node(address, step), addresses, self.access)
         return self.with_older_members(dict(zip(addresses, results, strict=True)))
 
     def on_node(self, address: Address, step: Step) -> NodeProtection:
@@ -132,6 +164,9 @@ class WriteProtection:
             self.nodes[address].acl.tables = self.tables
         node = self.nodes[address]
         reading = self.readings[address] = node.acl.read()
+        node.role_mark = mark_in(reading)
+        if not self.accepts_mark(address, node.role_mark):
+            return NodeProtection(None, LATER_ROLE)
         try:
             return step(node, reading)
         except Refused as error:
@@ -153,7 +188,7 @@ def admit(connection: Connection) -> None:
         info, listed = connection.call_each([["INFO", "replication"], ["ACL", "LIST"]])
         if FIELD in Info.parse(checked(connection, info), connection.address):
             connection.call(*COMMAND, "ADMIT")
-            if not any(map(is_own, parse_users(listed))):
+            if not any(map(is_temporary, parse_users(listed))):
                 return
         log_in_as_writer(connection, parse_users(checked(connection, listed)))
 

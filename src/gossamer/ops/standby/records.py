@@ -91,6 +91,7 @@ class SiteState(Stored):
     claimed_ms: int = 0  # when the owner began, if it sends heartbeats
     is_closing: bool = False  # a switchover is stopping the writes of this active site
     is_promoted: bool = False  # this active site has no standby yet
+    has_refused: bool = False  # this standby has keys that the active site was seen to have lost
 
     def field_name(self) -> bytes:
         return STATE_PREFIX + b"%d" % self.version

@@ -8,11 +8,15 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.common.client import Connection
+from gossamer.ops.common.client import Connection, Refused
 from gossamer.ops.standby.acl_protection import AclProtection, Reading
+from gossamer.ops.standby.acl_rules import ROLE
 from gossamer.ops.standby.node_protection import NodeProtection
 
 FIELD: Final = "gossamer_write_protection"  # of INFO
+MARK_FIELD: Final = "gossamer_role_mark"
+NO_MARK: Final = "none"
+KEEPS_NO_MARK: Final = "it runs an older release, which keeps the role only in its keys: upgrade it"
 COMMAND: Final = ("REPLCONF", "WRITE-PROTECTION")
 NOT_SAVED: Final = "it could not store this state: let it write to its directory"
 
@@ -23,6 +27,7 @@ class ServerProtection:
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self.acl = AclProtection(connection)
+        self.role_mark = ""
 
     def inspect(self, reading: Reading) -> NodeProtection:
         if FIELD not in reading.info:
@@ -52,6 +57,23 @@ class ServerProtection:
             return NodeProtection(False, "", warning, result.was_changed or by_acl.was_changed)
         return replace(result, is_protected=True) if self.awaits_users(reading) else result
 
+    def mark(self, reading: Reading, mark: str) -> NodeProtection:
+        if "gossamer_version" not in reading.info and MARK_FIELD not in reading.info:
+            return self.acl.mark(reading, mark)
+        if MARK_FIELD not in reading.info:
+            return NodeProtection(None, KEEPS_NO_MARK)
+        if (
+            ROLE in reading.users and not reading.is_follower()
+        ):  # from the files of a Redis that it has replaced
+            self.acl.mark(reading, "")
+        try:
+            self.connection.call(*COMMAND, "MARK", mark or NO_MARK)
+        except Refused as error:
+            if error.code() != "MISCONF":
+                raise
+            return NodeProtection(None, restart_warning=NOT_SAVED)
+        return NodeProtection(None)
+
     def awaits_users(self, reading: Reading) -> bool:
         """Whether a follower still has the users of its protected group."""
         return reading.has_traces() and self.acl.refuses_writes(reading)
@@ -61,6 +83,14 @@ class ServerProtection:
         if not (is_changed or own_state(reading).restart_warning):
             return own_state(reading)
         return replace(own_state(self.acl.read([*COMMAND, state])), was_changed=is_changed)
+
+
+def mark_in(reading: Reading) -> str:
+    """The node's role mark; empty if it has none."""
+    if (mark := reading.info.get(MARK_FIELD)) and mark != NO_MARK:
+        return mark
+    patterns = reading.users[ROLE].selectors[0].patterns if ROLE in reading.users else ()
+    return next((each[1:] for each in patterns if each.startswith("~")), "")
 
 
 def own_state(reading: Reading) -> NodeProtection:

@@ -1,8 +1,10 @@
-"""One site of a pair: reads and writes its records (records.py), and decides which process may change it.
+"""One site of a pair: reads and writes its records (records.py) and role marks (marks.py), and decides which process
+may change it.
 
 Fencing: a process names each connection through which it changes the site, and then checks that the site's state still
 has the owner that it expects. A new owner stores its token first, and then kills all connections with other names.
 So an old process either has its connection closed by the server, or sees the new owner before it sends anything.
+If the records are lost, a role mark of a later generation stops it.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, text_of
+from gossamer.ops.common.discovery import System
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Address
@@ -23,6 +26,7 @@ from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import Request, SystemRouter
 from gossamer.ops.monitor.client_list import STANDBY_CLIENT, client_fields
+from gossamer.ops.standby.marks import combined, is_later, is_same, latest, mark_of, needs_mark, state_in
 from gossamer.ops.standby.protection import NodeProtection, WriteProtection, admit
 from gossamer.ops.standby.records import (
     ACTIVE,
@@ -61,8 +65,13 @@ def clients_in(reply: object) -> list[dict[str, str]]:
     return [client_fields(line) for line in text_of(reply).splitlines() if line.strip()]
 
 
+def nodes_of(system: System) -> list[Address]:
+    known = [node.address for node in system.nodes() if not node.flags & {"handshake", "noaddr"}]
+    return list(dict.fromkeys([*known, *system.quorum_members]))
+
+
 class Site:
-    """Any thread may use it. `state` and `records` are those of the last `read`."""
+    """Any thread may use it. `state` and `records` are those of the last `read`, and `marked` of `read_marks`."""
 
     def __init__(self, router: SystemRouter) -> None:
         self.router = router
@@ -70,12 +79,15 @@ class Site:
         self.lock = threading.RLock()
         self.token = new_token()  # of this process
         self.state: SiteState | None = None
+        self.marked: SiteState | None = None  # the latest role mark of any node
         self.records: dict[int, Record] = {}  # by slot; those that exist
         self.slots = [ANCHOR]  # where the records should be
         self.expected_owner = ""
         self.checked_s = self.read_s = 0.0
         self.had_state = False  # at that check
         self.protection = WriteProtection(self.target.access, self.connect_fenced)
+        self.protection.accepts_mark = self.accepts_mark
+        self.inspector = WriteProtection(self.target.access, self.connect_briefly, reads_config=False)
 
     def __str__(self) -> str:
         """The site as a command line can name it, without a login."""
@@ -95,9 +107,7 @@ class Site:
         return router
 
     def nodes(self) -> list[Address]:
-        system = self.router.system
-        known = [node.address for node in system.nodes() if not node.flags & {"handshake", "noaddr"}]
-        return list(dict.fromkeys([*known, *system.quorum_members]))
+        return nodes_of(self.router.system)
 
     def live_nodes(self) -> list[Address]:
         """Without the replicas that the system knows to be down, whose timeouts would delay a change of roles."""
@@ -146,18 +156,44 @@ class Site:
             while listed := {slot for record in records.values() for slot in record.slots()} - asked:
                 asked |= listed
                 records |= self.fetch(listed)
-            states = [state for record in records.values() for state in record.states()]
-            self.state = max(states, key=lambda state: state.version, default=None)
             self.records = records
+            self.state = combined(self.recorded(), self.marked)
             self.slots = sorted({ANCHOR, *next((each.slots() for _, each in sorted(records.items())), [])})
             return self.state
+
+    def recorded(self) -> SiteState | None:
+        states = [state for record in self.records.values() for state in record.states()]
+        return max(states, key=lambda state: state.version, default=None)
+
+    def read_marks(self) -> SiteState | None:
+        """Like `read`, but also asks every node for its role mark. Raises Unreachable if a primary gives none."""
+        with self.lock:
+            self.read()  # it waits for a failover
+            for address, problem in self.inspector.read(self.live_nodes()).items():
+                if address in self.router.addresses:
+                    raise Unreachable(address, problem)
+            return self.adopt_marks(self.inspector)
+
+    def adopt_marks(self, protection: WriteProtection) -> SiteState | None:
+        """Use marks that were read after the records. A later one may only mean that those have changed since."""
+        self.marked = latest(map(state_in, filter(None, protection.marks(self.live_nodes()).values())))
+        return self.state if combined(self.recorded(), self.marked) == self.state else self.read()
 
     def anchor(self) -> Record:
         return self.records.get(ANCHOR, Record({}))
 
     def slots_with_role(self) -> set[int]:
-        """A report may have created a record again that its shard has lost, but without the state."""
-        return {slot for slot, record in self.records.items() if record.states()}
+        """Without records from an earlier generation, and those that a report has created again without a state."""
+        now = self.state and (self.state.pair, self.state.generation)
+        return {
+            slot
+            for slot, record in self.records.items()
+            if any((state.pair, state.generation) == now for state in record.states())
+        }
+
+    def has_lost_records(self) -> bool:
+        """Whether at most the marks have the role: the keys were flushed, evicted, or loaded from an older snapshot."""
+        return not self.slots_with_role()
 
     def client_name(self, client_id: int) -> str:
         """The name of a connection to the anchor's node; empty if it is closed."""
@@ -191,6 +227,11 @@ class Site:
         """Allow changes for as long as the owner of the last `read` stays."""
         self.expected_owner = self.state.owner if self.state else ""
 
+    def read_as_owner(self) -> None:
+        """Like `read`. Raises Superseded unless the records name this process."""
+        if self.read() is None or self.known_state.owner != self.token:
+            raise Superseded(self)
+
     def check_owner(self) -> None:
         """Raises Superseded. A flush may have removed the state, which changes no owner."""
         called_s = time.monotonic()
@@ -202,6 +243,25 @@ class Site:
             if states and max(states, key=lambda state: state.version).owner != self.expected_owner:
                 raise Superseded(self)
             self.checked_s, self.had_state = began_s, bool(states)
+
+    def accepts_mark(self, address: Address, mark: str) -> bool:
+        """Whether this process knows the generation that a node has. Raises Superseded for a primary."""
+        if not mark:
+            return True
+        found, known = state_in(mark), self.state
+        if known and (
+            (found.pair, found.generation) == (known.pair, known.generation) or not is_later(found, known)
+        ):
+            return True
+        if address in self.router.addresses:
+            raise Superseded(self)
+        return False
+
+    def connect_briefly(self, address: Address, access: Access) -> Connection:
+        """A replica that does not answer must not delay a change of roles."""
+        if address in self.router.addresses:
+            return Connection(address, access)
+        return Connection(address, access, REPLICA_TIMEOUT_S)
 
     def connect_fenced(self, address: Address, access: Access) -> Connection:
         connection = Connection(address, access)
@@ -249,12 +309,12 @@ class Site:
             self.write(state)  # the old owner was applying a flush
         elif self.known_state.owner != self.token:
             raise Superseded(self)
+        self.renew_marks()
 
     def kill_others(self, address: Address) -> None:
         is_primary = address in self.router.addresses
         try:
-            timeout = () if is_primary else (REPLICA_TIMEOUT_S,)
-            with Connection(address, self.target.access, *timeout) as connection:
+            with self.connect_briefly(address, self.target.access) as connection:
                 for client in clients_in(connection.call("CLIENT", "LIST", "TYPE", "normal")):
                     name = client.get("name", "")
                     if name.startswith(CLIENT_PREFIX) and not name.startswith(CLIENT_PREFIX + self.token):
@@ -323,6 +383,25 @@ class Site:
         with self.lock:
             self.router.run_checked(requests)
 
+    def current_mark(self) -> str:
+        """It stays the same while only the owner changes, so that the nodes need not write their files."""
+        with self.lock:
+            if self.marked is None or not is_same(self.marked, self.known_state):
+                self.marked = state_in(mark_of(self.known_state))
+            return mark_of(self.marked)
+
+    def renew_marks(self) -> None:
+        """Give the state to the nodes that were last seen without it. `durability.py` reports where that fails."""
+        if self.state is not None and needs_mark(self.state):
+            nodes, mark = self.nodes(), self.current_mark()
+            seen = self.inspector.marks(nodes) | self.protection.marks(nodes)
+            outdated = [
+                address
+                for address, found in seen.items()
+                if found != mark and not (found and is_later(state_in(found), self.known_state))
+            ]
+            self.protection.mark(outdated, mark)
+
     # -- write protection -----------------------------------------------------------------------------------
 
     def is_protected(self) -> bool:
@@ -332,6 +411,7 @@ class Site:
 
     def open(self, nodes: Sequence[Address]) -> None:
         """Let applications write. Raises DataError unless every primary is seen to allow it."""
+        self.renew_marks()
         self.require(self.protection.unprotect(nodes), False, "does not accept writes")
         self.set_admitted(False)
 
@@ -344,4 +424,5 @@ class Site:
 
     def close(self) -> None:
         self.protection.close()
+        self.inspector.close()
         self.router.close()

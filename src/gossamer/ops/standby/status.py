@@ -7,12 +7,12 @@ from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from typing import Final
 
-from gossamer.ops.common.client import Refused, unless_denied
+from gossamer.ops.common.client import unless_denied
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.standby.progress import StoredProgress
-from gossamer.ops.standby.protection import WriteProtection
+from gossamer.ops.standby.protection import NodeProtection, WriteProtection
 from gossamer.ops.standby.records import ACTIVE, ANCHOR, FORMER, STANDBY, record_key
 from gossamer.ops.standby.site import STALLED_MS, Site
 
@@ -82,7 +82,11 @@ def read_status(
     """Reads one key of each shard, and asks each node whether it accepts writes. Raises DataError or Refused."""
     site = Site(router)
     status = SiteStatus(str(site))
-    if (state := site.read()) is None:
+    site.read()
+    with closing(WriteProtection(site.target.access, reads_config=False)) as own:
+        nodes = (protection or own).inspect(site.live_nodes())
+        state = site.adopt_marks(protection or own)
+    if state is None:
         status.problems.append(f"{site} belongs to no pair, or has lost its keys; see `gossamer standby run`")
         return status
     status.role, status.pair, status.generation = state.role, state.pair, state.generation
@@ -103,8 +107,9 @@ def read_status(
             status.problems.append("nothing is copying" if report.problems else STOPPED)
         if status.lag_s is not None and status.lag_s > max_lag_s:
             status.problems.append(f"the standby is {status.lag_s:,.1f} s behind")
-    with closing(WriteProtection(site.target.access, reads_config=False)) as own:
-        check_protection(site, status, protection or own)
+        if site.has_lost_records():
+            status.problems.append(f"{site} was flushed or has lost keys; see `gossamer standby run`")
+    check_protection(site, status, nodes)
     return status
 
 
@@ -142,18 +147,15 @@ def describe_active(site: Site, status: SiteStatus) -> None:
         status.problems.append("the copy is catching up after an interruption")
 
 
-def check_protection(site: Site, status: SiteStatus, protection: WriteProtection) -> None:
-    with suppress(Refused):
-        for address, node in protection.inspect(site.live_nodes()).items():
-            if node.is_protected is None:
-                status.warnings.append(f"it is unknown whether {address} accepts writes: {node.problem}")
-            elif status.role == ACTIVE and node.is_protected and status.state != "switching":
-                status.problems.append(
-                    f"{address} refuses writes; `gossamer standby promote {site}` opens it"
-                )
-            elif status.role != ACTIVE and not node.is_protected:
-                if not any(line.startswith(f"{address} cannot refuse") for line in status.warnings):
-                    status.problems.append(f"{address} accepts applications' writes")
+def check_protection(site: Site, status: SiteStatus, nodes: dict[Address, NodeProtection]) -> None:
+    for address, node in nodes.items():
+        if node.is_protected is None:
+            status.warnings.append(f"it is unknown whether {address} accepts writes: {node.problem}")
+        elif status.role == ACTIVE and node.is_protected and status.state != "switching":
+            status.problems.append(f"{address} refuses writes; `gossamer standby promote {site}` opens it")
+        elif status.role != ACTIVE and not node.is_protected:
+            if not any(line.startswith(f"{address} cannot refuse") for line in status.warnings):
+                status.problems.append(f"{address} accepts applications' writes")
 
 
 class StatusReader:

@@ -37,12 +37,14 @@ from gossamer.ops.data.router import Request, RouterLink
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.standby.audit import audit
 from gossamer.ops.standby.copying import ROUND_S, StandbyCopy
+from gossamer.ops.standby.durability import make_durable, may_have_been_promoted
 from gossamer.ops.standby.findings import Findings, login_warnings, restart_warnings
 from gossamer.ops.standby.pair import (
     COPY_FIELDS,
     Pair,
     PairError,
     end_switchover,
+    lost_role,
     roles_of,
     store_active_role,
 )
@@ -73,7 +75,9 @@ def outcome(pair: Pair) -> Switched:
 def checked_roles(first: Site, second: Site) -> tuple[Pair, bool]:
     """The roles, and whether an interrupted switchover has already taken effect. Raises PairError."""
     pair = roles_of(first, second)
-    if not pair.is_new() and pair.active.state is None:
+    if may_have_been_promoted(pair.standby):
+        raise lost_role(pair.standby)
+    if not (pair.is_new() or pair.is_divided()) and pair.active.has_lost_records():
         raise PairError(
             f"{pair.active} was flushed or has lost its data; see `gossamer standby status {pair.standby}`"
         )
@@ -103,8 +107,8 @@ def switch_over(
             if not attempts_left:
                 raise
             time.sleep(RETRY_S)
-            first.read()
-            second.read()
+            first.read_marks()
+            second.read_marks()
             pair = checked_roles(first, second)[0]
     if pair.active is wanted or (is_decided and wanted is None):
         print_line(f"{pair.active} is active")
@@ -297,7 +301,7 @@ class Switchover:
         """Step 6. Returns how long the writes were stopped."""
         state = replace(Pair(self.new, self.old).active_state(), owner=self.new.token)
         try:
-            self.new.write(state, (*COPY_FIELDS, b"switched"))
+            self.new.write(state, COPY_FIELDS)
             self.new.open(self.nodes[self.new])
         except FAILURES as error:
             raise DataError(
@@ -305,7 +309,9 @@ class Switchover:
                 "`gossamer standby run` finishes it"
             ) from None
         pause_s = time.monotonic() - began_s
-        for line in self.restart_warnings:
+        with suppress(Superseded):  # `run` has begun the opposite copy, and has marked the site
+            self.old.renew_marks()
+        for line in self.restart_warnings + make_durable(self.new, self.print_line):
             self.print_line(f"warning: {line}")
         return pause_s
 

@@ -23,6 +23,7 @@ from gossamer.ops.data.surplus import delete_keys
 from gossamer.ops.standby.audit import audit
 from gossamer.ops.standby.copying import StandbyCopy
 from gossamer.ops.standby.findings import Findings, login_warnings, restart_warnings
+from gossamer.ops.standby.pair import COPY_FIELDS
 from gossamer.ops.standby.records import ANCHOR, Report, placement, record_key
 from gossamer.ops.standby.site import CLIENT_PREFIX, Site
 from gossamer.ops.standby.status import MAX_LAG_S
@@ -103,6 +104,7 @@ class Upkeep:
         self.standby.check_owner()
         self.standby.refresh()
         protect_standby(self.standby, self.findings)
+        self.standby.renew_marks()
         complete_s = self.copy.mirror.complete_s
         is_late = self.copy.shards.is_verified and 0 < complete_s < time.monotonic() - MAX_LAG_S
         line = f"the standby is more than {MAX_LAG_S:.0f} s behind; {self.active} may not answer"
@@ -136,6 +138,7 @@ class Upkeep:
             self.active.refresh()
             self.restore_records()
             self.active.protection.unprotect(self.active.live_nodes())
+            self.active.renew_marks()
             self.check_backlog()
             if time.monotonic() >= self.settings_s:
                 self.settings_s = time.monotonic() + SETTINGS_PERIOD_S
@@ -150,16 +153,17 @@ class Upkeep:
         site = self.active
         self.active.check_owner()
         state = site.read()
-        if state is not None and state.is_promoted:
-            site.write(replace(state, is_promoted=False))
+        if state is not None and state.is_promoted and not site.has_lost_records():
+            site.write(replace(state, is_promoted=False, peer=str(self.standby)))
         if state is not None and site.slots_with_role() == set(placement(site.slots, site.router)):
             return
         self.copy.wait_for_checkpoint()  # which fails if a record is missing because its shard has lost its data
         site.set_admitted(False)
-        if site.read() is None:
+        site.read()
+        if site.has_lost_records():
             state = self.copy.pair.active_state()
             state.owner = site.expected_owner
-            site.write(state)
+            site.write(state, COPY_FIELDS)
             with site.lock:  # SWAPDB has moved the record, and could bring it back when it is outdated
                 others = InfoSnapshot(site.router).databases().keys() - {0}
                 delete_keys(site.router, [(db_index, record_key(ANCHOR)) for db_index in others])
