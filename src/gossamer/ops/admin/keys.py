@@ -24,11 +24,12 @@ from gossamer.ops.common.scanning import SlotsKeepMoving, passes, scan
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, find_system, open_system
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.dataset import is_standby_record
+from gossamer.ops.data.dataset import STANDBY_PREFIX, is_standby_record
 from gossamer.ops.data.failover_check import FailoverCheck, FailoverInProgress
 from gossamer.ops.data.replica_target import replica_refusal
 from gossamer.ops.data.shards import Layout
 from gossamer.ops.shell.key_sampling import key_text
+from gossamer.ops.standby.ending import FoundMarks
 from gossamer.resp.reply_reader import ErrorReply
 
 SCAN_COUNT: Final = 500
@@ -104,13 +105,20 @@ def run_keys(session: Session, target: Target, job: KeysJob) -> int:
         report(session, found, job)
         if not target.names_database:
             report_others(session, opened, job, [each for each in used if each not in databases])
-        if not writes or not (found.keys or found.problem):
+        ends_pair = (
+            writes and (job.verb, job.pattern) == ("delete", STANDBY_PREFIX + b"*") and not target.database
+        )
+        marks = FoundMarks(opened.system, target.access, session.connect) if ends_pair else None
+        if not writes or not (found.keys or found.problem or (marks and marks.nodes)):
             return 0
         what = "Delete them" if job.verb == "delete" else f"Expire them in {job.ttl_ms / 1000:g} s"
         if not session.accepts(f"{what}?"):
             return 1
         with stop_on(SlotsKeepMoving, prefix="[ERR] Only the keys that were found are changed. "):
-            return change(session, each_pass(), job, databases, failover)
+            status = change(session, each_pass(), job, databases, failover)
+        for line in marks.remove() if marks and status == 0 else []:
+            session.print_line(f"[WARNING] {line}")
+        return status
 
 
 def report_others(session: Session, opened: OpenSystem, job: KeysJob, databases: Sequence[int]) -> None:
