@@ -164,6 +164,26 @@ def test_a_live_copy_keeps_its_target_when_the_source_restarts_empty(source, tar
     assert size(target) == (0 if options else 1)
 
 
+@pytest.mark.parametrize("is_running", [True, False])
+def test_a_live_copy_still_refuses_a_loss_when_its_proof_is_gone(source, target, is_running):
+    with copying(source.port, target.port) as running:
+        fill(source)
+        wait_until(lambda: size(target) == 500)
+        marker = do(target, ["GET", MARKER])
+        if is_running:
+            restart(source)
+            wait_until(lambda: running.problem)
+    if not is_running:
+        do(target, ["SET", MARKER, marker])  # as after a kill
+        restart(source)
+        with copying(source.port, target.port, replaces=True) as running:
+            assert "has lost data" in str(running.problem)
+    fill(source, 900, "other")
+    do(source, "DEL absent")
+    with copying(source.port, target.port, replaces=True) as running:
+        assert size(target) == 500 and "--allow-shrink" in str(running.problem)
+
+
 def test_a_repair_deletes_nothing_if_the_source_restarts_during_it(source, target, monkeypatch):
     fill(source)
     compare = CopyJob.compare

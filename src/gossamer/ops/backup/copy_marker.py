@@ -77,6 +77,12 @@ class CopyMarker:
             self.found_scope = Scope(tuple(map(bytes.fromhex, patterns)), int(db_index))
         return True
 
+    def replace_record(self, record: bytes) -> None:
+        """Change only the replication histories of an interrupted copy."""
+        if isinstance(found := self.call("GET"), bytes):
+            lines = found.split(b"\n")
+            self.call("SET", b"\n".join([*lines[:2], record, *lines[3:]]))
+
     @contextmanager
     def held(self, takes_over: bool, record: Callable[[], bytes]) -> Iterator[None]:
         """Keep the marker set during the block.

@@ -24,7 +24,7 @@ from gossamer.ops.backup.copy_marker import CopyMarker
 from gossamer.ops.backup.copy_shards import DISCOVERY_PERIOD_S, ITERATION_S, SourceShards
 from gossamer.ops.backup.foreign_writes import checked_differences, compare_beside
 from gossamer.ops.backup.mirror import Mirror
-from gossamer.ops.backup.source_guard import SourceGuard, recorded
+from gossamer.ops.backup.source_guard import SourceGuard, SourceLostData, record_of, recorded
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.targets import Address, Target
@@ -131,7 +131,12 @@ class LiveCopy(CopyJob):
         self.guard = SourceGuard(self)
         if is_restart and not self.options.allows_shrink:
             self.guard.dropped = recorded(marker.found_record, self.reading.system)
-            self.guard.check()
+            try:
+                self.guard.check()
+            except SourceLostData:
+                if not self.options.dry_run:
+                    marker.replace_record(record_of(self.guard.dropped))
+                raise
         if self.source.read_only:
             self.print_line(
                 f"warning: {self.source} is read-only, so its writes cannot be paused for a switch"
