@@ -32,6 +32,7 @@ from gossamer.ops.standby.acl_rules import (
     is_temporary,
     parse_users,
     protecting_edits,
+    unknown_rules,
     unprotecting_edits,
     writer_edits,
 )
@@ -40,6 +41,7 @@ from gossamer.resp.reply_reader import ErrorReply
 
 BUILD_FIELDS: Final = ("redis_version", "valkey_version", "gossamer_version", "redis_build_id")
 SECTIONS: Final = ("server", "replication", "persistence", "commandstats")
+SHOWN_RULES: Final = 3
 SAVE_AGAIN_S: Final = 60.0
 SHARING_WAIT_S: Final = 2.0  # for a change to reach a group's follower
 NO_FILE: Final = "it has no configuration file and no ACL file: start it with one that it can write"
@@ -66,6 +68,14 @@ class Reading:
     denial: Refused | None  # of ACL LIST
     acl_file: str
     min_replicas: int | None = None  # None if the setting is unknown, or has no effect
+    unknown: tuple[str, ...] = ()  # see `unknown_rules`
+
+    def doubt(self) -> str:
+        """Why the users' rules cannot show that the node is protected; empty if they can."""
+        if not self.unknown:
+            return ""
+        rules = ", ".join(self.unknown[:SHOWN_RULES])
+        return f"this tool does not understand {rules} in ACL LIST, which may allow writes"
 
     def is_locked(self) -> bool:
         return self.min_replicas is not None and self.min_replicas >= LOCK
@@ -173,12 +183,14 @@ class AclProtection:
             self.may_read_config = not Refused(self.connection.address, config[0]).is_denial()
         settings = {name: text_of(value) for reply in config for name, value in pairs(reply).items()}
         count, has_effect = settings.get(MIN_REPLICAS, ""), settings.get("min-replicas-max-lag") != "0"
+        users = parse_users(listed)
         reading = Reading(
             Info.parse(text, self.connection.address),
-            parse_users(listed),
+            users,
             denial,
             settings.get("aclfile", ""),
             int(count) if count.isdecimal() and has_effect else None,
+            tuple(unknown_rules(listed, users)),
         )
         self.build = tuple(map(reading.info.get, BUILD_FIELDS))
         if reading.shares_users() and not self.is_local:
@@ -200,6 +212,8 @@ class AclProtection:
         return not any(map(self.table().can_write, users))
 
     def inspect(self, reading: Reading) -> NodeProtection:
+        if reading.unknown and not reading.is_locked():
+            return NodeProtection(False, reading.doubt())
         is_protected = self.refuses_writes(reading) or reading.is_locked()
         if not (reading.save_command() or reading.shares_users()):
             return NodeProtection(is_protected, restart_warning=NO_FILE if reading.has_traces() else "")
@@ -211,6 +225,8 @@ class AclProtection:
     def prepare(self, reading: Reading) -> NodeProtection:
         if reading.is_locked():
             return self.protect(reading)
+        if reading.unknown:
+            return self.inspect(reading)
         is_protected = self.refuses_writes(reading)
         if not self.can_log_in_as_writer(reading):
             return NodeProtection(is_protected, NO_PASSWORD)
@@ -236,7 +252,7 @@ class AclProtection:
         count = reading.save_count()
         self.save_count = None if count is None else count + self.saves
         was_changed = bool(edits) and not reading.is_locked()
-        return NodeProtection(True, restart_warning=self.save_warning, was_changed=was_changed)
+        return NodeProtection(not reading.unknown, reading.doubt(), self.save_warning, was_changed)
 
     def unprotect(self, reading: Reading) -> NodeProtection:
         if reading.denial is not None:

@@ -23,6 +23,9 @@ SAVED: Final = "gossamer-standby-saved:"
 UNSAVED: Final = "gossamer-standby-unsaved"  # exists while the node's files lack the present users
 ROLE: Final = "gossamer-standby-role"
 FLAGS: Final = ("on", "off", "nopass", "sanitize-payload", "skip-sanitize-payload")
+# The rules for keys, channels and databases. None of them allows a command.
+PATTERN_PREFIXES: Final = ("~", "%R~", "%W~", "%RW~", "&", "db=")
+PATTERN_WORDS: Final = ("allkeys", "resetkeys", "allchannels", "resetchannels", "alldbs", "resetdbs")
 MOVING_SLOTS: Final = ("migrate", "restore-asking")  # a cluster cannot be resharded without them
 
 
@@ -65,13 +68,29 @@ def parse_users(listed: Reply) -> dict[str, User]:
     """The users by name, from the reply to ACL LIST."""
     users = {}
     for line in listed if isinstance(listed, list) else []:
-        name, _, rules = text_of(line).removeprefix("user ").partition(" ")
+        kind, _, rest = text_of(line).partition(" ")
+        if kind != "user":
+            continue
+        name, _, rules = rest.partition(" ")
         root, *others = rules.split(" (")
         login = tuple(word for word in root.split(" ") if word in FLAGS or word.startswith("#"))
         parts = [[word for word in root.split(" ") if word and word not in login]]
         parts += [each.removesuffix(")").split(" ") for each in others]
         users[name] = User(login, tuple(map(Selector.parse, parts)))
     return users
+
+
+def unknown_rules(listed: Reply, users: Mapping[str, User]) -> list[str]:
+    """Describes each line and rule of ACL LIST that may allow writes in a way that this module does not know."""
+    kinds = {text_of(line).partition(" ")[0] for line in listed} if isinstance(listed, list) else set()
+    return [f"the `{kind}` lines" for kind in sorted(kinds - {"user"})] + [
+        f"`{word.partition('=')[0]}` of the user {name}"  # its value may be a secret
+        for name, user in users.items()
+        if not is_own(name)
+        for selector in user.selectors
+        for word in selector.patterns
+        if word and word not in PATTERN_WORDS and not word.startswith(PATTERN_PREFIXES)
+    ]
 
 
 def is_own(name: str) -> bool:

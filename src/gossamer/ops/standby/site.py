@@ -300,8 +300,12 @@ class Site:
         follow. `admits`: the site will be protected. Otherwise, the users of an active site are left alone.
         """
         self.follow_owner()
-        nodes = self.protection.unlock(self.router.addresses).values()
-        self.set_admitted(state.role != ACTIVE or admits or any(node.is_protected for node in nodes))
+        nodes = self.protection.unlock(self.router.addresses)
+        readings = [self.protection.readings[at] for at, node in nodes.items() if node.is_protected is False]
+        is_restricted = any(node.is_protected for node in nodes.values()) or any(
+            each.has_traces() for each in readings
+        )
+        self.set_admitted(state.role != ACTIVE or admits or is_restricted)
         state = replace(state, owner=self.token, claimed_ms=self.now_ms() if beats else 0)
         self.write(state)
         in_parallel(self.kill_others, self.live_nodes(), self.target.access)

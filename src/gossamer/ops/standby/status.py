@@ -155,7 +155,8 @@ def check_protection(site: Site, status: SiteStatus, nodes: dict[Address, NodePr
             status.problems.append(f"{address} refuses writes; `gossamer standby promote {site}` opens it")
         elif status.role != ACTIVE and not node.is_protected:
             if not any(line.startswith(f"{address} cannot refuse") for line in status.warnings):
-                status.problems.append(f"{address} accepts applications' writes")
+                reason = f": {node.problem}" if node.problem else ""
+                status.problems.append(f"{address} accepts applications' writes{reason}")
 
 
 class StatusReader:
