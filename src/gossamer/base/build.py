@@ -285,6 +285,7 @@ FAST_MODULES: Final = (
     "gossamer.rdb.transfer.write_requests",
     "gossamer.rdb.types.zsets",
     "gossamer.replication.backlog",
+    "gossamer.replication.early_expiry",
     "gossamer.replication.forwarding",
     "gossamer.replication.stream",
     "gossamer.server.clock",

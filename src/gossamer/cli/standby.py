@@ -29,7 +29,7 @@ CHANGING: Final = (
 )
 COMPARING: Final = f"{CHANGING} {SNAPSHOT_COMMANDS} {SCAN_COMMANDS} mget {FIND_SENTINELS}"
 COPYING: Final = (
-    f"{COMPARING} psync role client|id @write exists strlen llen zcard pfcount publish spublish &*"
+    f"{COMPARING} psync role client|id @write exists hget strlen llen zcard pfcount publish spublish &*"
 )
 
 

@@ -18,6 +18,7 @@ from gossamer.base.numbers import format_int
 from gossamer.base.peers import HELLO_CHANNEL
 from gossamer.rdb.packed.ambiguous import form_of_payload
 from gossamer.rdb.transfer.entry_batches import KeySelection
+from gossamer.replication.early_expiry import OBSERVED, EarlyExpiry
 from gossamer.resp.reply_reader import ErrorReply
 from gossamer.resp.requests import write_request
 from gossamer.resp.write_stream import Unit
@@ -27,6 +28,8 @@ Name = tuple[int, bytes]  # database and key
 # Commands that change an expiry time.
 RENEWING: Final = frozenset((b"PEXPIREAT", b"EXPIREAT", b"PEXPIRE", b"EXPIRE", b"PERSIST"))
 RENEWING_FIELDS: Final = frozenset((b"HPEXPIREAT", b"HPERSIST", b"SPEXPIREAT", b"SPERSIST"))
+# With a key, a field and a value: the key becomes stale unless the target has that value. No source sends this.
+FIELD_CHECK: Final = b"HGET"
 # These commands involve another database or server, so their keys are copied instead.
 NOT_REPLAYED: Final = frozenset((b"MOVE", b"COPY", b"SORT", b"RESTORE-ASKING"))
 # These commands succeed with another result if a key that they read has expired in the target.
@@ -56,6 +59,7 @@ class Forwarded:
         self.commands: list[bytes] = []
         self.names: list[Name] = names
         self.probed: list[Name] = []  # for each PTTL or EXISTS among the commands: the key that it checks
+        self.observed: dict[int, Write] | None = None  # by index in `commands`: those whose arguments matter
         self.is_transaction: bool = is_transaction
 
 
@@ -84,6 +88,8 @@ def suggests_divergence(command: bytes, reply: object) -> bool:
         return not isinstance(reply, int) or reply < -1
     if isinstance(reply, list) and command in RENEWING_FIELDS:
         return reply.count(1) < len(reply)
+    if (command == b"SMOVE" or command == b"HSETEX") and reply == 0:  # the member or field has expired
+        return True
     return reply is None or isinstance(reply, ErrorReply)  # the source replicates no write without an effect
 
 
@@ -123,6 +129,7 @@ class Forwarder:
         self.stale: set[Name] = set()  # to be copied
         self.settling: set[Name] = set()  # copied, but the streams have not yet passed the time of the copy
         self.doubtful: set[Name] = set()  # still forwarded, but wrong if a key has expired too early
+        self.early_expiry: EarlyExpiry = EarlyExpiry(self.doubtful)
         self.ahead: set[Name] = set()  # copied at a known offset, so their values include the writes up to it
         self.touched: set[Name] | None = None  # while a comparison runs: every key that changed
         self.databases: set[int] = {0}  # the databases that the streams have written to
@@ -223,6 +230,13 @@ class Forwarder:
         """A key that had no TTL yet is usually new, and an absent one absent in the source too: only doubt them."""
         if at + i64(len(forwarded.commands)) > i64(len(replies)):
             return False
+        observed = forwarded.observed
+        if observed is not None:
+            for index, write in observed.items():
+                if write.argv[0] != FIELD_CHECK:
+                    self.early_expiry.observe(write.argv, write.names, replies[at + i64(index)])
+                elif replies[at + i64(index)] != write.argv[3]:
+                    return False
         probes: i64 = 0
         for command in forwarded.commands:
             reply = replies[at]
@@ -337,7 +351,7 @@ class Forwarder:
                     if name != result:
                         _add(batch, forwarded, [b"EXISTS", name[1]])
                         forwarded.probed.append(result)
-            _add(batch, forwarded, write.argv)
+            _add_write(batch, forwarded, write)
             if write.db_index != main_db_index:
                 _add(batch, forwarded, [b"SELECT", format_int(main_db_index)])
         if is_transaction:
@@ -357,6 +371,18 @@ class Forwarder:
 def _add(batch: NodeBatch, forwarded: Forwarded, argv: list[bytes]) -> None:
     batch.add(argv)
     forwarded.commands.append(argv[0])
+
+
+def _add_write(batch: NodeBatch, forwarded: Forwarded, write: Write) -> None:
+    argv = write.argv
+    is_check = argv[0] == FIELD_CHECK
+    if is_check or argv[0] in OBSERVED:
+        observed = forwarded.observed
+        if observed is None:
+            observed = {}
+            forwarded.observed = observed
+        observed[len(forwarded.commands)] = write
+    _add(batch, forwarded, argv[:3] if is_check else argv)
 
 
 def _span_slots(names: list[Name]) -> bool:

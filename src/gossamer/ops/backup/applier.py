@@ -18,6 +18,7 @@ received them. So while another shard has keys of a slot, a deletion in that slo
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
@@ -34,10 +35,12 @@ from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.indexes import is_definition
 from gossamer.ops.data.router import Pipeline, Router, is_transient
 from gossamer.rdb.transfer.conversion import Losses
+from gossamer.replication.early_expiry import Field
 from gossamer.replication.forwarding import Forwarder, NodeBatch
 from gossamer.resp.write_stream import Unit
 
 BATCH_UNITS: Final = 500  # writes or transactions; the target works on one batch while the next is encoded
+RECENT_WRITES_S: Final = 2.0  # they are kept at least this long, because the target's clock may be ahead
 # Commands that affect whole databases or slots.
 SWEEPING: Final = frozenset((b"FLUSHALL", b"FLUSHDB", b"SWAPDB", b"SFLUSH"))
 KEYLESS: Final = SWEEPING | {b"CLUSTER", b"TRIMSLOTS", b"FUNCTION", b"PUBLISH", b"SPUBLISH"}
@@ -116,6 +119,7 @@ class Applier:
         )
         self.stale, self.settling = self.forwarder.stale, self.forwarder.settling
         self.ahead = self.forwarder.ahead
+        self.forgotten_s = time.monotonic()
         self.recorder = Recorder()
         self.watchers: list[set[Name]] = []  # each collects the keys that change
         self.change_logs: list[ChangeLog] = []
@@ -144,6 +148,17 @@ class Applier:
             names = sorted(self.forwarder.doubtful - self.stale)
             self.forwarder.doubtful.clear()
             return names
+
+    def pop_doubtful_fields(self) -> list[Field]:
+        """The streams have caught up since the last call."""
+        with self.lock:
+            expiry = self.forwarder.early_expiry
+            fields = sorted(each for each in expiry.doubtful_fields if each[0] not in self.stale)
+            expiry.doubtful_fields.clear()
+            if time.monotonic() - self.forgotten_s >= RECENT_WRITES_S:
+                self.forgotten_s = time.monotonic()
+                expiry.forget_earlier()
+            return fields
 
     def hold(self, names: set[Name]) -> list[Name]:
         """Skip the writes to keys that are about to be copied."""
