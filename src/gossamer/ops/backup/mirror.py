@@ -20,6 +20,7 @@ from gossamer.base.crc16 import key_slot
 from gossamer.ops.backup.change_log import ChangeLog
 from gossamer.ops.backup.copy_checkpoint import Checkpoint, Position, slot_ranges
 from gossamer.ops.backup.copy_shards import ReadKeys, ShardCopy, SourceChanged, SourceShards
+from gossamer.ops.backup.field_checks import FieldChecks
 from gossamer.ops.backup.offset_reader import OffsetReader, Reading
 from gossamer.ops.common.discovery import covered_slots
 from gossamer.ops.common.inquiries import info_of
@@ -70,6 +71,7 @@ class Mirror:
         self.info_snapshot = InfoSnapshot(self.writing)
         self.libraries: set[bytes] = set()  # the names of the function libraries that were copied
         self.reader = OffsetReader(self.reading)
+        self.field_checks = FieldChecks(shards)
         self.verified = Checkpoint()  # the last one; it counts while `shards.is_verified`
         self.complete_s = 0.0  # the target has every write from before this time; 0: unknown
         self.repairs = 0
@@ -96,7 +98,11 @@ class Mirror:
                 if not self.applier.needs_repair:
                     self.observe_resharding()
                     reached, doubtful = self.current(), self.applier.pop_doubtful()
+                    fields = self.applier.pop_doubtful_fields()
                     break
+        if fields:
+            doubtful = sorted({*doubtful, *self.field_checks.insert(fields)})
+            self.settle()  # so that a key which differs is copied before this checkpoint counts
         self.rewrite_doubtful(doubtful)
         self.copy_with_linked(self.applier.pop_stale())
         self.settle()
@@ -183,6 +189,7 @@ class Mirror:
             for slot in covered_slots(ranges):
                 forwarder.importers.setdefault(slot, set()).add(origin)
         forwarder.is_resharding, forwarder.has_imported = checkpoint.is_resharding, checkpoint.has_imported
+        forwarder.early_expiry.recent.is_complete = False
         forwarder.databases.update(checkpoint.databases)
         self.libraries.update(map(bytes.fromhex, checkpoint.libraries))
         definitions.indexes.update(map(bytes.fromhex, checkpoint.indexes))
