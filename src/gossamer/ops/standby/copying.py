@@ -25,6 +25,7 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import DataError, KeyTally, loss_lines
 from gossamer.ops.data.removed_keys import NOWHERE, default_directory
 from gossamer.ops.data.router import SystemRouter
+from gossamer.ops.standby.definitions import kind_of
 from gossamer.ops.standby.durability import make_durable
 from gossamer.ops.standby.findings import Findings
 from gossamer.ops.standby.pair import Pair
@@ -193,8 +194,10 @@ class StandbyCopy(CopyJob):
 
     def report(self, tally: KeyTally) -> None:
         for kind, line in zip(sorted(tally.losses.counts), loss_lines(tally.losses), strict=True):
-            self.findings.losses.setdefault(kind, f"the standby lacks data: {line}")
             self.findings.loss_s = time.monotonic()
+            self.findings.losses.setdefault(
+                kind_of(kind, tally.losses.examples[kind]), f"the standby lacks data: {line}"
+            )
         super().report(tally)
 
     # -- other threads --------------------------------------------------------------------------------------

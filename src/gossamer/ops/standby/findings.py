@@ -9,6 +9,7 @@ from itertools import chain
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import PrintLine
 from gossamer.ops.data.router import Router
+from gossamer.ops.standby.definitions import is_of_keys
 from gossamer.ops.standby.protection import NodeProtection, login_differences
 from gossamer.ops.standby.records import Report
 
@@ -40,6 +41,10 @@ class Findings:
         for line in lines:
             if line not in earlier:
                 self.print_line(prefix + line)
+
+    def key_losses(self) -> list[str]:
+        """The kinds that a comparison of the keys repairs."""
+        return list(filter(is_of_keys, self.losses.copy()))
 
     def report(self) -> Report:
         problems, warnings = list(self.problems.values()), list(self.warnings.values())

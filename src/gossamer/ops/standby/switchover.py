@@ -37,6 +37,7 @@ from gossamer.ops.data.router import Request, RouterLink
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.standby.audit import audit
 from gossamer.ops.standby.copying import ROUND_S, StandbyCopy
+from gossamer.ops.standby.definitions import remaining_losses
 from gossamer.ops.standby.durability import make_durable, may_have_been_promoted
 from gossamer.ops.standby.findings import Findings, login_warnings, restart_warnings
 from gossamer.ops.standby.pair import (
@@ -175,7 +176,10 @@ class Switchover:
             self.copy.advance()
         count, differences = auditing.result()
         self.print_line(f"compared {count:,} keys: {f'repaired {differences}' if differences else 'equal'}")
-        if missing := self.copy.mirror.missing_indexes():
+        copy = self.copy
+        if missing := remaining_losses(
+            copy.reading, copy.writing, copy.findings.losses, copy.advance
+        ).values():
             if not self.copy.options.allows_loss:
                 raise DataError(f"not safe to switch: {'; '.join(missing)}")
             self.print_line(f"warning: {'; '.join(missing)}")

@@ -22,6 +22,7 @@ from gossamer.ops.data.server_clock import warn_of_clocks
 from gossamer.ops.data.surplus import delete_keys
 from gossamer.ops.standby.audit import audit
 from gossamer.ops.standby.copying import StandbyCopy
+from gossamer.ops.standby.definitions import MISSING, is_of_keys, remaining_losses
 from gossamer.ops.standby.findings import Findings, login_warnings, restart_warnings
 from gossamer.ops.standby.pair import COPY_FIELDS
 from gossamer.ops.standby.records import ANCHOR, Report, placement, record_key
@@ -99,6 +100,7 @@ class Upkeep:
         self.copy.every(PERIOD_S, self.keep_standby)
         self.copy.every(PERIOD_S, self.keep_active)
         self.copy.every(PERIOD_S, self.keep_equal)
+        self.copy.every(SETTINGS_PERIOD_S, self.keep_definitions)
 
     def keep_standby(self) -> None:
         self.standby.check_owner()
@@ -115,7 +117,7 @@ class Upkeep:
         if self.findings.foreign_write_s and began_s - self.findings.foreign_write_s > FOREIGN_WRITES_S:
             self.findings.set_problems("foreign writes", [])
         was_writable = self.findings.needs_audit
-        has_losses = self.findings.losses and not self.findings.accepts_losses
+        has_losses = self.findings.key_losses() and not self.findings.accepts_losses
         if not (was_writable or has_losses) or began_s < self.audit_s:
             return
         try:
@@ -126,12 +128,35 @@ class Upkeep:
             self.findings.needs_audit = self.findings.writable_s > began_s
             self.findings.set_warnings("comparison", [])
             if self.findings.loss_s < began_s:
-                self.findings.losses.clear()
-            if differences and was_writable and not self.findings.losses:
+                for kind in self.findings.key_losses():
+                    self.findings.losses.pop(kind, None)
+            if differences and was_writable and not self.findings.key_losses():
                 self.findings.foreign_write_s = time.monotonic()
                 line = f"another client has written to the standby, which was repaired: {differences}"
                 self.findings.set_problems("foreign writes", [line])
         self.audit_s = time.monotonic() + (time.monotonic() - began_s) * AUDIT_PAUSE_FACTOR
+
+    def keep_definitions(self) -> None:
+        def catch_up() -> None:
+            self.copy.applier.has_new_libraries = True
+            self.copy.wait_for_checkpoint()
+
+        try:
+            self.copy.wait_for_checkpoint()
+            before = self.findings.losses.copy()
+            with self.active.new_router() as source, self.standby.new_router() as target:
+                remaining = remaining_losses(source, target, before, catch_up)
+        except UNAVAILABLE as error:
+            self.copy.check()
+            self.findings.set_warnings(MISSING, [f"cannot compare the libraries and indexes: {error}"])
+            return
+        self.findings.set_warnings(MISSING, [])
+        self.findings.losses.update(remaining)
+        for kind in before.keys() - remaining.keys():
+            if not is_of_keys(kind):
+                self.findings.losses.pop(kind, None)
+        if MISSING in remaining and remaining[MISSING] != before.get(MISSING):
+            self.copy.print_line(remaining[MISSING])
 
     def keep_active(self) -> None:
         try:

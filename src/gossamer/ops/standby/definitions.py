@@ -1,0 +1,70 @@
+"""Compares what two sites hold beside their keys: function libraries, search indexes and other data of modules.
+
+Invariant: a loss of these ends only when the standby is seen to have them. Equal keys say nothing about that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from gossamer.ops.backup.copy_leftovers import index_names
+from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.data.dataset import key_text, library_name
+from gossamer.ops.data.destination import LOST_LIBRARY
+from gossamer.ops.data.extras import LOST_MODULE_DATA
+from gossamer.ops.data.router import Router
+from gossamer.ops.data.server_info import libraries_of, search_indexes_of
+
+# Kinds of loss, beside those of the live copy.
+MISSING: Final = "missing definitions"
+UNLISTED: Final = "module data that no command lists"
+
+
+def kind_of(kind: str, names: Iterable[bytes]) -> str:
+    """The kind under which a loss of the live copy is kept."""
+    are_indexes = all(name == b"ft_index0" or name.startswith(b"index ") for name in names)
+    return UNLISTED if kind.startswith(LOST_MODULE_DATA) and not are_indexes else kind
+
+
+def is_of_keys(kind: str) -> bool:
+    return not kind.startswith((MISSING, UNLISTED, LOST_LIBRARY, LOST_MODULE_DATA))
+
+
+def missing_in(target: Router, source: Router) -> set[str]:
+    """The libraries and indexes that any primary lacks. Of shards that disagree on a library, either may be right."""
+    wanted = {code for codes in source.on_primaries(libraries_of).values() for code in codes}
+    missing: set[str] = set()
+    for held in target.on_primaries(libraries_of).values() if wanted else ():
+        names = set(map(library_name, wanted)) - set(map(library_name, wanted.intersection(held)))
+        missing.update(f"the function library {key_text(name)}" for name in names)
+    indexes = index_names(source)
+    for held in target.on_primaries(search_indexes_of).values() if indexes else ():
+        missing.update(f"the search index {key_text(name)}" for name in indexes.difference(held))
+    return missing
+
+
+def unlisted_counts(router: Router) -> list[int] | None:
+    """How many kinds of module data each primary has beside the indexes that it lists. Only Gossamer tells that."""
+    counts = []
+    for info in router.on_primaries(lambda link: info_of(link, "modules")).values():
+        if (count := info.number("search_aux_types")) is None:
+            return None
+        counts.append(count - 1 if info.number("search_number_of_indexes") else count)
+    return counts
+
+
+def remaining_losses(
+    source: Router, target: Router, losses: dict[str, str], catch_up: Callable[[], None]
+) -> dict[str, str]:
+    """By kind, what the target lacks beside keys. `losses` are those that were reported so far."""
+    losses = {kind: line for kind, line in losses.items() if not is_of_keys(kind) and kind != MISSING}
+    if missing := missing_in(target, source):
+        catch_up()  # they may be new
+        missing &= missing_in(target, source)
+    if missing:
+        return losses | {MISSING: f"the standby lacks {', '.join(sorted(missing))}"}
+    losses = {kind: line for kind, line in losses.items() if not kind.startswith(LOST_LIBRARY)}
+    if not losses or (wanted := unlisted_counts(source)) is None:
+        return {kind: line for kind, line in losses.items() if kind == UNLISTED}
+    return losses if max(wanted) > min(unlisted_counts(target) or [0]) else {}
