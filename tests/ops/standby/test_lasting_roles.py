@@ -265,6 +265,18 @@ def test_the_old_site_cannot_replace_a_promoted_one_that_has_a_new_standby(tmp_p
         assert standby("rejoin", b, a)[0] == 1 and accepts_writes(b)
 
 
+def test_a_crash_does_not_bring_back_an_earlier_promotion(tmp_path):
+    with paired(REDIS, tmp_path) as (a, b):
+        done("promote", b)
+        done("rejoin", a, b)
+        follow(b, a)
+        crash(b)
+        done("promote", a)
+        for event in (flush, write, restart):
+            event(a)
+        assert "may have been promoted" in attempt(a, b) and accepts_writes(a)
+
+
 def test_a_promotion_warns_if_nothing_can_store_it(tmp_path):
     with paired(REDIS, tmp_path) as (_, b):
         do(b, "ACL SETUSER default -bgsave")

@@ -74,8 +74,8 @@ class StandbyGuard(SourceGuard):
             standby.read_as_owner()
             standby.write(replace(standby.known_state, has_refused=has_refused))
             standby.renew_marks()
-            for line in make_durable(standby, self.job.print_line) if has_refused else []:
-                self.job.print_line(f"warning: {line}")
+            if has_refused:
+                make_durable(standby, self.job.print_line)
 
     def check_stored(self, histories: bytes) -> None:
         """Before a copy continues. A refusal ends with --allow-shrink, or when the active site has the data again."""

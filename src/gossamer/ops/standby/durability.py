@@ -17,6 +17,7 @@ from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import PrintLine
 from gossamer.ops.data.surplus import delete_keys
+from gossamer.ops.standby.marks import needs_mark
 from gossamer.ops.standby.records import STANDBY, record_key
 from gossamer.ops.standby.server_protection import MARK_FIELD
 from gossamer.ops.standby.site import Site
@@ -25,7 +26,9 @@ POLL_S: Final = 0.05
 
 
 def make_durable(site: Site, print_line: PrintLine) -> list[str]:
-    """Wait until the site's state would survive a crash. Returns a warning for each primary where it would not."""
+    """Wait until the site's state would survive a crash. Prints and returns a warning where it would not."""
+    if not needs_mark(site.known_state):
+        return []
     site.renew_marks()
     nodes = site.protection.mark(site.router.addresses, site.current_mark())
 
@@ -42,7 +45,10 @@ def make_durable(site: Site, print_line: PrintLine) -> list[str]:
             return f"a restart of {address} may lose its role, because {unsaved}, and {unmarked}"
         return ""
 
-    return list(filter(None, in_parallel(warning, site.router.addresses, site.target.access)))
+    warnings = list(filter(None, in_parallel(warning, site.router.addresses, site.target.access)))
+    for line in warnings:
+        print_line(f"warning: {line}")
+    return warnings
 
 
 def save_records(connection: Connection, print_line: PrintLine) -> str:

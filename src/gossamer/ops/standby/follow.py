@@ -155,7 +155,11 @@ class Follower:
                     site.write(replace(state), COPY_FIELDS)
                 if state.role == STANDBY and site.recorded() is not None:
                     protect_standby(site, self.findings)
-                site.renew_marks()
+                is_opening = state.role == ACTIVE and any(
+                    each.has_traces() for each in site.inspector.readings.values()
+                )
+                if not is_opening:  # saving its users meanwhile could restrict one of them again
+                    site.renew_marks()
                 if site.recorded() is None:
                     continue
                 earlier, found = site.anchor().report(), self.findings.report()

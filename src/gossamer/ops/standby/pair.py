@@ -183,6 +183,7 @@ def create(pair: Pair, print_line: PrintLine) -> None:
     standby.claim(SiteState(new_token(), generation, STANDBY, str(standby), str(active)))
     standby.protection.protect(standby.nodes())
     store_active_role(pair)
+    make_durable(active, print_line)
     print_line(f"{standby} is the new standby of {active}")
 
 
@@ -202,8 +203,8 @@ def end_switchover(pair: Pair, print_line: PrintLine) -> None:
     if not is_undone:
         pair.standby.require(nodes, True, "still accepts writes")
     store_active_role(pair)
-    for line in [] if is_undone else make_durable(pair.active, print_line):
-        print_line(f"warning: {line}")
+    if not is_undone:
+        make_durable(pair.active, print_line)
     print_line(
         f"an interrupted switchover was {'undone' if is_undone else 'finished'}: {pair.active} is active"
     )

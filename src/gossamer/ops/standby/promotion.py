@@ -14,7 +14,6 @@ from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.removed_keys import NOWHERE, save_removed, write_live_keys
 from gossamer.ops.standby.audit import comparing_job, in_batches, log_names
 from gossamer.ops.standby.durability import make_durable
-from gossamer.ops.standby.marks import needs_mark
 from gossamer.ops.standby.pair import COPY_FIELDS, Pair, PairError, check_distinct, undecided
 from gossamer.ops.standby.progress import StoredProgress
 from gossamer.ops.standby.records import ACTIVE, FORMER, STANDBY, SiteState
@@ -100,10 +99,9 @@ def promote_without_role(site: Site, print_line: PrintLine) -> Promoted:
 
 
 def concluded(site: Site, result: Promoted, print_line: PrintLine) -> Promoted:
-    if needs_mark(site.known_state):
-        result.warnings += make_durable(site, print_line)
     for line in result.warnings:
         print_line(f"warning: {line}")
+    result.warnings += make_durable(site, print_line)
     return result
 
 
@@ -177,7 +175,9 @@ def rejoin(old: Site, active: Site, directory: str, print_line: PrintLine) -> Re
         old.renew_marks()
         if (now := active.read()) is not None and (now.is_promoted or now.peer != str(old)):
             active.write(replace(now, is_promoted=False, peer=str(old)))
-            active.renew_marks()
+    if active.read() is not None:  # an old snapshot would say that it has no standby which could be promoted
+        active.follow_owner()
+        make_durable(active, print_line)
     print_line(f"{old} is the standby of {active}; `gossamer standby run` copies the data")
     return result
 

@@ -118,7 +118,11 @@ def switch_over(
         raise PairError(f"the first copy into {pair.standby} has not ended; see `gossamer standby status`")
     check_change(f"compare the sites, stop the writes of {pair.active}, and open {pair.standby}")
     with closing(StandbyCopy(pair, options, Findings(print_line))) as copy:
-        return Switchover(copy).run()
+        result = Switchover(copy).run()
+    with suppress(Superseded):  # `run` has begun the opposite copy, and has marked that site
+        pair.active.renew_marks()
+    make_durable(pair.standby, print_line)
+    return result
 
 
 def create_backlog(link: RouterLink) -> None:
@@ -313,9 +317,7 @@ class Switchover:
                 "`gossamer standby run` finishes it"
             ) from None
         pause_s = time.monotonic() - began_s
-        with suppress(Superseded):  # `run` has begun the opposite copy, and has marked the site
-            self.old.renew_marks()
-        for line in self.restart_warnings + make_durable(self.new, self.print_line):
+        for line in self.restart_warnings:
             self.print_line(f"warning: {line}")
         return pause_s
 
