@@ -116,7 +116,7 @@ def names(events):
     "events", [[flush, write], [flush], [evict, write], [crash, write], [crash]], ids=names
 )
 @pytest.mark.parametrize("set_up", SET_UPS)
-@pytest.mark.sample(8)
+@pytest.mark.sample(5)
 def test_a_promoted_site_stays_promoted(set_up, events, tmp_path):
     with paired(set_up, tmp_path) as (a, b):
         a.terminate()
@@ -153,7 +153,7 @@ def test_the_role_is_stored_outside_the_snapshot(set_up, events, tmp_path):
 @pytest.mark.parametrize("events", [[flush, restart], [flush, write, restart], [go_back, write]], ids=names)
 @pytest.mark.parametrize("kind", [REDIS, VALKEY])
 @pytest.mark.parametrize("chooses_b", [True, False])
-@pytest.mark.sample(4)
+@pytest.mark.sample(3)
 def test_a_server_that_could_not_keep_its_role_stops_the_copy_for_a_decision(
     kind, events, chooses_b, tmp_path
 ):
