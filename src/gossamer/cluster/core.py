@@ -22,7 +22,7 @@ from mypy_extensions import i64
 from gossamer.base.event_log import LOG_WARNING, EventLog
 from gossamer.base.rng import Random64
 from gossamer.cluster.interfaces import ClusterBackend, ShardGroup
-from gossamer.cluster.nodes import Link, Node, State
+from gossamer.cluster.nodes import Link, Node, State, without
 from gossamer.cluster.wire import (
     HANDSHAKE,
     HAS_EXTENSIONS,
@@ -31,6 +31,7 @@ from gossamer.cluster.wire import (
     IN_QUORUM_GROUP,
     MEET,
     MEETING,
+    NO_SLOTS,
     PAUSED,
     PING,
     SUPPORTS_HANDOVER,
@@ -114,6 +115,11 @@ class Core:
         self.in_minority_ms: i64 = 0  # when a majority of primaries was last unreachable
         # Another node has reported that this one was replaced in a failover: do not serve until then (succession.py).
         self.refused_until_ms: i64 = 0
+        self.replaced_epoch: i64 = 0  # of the failover that has replaced this primary (replacement.py)
+        self.successor_id: bytes = b""
+        self.reopened: set[int] = (
+            set()
+        )  # slots that are importing again, as their new owner seemed to lack keys
         self.election: Election = Election()
         self.manual: ManualFailover = ManualFailover()
         self.pace: FailoverStagger = FailoverStagger()
@@ -178,6 +184,12 @@ class Core:
         self.has_lost_leader = False
         self.shard_peers = set()
         self.new_owners = set()
+        self.reopened = set()
+        self.forget_replacement()
+
+    def forget_replacement(self) -> None:
+        self.replaced_epoch = 0
+        self.successor_id = b""
 
     def holds_any(self, slots: list[int]) -> bool:
         return any(self.backend.holds_keys(slot) for slot in slots)
@@ -357,9 +369,16 @@ class Core:
             message.message_flags |= PAUSED
         return message
 
+    def lacks_claim(self, node: Node | None) -> bool:
+        """Whether `node` replicates this one but has not heard of all its slots, so would not take them over."""
+        myself = self.state.myself
+        if node is None or node.primary is not myself or node.offset_ms == 0:
+            return False
+        return without(self.state.without_unverified(myself.slots), node.listed_slots) != NO_SLOTS
+
     def send(self, link: Link, message: Message) -> None:
         """Send on a link, if it is open."""
-        if not link.is_open or (self.is_silent and message.kind <= MEET):
+        if not link.is_open or (self.is_silent and message.kind <= MEET and not self.lacks_claim(link.node)):
             return
         if message.kind == PING and not link.is_inbound:
             node = link.node

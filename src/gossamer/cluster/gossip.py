@@ -31,6 +31,7 @@ from gossamer.cluster.wire import (
     EXT_HOSTNAME,
     EXT_HUMAN_NAME,
     EXT_QUORUM_GROUP,
+    EXT_REPLACED,
     EXT_SHARD_ID,
     EXT_ZONE,
     FAILED,
@@ -79,6 +80,8 @@ def heartbeat(core: Core, link: Link, kind: i64) -> Message:
     # A handover is the last step of an atomic slot migration, in which the slots change owner (migration/handover.py).
     if node is not None and node.supports_handover and core.group.exists():
         message.extensions.append(text_extension(EXT_QUORUM_GROUP, core.group.lineage()))
+    if node is not None and node.supports_handover and node.replaced_epoch:
+        message.extensions.append(text_extension(EXT_REPLACED, b"%d" % node.replaced_epoch))
     if kind == PING and node is not None and node.supports_handover and core.state.myself.is_primary():
         message.features |= LISTS_HANDOVERS
         for record in core.state.handovers.values():
@@ -93,7 +96,9 @@ def announce(core: Core) -> None:
     messages: dict[i64, Message] = {}
     for node in core.state.order:
         link = node.link
-        if link is not None and not node.is_in_handshake():
+        if link is not None and node.replaced_epoch:
+            send_heartbeat(core, link, PONG)
+        elif link is not None and not node.is_in_handshake():
             key: i64 = capabilities_of(node)
             message = messages.get(key)
             if message is None:

@@ -148,8 +148,8 @@ class ClusterBackend:
         """The time since this replica last received anything from its primary; huge before its first sync."""
         raise NotImplementedError
 
-    def ask_to_take_over(self, replica: Node, forced: bool) -> None:
-        """Send CLUSTER FAILOVER to a replica, or CLUSTER FAILOVER FORCE."""
+    def ask_to_take_over(self, replica: Node, option: bytes) -> None:
+        """Send CLUSTER FAILOVER to a replica. `option` is FORCE, TAKEOVER or empty."""
         raise NotImplementedError
 
     def is_loading(self) -> bool:
@@ -159,6 +159,10 @@ class ClusterBackend:
     def lacks_data(self) -> bool:
         """Whether this server has started with less data than a replica, which should then replace it."""
         return False
+
+    def may_lack_data(self) -> bool:
+        """Whether lacks_data() holds, or may still come to hold because a replica has not reconnected yet."""
+        return self.lacks_data()
 
     def forget_replicas(self) -> None:
         """Stop counting the former replicas for lacks_data(), because this node is leaving its cluster."""

@@ -24,6 +24,7 @@ from gossamer.cluster import (
     membership,
     ownership,
     quorum,
+    replacement,
     replica_migration,
     roles,
     stepping_down,
@@ -397,6 +398,8 @@ class Cluster:
                 core.unsaved = True
         sender.offset = message.offset
         sender.offset_ms = core.now_ms
+        if message.primary == self.state.myself.node_id:
+            sender.listed_slots = message.slots
         manual_failover.read_offset(core, message, sender)
 
     def on_heartbeat(self, link: Link, message: Message, sender: Node | None) -> None:
@@ -438,10 +441,13 @@ class Cluster:
         if message.kind == PING:
             membership.read_address(core, link, message, sender)
         gossip.read_group(message, sender)
+        is_replaced: bool = replacement.read_heartbeat(core, message, sender)
         roles.read_role(core, message, sender)
         succession.read_heartbeat(core, message, sender)
         not_claimed = self.state.not_claimed.copy()
         ownership.read_claim(core, message, sender)
+        if is_replaced:
+            ownership.on_replaced(core)
         if self.state.not_claimed != not_claimed:
             core.unsaved = True
         epochs.resolve_collision(core, sender, message.slots)

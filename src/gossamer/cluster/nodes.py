@@ -122,6 +122,7 @@ class Node:
         self.slots_text: bytes = b""
         self.ranged_slots: bytes = NO_SLOTS  # the bitmap for which `ranges` was built
         self.ranges: list[tuple[int, int]] = []
+        self.listed_slots: bytes = NO_SLOTS  # for a replica of this node: the slots in its last packet
         self.primary: Node | None = None
         self.replicas: list[Node] = []
         # health and protocol state

@@ -3,12 +3,12 @@
 - A slot goes to a primary that claims it with a greater config epoch than its owner's, or if it has no owner.
 - If a slot that this node is importing changes owner, the import continues from the new owner.
 - If a slot returns to a source that never gave it up, its keys are kept and the slot is importing again. The
-  same holds for keys left in a migrating slot when the target claims it.
+  same holds for keys left in a migrating slot when the target claims it, unless a failover has replaced this node.
 - A node with a stale claim is sent the newer one (UPDATE).
 
-A primary that loses its last slot becomes a replica of the new owner; one that loses only some slots deletes
-their keys. For slots in a handover, the last step of an atomic migration (migration/handover.py), both are deferred
-until it ends.
+A primary that loses its last slot becomes a replica of its successor (replacement.py), or else of the new owner; one
+that loses only some slots deletes their keys. For slots in a handover, the last step of an atomic migration
+(migration/handover.py), both are deferred until it ends.
 
 The scenarios that comments name are simulator tests in tests/sim/cluster/.
 """
@@ -21,7 +21,7 @@ from librt.strings import read_i64_le
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_VERBOSE, LOG_WARNING
-from gossamer.cluster import epochs, former_shard, imported, left_keys, roles, succession
+from gossamer.cluster import epochs, former_shard, imported, left_keys, replacement, roles, succession
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node, State, bitmap_of, common, without
 from gossamer.cluster.wire import NO_ID, NO_SLOTS, REFUSES_CLAIM, UPDATE, Message, slots_of
@@ -88,7 +88,26 @@ def adopt_released(core: Core, message: Message, source: Node) -> None:
 def has_only_copy(core: Core, claimant: Node, slot: i64) -> bool:
     """Whether `claimant` wins a slot in the middle of a key-by-key migration, while keys of it are here."""
     is_moving = imported.is_from(core, claimant, slot) or core.state.migrating.get(slot) is claimant
-    return is_moving and core.backend.holds_keys(slot)
+    return is_moving and core.backend.holds_keys(slot) and not replacement.has_stale_keys(core, claimant)
+
+
+def on_replaced(core: Core) -> None:
+    """Act on evidence of this node's replacement that comes after the loss of its slots, or while it has none."""
+    state = core.state
+    stale: dict[Node, list[int]] = {}
+    for slot in sorted(core.reopened):
+        owner = state.importing.get(slot)
+        if owner is not None and replacement.has_stale_keys(core, owner):
+            stale.setdefault(owner, []).append(slot)
+            core.reopened.discard(slot)
+            del state.importing[slot]
+            core.changed()
+    successor = replacement.successor(core)
+    if successor is not None and state.myself.slot_count == 0 and is_replaced(state, state.myself, successor):
+        become_replica(core, successor)
+    for node, slots in stale.items():
+        if state.myself.is_primary():
+            follow_the_slots(core, node, state.myself, len(slots), slots)
 
 
 def apply_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> None:
@@ -127,6 +146,7 @@ def apply_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> No
         elif owner is my_primary and has_only_copy(core, node, slot):
             if owner is myself:
                 reopened = True
+                core.reopened.add(slot)
                 state.importing[slot] = node
                 core.log(
                     LOG_WARNING, b"Slot %d is open again: its new owner lacks keys that are here." % slot
@@ -217,17 +237,14 @@ def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, los
         core.new_owners.add(node.node_id)
         if former_shard.follow_successor(core):
             return
+    successor = replacement.successor(core)
     if (
         from_us
         and not knows_shard
         and is_replaced(state, my_primary, node)
-        and (state.settings.allow_replica_migration or node.slot_count == from_us)
+        and (successor is not None or state.settings.allow_replica_migration or node.slot_count == from_us)
     ):
-        text = b"Configuration change detected. Reconfiguring myself as a replica of %b"
-        core.log(LOG_WARNING, text % node.node_id)
-        for slot in slots_of(state.myself.slots):
-            state.set_owner(slot, None)
-        roles.follow(core, node)
+        become_replica(core, node if successor is None else successor)
     elif my_primary is not state.myself:
         core.left_slots.update(lost)
     elif lost:
@@ -237,6 +254,14 @@ def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, los
             send_update(core, replica, node)
         core.backend.flush()
         core.backend.delete_keys(lost)
+
+
+def become_replica(core: Core, primary: Node) -> None:
+    text = b"Configuration change detected. Reconfiguring myself as a replica of %b"
+    core.log(LOG_WARNING, text % primary.node_id)
+    for slot in slots_of(core.state.myself.slots):
+        core.state.set_owner(slot, None)
+    roles.follow(core, primary)
 
 
 def answer_old_claim(core: Core, message: Message, sender: Node) -> None:
@@ -287,6 +312,7 @@ def on_update(core: Core, message: Message) -> None:
         succession.on_refusal(core)
     if node.config_epoch < message.about_epoch:
         if node.is_replica():
+            replacement.read_claim(core, node, message.about_epoch, message.about_slots)
             roles.record_primary(core, node)
         node.config_epoch = message.about_epoch
         core.changed()

@@ -239,6 +239,8 @@ def setslot(client: Caller, argv: list[bytes]) -> None:
     elif action != b"stable":
         raise CommandError(BAD_SETSLOT)
     timeout_ms: i64 = timeout_option(client, argv, words)
+    if not obeys and (action == b"importing" or target is state.myself or state.myself.owns(slot)):
+        check_data_is_current(core)
     moving_to = state.migrating.get(slot)
     if moving_to is not None and target is not moving_to and state.myself.owns(slot) and not obeys:
         if action != b"node" or target is state.myself:
@@ -254,6 +256,15 @@ def setslot(client: Caller, argv: list[bytes]) -> None:
             client.engine.effects.add_message(client.db.index, argv)  # no replicas, or no way to wait
     set_slot(core, slot, action, target)
     client.reply.ok()
+
+
+def check_data_is_current(core: Core) -> None:
+    """Check that no replica may yet replace this node's data set, before a slot moves. Raises CommandError.
+
+    A source would give away slots without their keys, and a target would lose the keys that it imports.
+    """
+    if core.backend.may_lack_data():
+        raise CommandError(b"TRYAGAIN This node has restarted, and a replica may have more data")
 
 
 def check_no_job(client: Caller, slot: i64) -> None:
@@ -280,6 +291,9 @@ def set_slot(core: Core, slot: i64, action: bytes, target: Node | None) -> None:
     """Apply a SETSLOT that the caller has validated."""
     state = core.state
     state.reclaimable.discard(int(slot))
+    core.reopened.discard(int(slot))
+    if action == b"migrating" or action == b"importing":
+        core.forget_replacement()  # the operator keeps this node as a primary
     if target is None:
         state.importing.pop(slot, None)
         state.migrating.pop(slot, None)

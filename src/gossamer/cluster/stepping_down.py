@@ -4,6 +4,9 @@ The bus has no message for this, so the primary sends CLUSTER FAILOVER to the re
 that works with Redis and Valkey too. Before a shutdown this is an ordinary manual failover, which loses no
 write. A primary that has lost its data adds FORCE, since there is nothing to wait for. It also stops sending
 heartbeats: if the command does not arrive, the others flag it FAIL and an automatic failover follows.
+
+A primary that imports its first slots has keys too, but a shard without slots holds no election. Its replica is asked
+for a TAKEOVER, which needs no vote because it claims nothing.
 """
 
 from __future__ import annotations
@@ -13,9 +16,10 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_WARNING
+from gossamer.cluster import gossip, replacement
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node
-from gossamer.cluster.wire import NO_FAILOVER
+from gossamer.cluster.wire import NO_FAILOVER, NO_SLOTS, PONG
 
 MARGIN_MS: Final = 500  # added to the manual failover timeout before asking again
 
@@ -52,13 +56,22 @@ def ask(core: Core, forced: bool) -> bool:
     if replica is None:
         return False
     core.log(LOG_WARNING, b"Asking replica %b to take over." % replica.node_id)
-    core.backend.ask_to_take_over(replica, forced)
+    option = b""
+    if forced:
+        has_slots: bool = core.state.myself.slot_count > 0 or replica.listed_slots != NO_SLOTS
+        option = b"FORCE" if has_slots else b"TAKEOVER"
+        if replica.link is not None and core.lacks_claim(replica):
+            gossip.send_heartbeat(core, replica.link, PONG)
+    core.backend.ask_to_take_over(replica, option)
     return True
 
 
 def check_for_lost_data(core: Core) -> None:
     """At every tick: step down if this primary lacks data that its replicas have."""
-    lacks: bool = core.state.myself.votes() and core.backend.lacks_data()
+    can_be_replaced: bool = core.state.myself.votes() or (
+        replacement.applies(core) and not core.backend.is_loading()
+    )
+    lacks: bool = can_be_replaced and core.backend.lacks_data()
     if lacks != core.is_silent:
         core.is_silent = lacks
         core.asked_ms = 0

@@ -128,6 +128,7 @@ EXT_ZONE: Final = 8
 EXT_HANDOVER: Final = 0x4700  # Gossamer only (migration/rounds.py)
 EXT_HANDOVER_ANSWER: Final = 0x4701
 EXT_QUORUM_GROUP: Final = 0x4702  # the group's ID and, after `gossamer quorum force`, its former ID
+EXT_REPLACED: Final = 0x4703  # the epoch of the failover that has replaced the receiver (replacement.py)
 
 
 @final

@@ -80,7 +80,7 @@ class SafeStart:
     def advance(self) -> None:
         """End the wait when it is over. Writes are delayed for `safe-start-delay`, and refused after that."""
         if self.holding and self.engine.backends.cluster is not None:
-            # This may end the outdated state. The cluster calls it too, but never on a node without slots.
+            # This may end the outdated state. The cluster calls it too, but not on a quorum node without slots.
             self.holds_for_cluster()
         if not self.waiting:
             return
@@ -260,10 +260,14 @@ class SafeStart:
 
     # -- cluster mode -------------------------------------------------------------------------------------
 
+    def guards_cluster_node(self) -> bool:
+        """Whether this node would still yield to a former replica that has more data."""
+        is_late: bool = not self.holding and self.engine.loop_state.now_us - self.since_us > CLUSTER_GUARD_US
+        return len(self.expected) > 0 and not self.decided and not is_late
+
     def refuses_for_cluster(self, endpoint: bytes, replication_id: bytes, offset: i64) -> bool:
         """Without `safe-start-guard`: whether a former replica has another history, or is ahead of this node."""
-        is_late: bool = not self.holding and self.engine.loop_state.now_us - self.since_us > CLUSTER_GUARD_US
-        if self.decided or is_late or endpoint not in self.expected:
+        if not self.guards_cluster_node() or endpoint not in self.expected:
             return False  # writes accepted here in the meantime take precedence
         if replication_id == b"?" or offset <= 1:
             return False  # it has never replicated

@@ -217,6 +217,14 @@ class Process:
         self.work(costs.READ_US)
         self.machine.on_message(link, message, self.simulator.now)
 
+    def on_failover_request(self, option: bytes) -> None:
+        if option != b"TAKEOVER":
+            self.take_over(option == b"FORCE")
+        elif self.state.myself.primary is not None:
+            self.machine.core.now_ms = self.simulator.now
+            manual_failover.take_over(self.machine.core)
+            self.machine.settle(self.simulator.now)
+
     def take_over(self, forced: bool) -> None:
         """CLUSTER FAILOVER, with FORCE or without."""
         if self.state.myself.primary is not None:
@@ -377,12 +385,12 @@ class SimulatedBackend(ClusterBackend):
     def data_age_ms(self) -> int:
         return self.simulator.now - self.process.last_received_ms if self.process.has_data else 1 << 50
 
-    def ask_to_take_over(self, replica: Node, forced: bool) -> None:
+    def ask_to_take_over(self, replica: Node, option: bytes) -> None:
         simulator, process = self.simulator, self.process
         target = simulator.at_ip.get(replica.ip)
         if target is not None and simulator.is_open(process, target) and simulator.is_open(target, process):
             delay_ms = 3 * simulator.latency()
-            simulator.after(delay_ms, target.receive, target.life, target.take_over, forced)
+            simulator.after(delay_ms, target.receive, target.life, target.on_failover_request, option)
 
     def lacks_data(self) -> bool:
         asked_ms = self.process.asked_ms

@@ -23,7 +23,14 @@ from gossamer.cluster.migration.key_sources import HAS_KEYS
 from gossamer.cluster.migration.redis_commands import read_task
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.replies import put_fields
-from gossamer.cluster.slot_commands import check_no_job, core_of, router_of, set_slot, slot_argument
+from gossamer.cluster.slot_commands import (
+    check_data_is_current,
+    check_no_job,
+    core_of,
+    router_of,
+    set_slot,
+    slot_argument,
+)
 from gossamer.cluster.wire import ID_BYTES
 from gossamer.commands.arguments import integer_argument
 from gossamer.engine.engine import Caller
@@ -79,6 +86,7 @@ def check_ready(client: Caller) -> None:
     if not state.myself.is_primary():
         raise CommandError(b"ERR Slot migration can only be used on primary nodes.")
     check_leading(client)
+    check_data_is_current(core_of(client))
     if state.importing:
         raise CommandError(b"ERR Slots are being manually imported")
     if state.migrating:

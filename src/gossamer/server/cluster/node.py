@@ -16,7 +16,7 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.errors import ConfigError
-from gossamer.cluster import former_shard, left_keys, stepping_down
+from gossamer.cluster import former_shard, left_keys, replacement, stepping_down
 from gossamer.cluster.interfaces import ClusterBackend
 from gossamer.cluster.machine import TICK_MS, TICKS_A_SECOND, Cluster
 from gossamer.cluster.nodes import Link, Node, State, new_myself
@@ -144,9 +144,9 @@ class SystemClusterBackend(ClusterBackend):
     def data_age_ms(self) -> i64:
         return self.node.replication.silence_ms()
 
-    def ask_to_take_over(self, replica: Node, forced: bool) -> None:
+    def ask_to_take_over(self, replica: Node, option: bytes) -> None:
         node = self.node
-        argv = [b"CLUSTER", b"FAILOVER", b"FORCE"] if forced else [b"CLUSTER", b"FAILOVER"]
+        argv = [b"CLUSTER", b"FAILOVER", option] if option else [b"CLUSTER", b"FAILOVER"]
         NodeRequest(node.loop, node.config, argv, self.on_refused).begin(replica)
 
     def on_refused(self, reason: str) -> None:
@@ -160,6 +160,10 @@ class SystemClusterBackend(ClusterBackend):
         if not node.is_loaded:
             return len(self.node.state.myself.replicas) > 0
         return node.replication.replicas.safe_start.holds_for_cluster()
+
+    def may_lack_data(self) -> bool:
+        safe_start = self.node.replication.replicas.safe_start
+        return self.lacks_data() or (safe_start.guards_cluster_node() and self.node.expects_replica())
 
     def forget_replicas(self) -> None:
         self.node.replication.replicas.safe_start.decide()
@@ -399,7 +403,8 @@ class ClusterNode:
             self.check_data()
         myself = self.state.myself
         is_complete: bool = self.config.settings.appendonly and has_keys(self.engine)
-        if myself.votes() and not is_complete:
+        is_importing: bool = replacement.applies(self.machine.core) and len(self.state.importing) > 0
+        if (myself.votes() or is_importing) and not is_complete:
             replica_endpoints = [endpoint_of(node) for node in myself.replicas]
             self.replication.replicas.safe_start.expected = frozenset(replica_endpoints)
 
