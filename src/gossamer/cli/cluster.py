@@ -29,7 +29,7 @@ CHECKS: Final = f"{DISCOVERY} cluster|info time"
 CHANGES: Final = (
     "info time dbsize select scan dump type restore restore-asking asking migrate memory|usage function|dump "
     "function|list function|restore function|load exists del watch unwatch multi exec pexpiretime pttl "
-    "client|pause client|unpause command|info config|get config|set config|rewrite cluster"
+    "client|pause client|unpause command|info config|get config|set config|rewrite bgsave cluster"
 )
 
 

@@ -279,7 +279,7 @@ def test_a_target_that_was_replaced_before_any_key_moved_needs_no_flag(kind):
 
 
 @pytest.mark.peers
-@pytest.mark.parametrize("repair", ["fix", "join"])
+@pytest.mark.parametrize("repair", ["fix", "join", "fix without SHARDS"])
 @pytest.mark.parametrize("kind", ["valkey-server", "valkey-server-9"])
 def test_a_move_stays_open_until_the_replaced_valkey_target_has_returned(kind, repair, monkeypatch):
     """If the source gave the slot up, that node would take it with a new epoch, and outrank its successor."""
@@ -296,12 +296,14 @@ def test_a_move_stays_open_until_the_replaced_valkey_target_has_returned(kind, r
         wait_until(lambda: moving in cluster.call(SOURCE, "CLUSTER", "NODES"), 60, "the source")
         wait_until(lambda: heir.value("SET", "a", "after the failover") == b"OK", 60, "a write")
         source = f"127.0.0.1:{cluster.nodes[SOURCE].port}"
+        if repair == "fix without SHARDS":
+            assert heir.value("ACL", "SETUSER", "default", "-cluster|shards") == b"OK"
         words = {
             "fix": ["fix", source, "--yes"],
             "join": ["join", "--dns", source, "--shards", "2", "--replicas", "1", "--once", "--wait", "2"],
         }
         monkeypatch.setattr("gossamer.ops.cluster.joining.OPEN_FOR_S", 0.0)
-        status, output, errors = run(words[repair])
+        status, output, errors = run(words[repair.split()[0]])
         assert status == 1 and ("Waiting" if repair == "join" else "Restart that") in output + errors, (
             output + errors
         )
@@ -330,3 +332,54 @@ def test_slots_that_stay_open_do_not_keep_fix_from_promoting_a_replica(monkeypat
             assert "Promoting" in output and "dangerous" not in output + errors
         wait_until(lambda: heir.value("GET", "a") == b"kept", 60, "the promoted replica")
         assert b"[0->-" in cluster.call(SOURCE, "CLUSTER", "NODES")
+
+
+def crash_target(cluster):
+    cluster.nodes[TARGET].value("CLUSTER", "SAVECONFIG")
+    cluster.nodes[TARGET].crash()
+    cluster.nodes[TARGET].start()
+    wait_until(cluster.agrees, 60, "the restarted target")
+    wait_until(
+        lambda: all(b"disconnected" not in cluster.call(i, "CLUSTER", "NODES") for i in cluster.indices()), 60
+    )
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_resumed_move_reports_the_keys_that_its_target_lost_in_a_crash(kind, monkeypatch, tmp_path):
+    with ClusterOfProcesses([kind], 2) as cluster:
+        fill(cluster)
+        interrupt_reshard(cluster, monkeypatch)
+        crash_target(cluster)
+        status, output, errors = reshard(cluster)
+        assert cluster.nodes[TARGET].value("MGET", *KEYS) == [None, WAITING.encode()]
+        assert status == 1 and "slots 0 have 1 key(s) fewer" in errors, output + errors
+        assert reshard(cluster)[0] == 0
+        assert b" 1-8191" in cluster.call(SOURCE, "CLUSTER", "NODES") and not list(
+            tmp_path.rglob("reshard-*")
+        )
+
+
+@pytest.mark.parametrize("event", ["a deletion", "a restart that loses nothing"])
+def test_a_resumed_move_reports_no_loss_after(event, monkeypatch):
+    with ClusterOfProcesses(["gossamer"], 2) as cluster:
+        fill(cluster)
+        interrupt_reshard(cluster, monkeypatch)
+        if event == "a deletion":
+            assert cluster.nodes[SOURCE].value("DEL", WAITING) == 1
+        else:
+            cluster.nodes[TARGET].value("SAVE")
+            crash_target(cluster)
+        status, output, errors = reshard(cluster)
+        assert status == 0 and "fewer" not in errors, output + errors
+        assert cluster.nodes[TARGET].value("GET", MOVED) == MOVED.encode()
+        assert event != "a deletion" or not list(cluster.nodes[TARGET].directory.glob("*.rdb"))  # `save ""`
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_the_keys_of_a_finished_move_survive_a_crash_of_a_target_with_snapshots(kind):
+    with ClusterOfProcesses([kind], 2) as cluster:
+        fill(cluster)
+        cluster.nodes[TARGET].value("CONFIG", "SET", "save", "3600 1")
+        result = reshard(cluster)
+        crash_target(cluster)
+        assert_whole(cluster, result)

@@ -24,6 +24,7 @@ from typing import Final, TypeVar
 from gossamer.ops.cluster.bans import is_banned, renew_id
 from gossamer.ops.cluster.create import is_empty, unreachable_pairs
 from gossamer.ops.cluster.dns_lookup import Lookup, NoAnswer
+from gossamer.ops.cluster.drained_shards import change_primary
 from gossamer.ops.cluster.joining import absent_nodes, assumes_nat, next_step
 from gossamer.ops.cluster.members import forget_everywhere
 from gossamer.ops.cluster.placement import are_numbered, staying
@@ -270,7 +271,7 @@ class Agent:
 
             Mover(self.session, self.joining.migration, view).carry_out(step.moves)
         elif isinstance(step, Attach):
-            by_id[step.replica].cluster("REPLICATE", step.primary)
+            change_primary(view, by_id[step.replica], step.primary)
         elif isinstance(step, Release):
             by_id[step.replica].cluster("RESET", "SOFT")
         elif isinstance(step, RemoveMember):

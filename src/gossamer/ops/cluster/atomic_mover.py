@@ -22,7 +22,7 @@ POLL_S: Final = 0.02
 REPORT_S: Final = 5.0
 ATTEMPTS: Final = 3
 ENDED: Final = ("success", "failed", "cancelled")
-TRANSIENT: Final = ("cluster bus", "handover was aborted", "does not agree")
+TRANSIENT: Final = ("cluster bus", "handover was aborted", "does not agree", "has restarted")
 HANDOVER: Final = "slot handover"
 HANDSHAKE: Final = "error during handshake to target: -"
 

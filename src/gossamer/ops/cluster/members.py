@@ -15,6 +15,7 @@ from gossamer.ops.cluster.bans import BAN_S, is_banned, renew_id
 from gossamer.ops.cluster.best_copy import refuse_last_copy
 from gossamer.ops.cluster.check import check, listing
 from gossamer.ops.cluster.create import NOT_EMPTY, is_empty, knows_all, replicate, wait_to_join
+from gossamer.ops.cluster.drained_shards import change_primary
 from gossamer.ops.cluster.move_checks import copy_functions
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.quorum_checks import (
@@ -208,7 +209,7 @@ def move_replicas(session: Session, view: ClusterView, node_id: str) -> None:
         others = [member for member in view.primaries() if member.node_id != node_id]
         chosen = min(others, key=lambda member: len(view.replicas_of(member.node_id)))
         session.print_line(f">>> {replica} as replica of {chosen}")
-        replica.cluster("REPLICATE", chosen.node_id)
+        change_primary(view, replica, chosen.node_id)
         replica.me.primary = chosen.node_id
 
 

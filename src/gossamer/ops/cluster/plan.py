@@ -208,8 +208,8 @@ class Journal:
                 f"no journal in {self.path.parent}: {error.strerror}; an interrupted run cannot resume"
             )
 
-    def write_moves(self, moves: Sequence[Move]) -> None:
-        self.write({"moves": [asdict(move) for move in moves]})
+    def write_moves(self, moves: Sequence[Move], **more: object) -> None:
+        self.write({"moves": [asdict(move) for move in moves], **more})
 
     def end(self) -> None:
         """Remove the journal: the work is done."""

@@ -12,7 +12,7 @@ from typing import Final
 
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move, Share, by_slots, key_sizes
-from gossamer.ops.cluster.reshard import carry_out, moves_left, report_moves
+from gossamer.ops.cluster.reshard import report_moves, resume, write_plan
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member, settled_view
 from gossamer.ops.common.client import Refused, pairs
@@ -37,11 +37,9 @@ def run_rebalance(session: Session, migration: MigrationOptions, options: Rebala
     )
     with settled_view(session) as view:
         mover = Mover(session, migration, view, "marks")
-        left = moves_left(mover, journal)
-        if left is not None:
-            status = carry_out(mover, left, journal)
+        if resume(mover, journal):
             session.print_line()
-            return status
+            return 0
         weighed = weights_of(session, view, options)
         if not check(session, view, quiet=True).is_healthy():
             session.print_line("*** Please fix your cluster problems before rebalancing")
@@ -64,7 +62,7 @@ def move_batches(mover: Mover, batches: list[list[Move]], journal: Journal) -> i
     session, view = mover.session, mover.view
     moves = [move for batch in batches for move in batch]
     report_moves(session, view, moves)
-    journal.write_moves(moves)
+    write_plan(mover, moves, journal)
     for batch in batches:
         source, target = mover.ends(batch[0])
         session.print_line(f"Moving {len(batch)} slots from {source} to {target}")

@@ -15,7 +15,10 @@ from gossamer.ops.common.discovery import as_list
 
 
 def shard_ids(asked: Member, node_id: str) -> set[str]:
-    """The nodes in the shard of this one. From Redis 7.2 on, a primary stays in its shard when it is replaced."""
+    """The nodes in the shard of this one. From Redis 7.2 on, a primary stays in its shard when it is replaced.
+
+    Empty if the asked node does not tell.
+    """
     with suppress(Refused):  # Redis 6, or a user without the right
         for shard in as_list(asked.cluster("SHARDS")):
             ids = {text_of(pairs(each).get("id")) for each in as_list(pairs(shard).get("nodes"))}
@@ -34,9 +37,10 @@ def reason_to_stay_open(view: ClusterView, target: Member) -> str:
         return ""
     shard = shard_ids(target, target.node_id)
     for node in absent:
-        if node.node_id in shard:
+        if node.node_id in shard or not (shard or node.slots):
+            verb = "has" if shard else "refuses CLUSTER SHARDS, and may have"
             return (
-                f"{target} has replaced {node.address}, which could return with old data and win its slots back "
+                f"{target} {verb} replaced {node.address}, which could return with old data and win its slots back "
                 f"once this move is finished. Restart that node, or run `gossamer cluster forget {target} "
                 f"{node.node_id}`; then run the same command again"
             )

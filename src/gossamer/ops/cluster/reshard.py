@@ -7,11 +7,14 @@ journal file (`plan.py`): after a killed run, the same command makes only the re
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import asdict
 from itertools import islice
 from typing import Final
 
 from gossamer.ops.cluster.check import check, describe
+from gossamer.ops.cluster.moved_keys import baseline_from_journal, baseline_of, report_losses
 from gossamer.ops.cluster.plan import (
+    RESUME,
     Journal,
     MigrationOptions,
     Move,
@@ -23,9 +26,10 @@ from gossamer.ops.cluster.plan import (
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member, settled_view
+from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.progress import duration_text, size_text
-from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.session import Session, Stop, stop_on
 
 TRIES: Final = 10  # how often a question is repeated after an invalid answer
 
@@ -37,9 +41,8 @@ def run_reshard(session: Session, migration: MigrationOptions, names: list[str],
     journal = Journal("reshard", words, options.journal)
     with settled_view(session) as view:
         mover = Mover(session, migration, view, "lines")
-        left = moves_left(mover, journal)
-        if left is not None:
-            return carry_out(mover, left, journal)
+        if resume(mover, journal):
+            return 0
         if not check(session, view).is_healthy():
             session.print_error("*** Please fix your cluster problems before resharding")
             return 1
@@ -52,23 +55,27 @@ def run_reshard(session: Session, migration: MigrationOptions, names: list[str],
             return 0
         if not session.agreed("Do you want to proceed with the proposed reshard plan (yes/no)? "):
             return 1
-        return carry_out(mover, moves, journal)
+        write_plan(mover, moves, journal)
+        mover.carry_out(moves)
+        journal.end()
+        session.document["moved"] = len(moves)
+        return 0
 
 
-def moves_left(mover: Mover, journal: Journal) -> list[Move] | None:
-    """The remaining moves of an earlier run of the same command.
+def resume(mover: Mover, journal: Journal) -> bool:
+    """Make the remaining moves of an earlier run of the same command. Raises Stop if its keys were lost.
 
-    None if there was no such run, or if its plan no longer fits the cluster.
+    False if there was no such run, or if its plan no longer fits the cluster.
     """
     session, view = mover.session, mover.view
     content = journal.read()
     moves = moves_from_journal(content.get("moves"))
     if not moves or session.options.dry_run:
-        return None
+        return False
     known = {node.node_id for node in view.members[0].known}
     if not all(move.source in known and move.target in known for move in moves):
         session.print_line("*** An earlier run left a journal about nodes that are gone; starting over.")
-        return None
+        return False
     mover.wait_for_earlier_run(view.primaries())
     owners = view.owners()
     moves = [after_failovers(view, owners, move) for move in moves]
@@ -78,17 +85,26 @@ def moves_left(mover: Mover, journal: Journal) -> list[Move] | None:
     session.print_line(
         f">>> Resuming the run of {content.get('begun')}: {len(left)} of {len(moves)} slots are left."
     )
-    return left
-
-
-def carry_out(mover: Mover, moves: Sequence[Move], journal: Journal) -> int:
-    """Make the moves, and keep them in the journal meanwhile."""
-    if not journal.read():
-        journal.write_moves(moves)
-    mover.carry_out(moves)
+    untouched = {move.slot for move in left} - open_slots
+    begun = [move for move in moves if move.slot not in untouched]
+    mover.unsaved.update(move.target for move in begun)
+    mover.carry_out(left)
+    session.document["moved"] = len(left)
+    with stop_on(Refused, Unreachable, prefix="\n[ERR] ", suffix=RESUME):
+        has_lost = report_losses(session, view, baseline_from_journal(content.get("baseline")), begun)
+    if has_lost:
+        journal.write({**content, "baseline": None})  # without a journal, a retry would move further slots
+        raise Stop(
+            "\n[ERR] All slots have moved, but keys are missing. The source's snapshot may have them until its next "
+            "save, so copy that file now. Then run the same command again, which only removes its journal."
+        )
     journal.end()
-    mover.session.document["moved"] = len(moves)
-    return 0
+    return True
+
+
+def write_plan(mover: Mover, moves: Sequence[Move], journal: Journal) -> None:
+    with stop_on(Refused, Unreachable):
+        journal.write_moves(moves, baseline=asdict(baseline_of(mover.view, moves)))
 
 
 # -- what to move -------------------------------------------------------------------------------------------

@@ -13,14 +13,15 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from itertools import groupby
 from typing import Final
 
 from gossamer.ops.cluster.atomic_mover import has_migrateslots, move_atomically, uses_atomic, wait_until_idle
+from gossamer.ops.cluster.drained_shards import kept_in_shard
 from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact, require_epoch_known
 from gossamer.ops.cluster.key_mover import KeyMover
-from gossamer.ops.cluster.known_owners import require_ready, tell_owner, unknown_owners
+from gossamer.ops.cluster.known_owners import listed_slots, require_ready, tell_owner, unknown_owners
 from gossamer.ops.cluster.move_checks import (
     KeyCountsBefore,
     check_memory,
@@ -28,6 +29,7 @@ from gossamer.ops.cluster.move_checks import (
     copy_functions,
     warn_of_hidden_keys,
 )
+from gossamer.ops.cluster.moved_keys import save_targets
 from gossamer.ops.cluster.plan import RESUME, MigrationOptions, Move
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.view import ClusterView, Member
@@ -44,6 +46,13 @@ REPORT_EVERY_S: Final = 5.0
 AGREE_TIMEOUT_S: Final = 15.0
 
 
+def has_given_up(member: Member, owner: Member, slots: Sequence[int]) -> bool:
+    """Whether a node lists the slots as `owner`'s, and has none of them open."""
+    member.read()
+    open_slots = {*member.me.migrating, *member.me.importing}
+    return listed_slots(member, owner).issuperset(slots) and open_slots.isdisjoint(slots)
+
+
 class Mover:
     """Carries out moves. `style` of the output: "lines" as for reshard, "marks" as for rebalance, or ""."""
 
@@ -57,6 +66,7 @@ class Mover:
         self.started_s = self.reported_s = time.monotonic()
         self.done = self.total = 0  # slots
         self.keys = 0
+        self.unsaved: set[str] = set()  # the IDs of the targets that have received keys
 
     def carry_out(self, moves: Sequence[Move]) -> None:
         """Make the moves, and wait until the nodes agree."""
@@ -73,15 +83,20 @@ class Mover:
                 batch = list(group)
                 source, target = self.ends(batch[0])
                 check_memory(self.migration, self.view, batch, target)
+                keys_before = self.keys
                 self.move_between([move.slot for move in batch], source, target)
+                if self.keys > keys_before:
+                    self.unsaved.add(target.node_id)
                 target.read()
                 with suppress(Refused):  # without slots, it is a replica now, and may be loading a snapshot
                     source.read()
         self.session.document["keys_moved"] = self.keys
 
     def settle(self) -> None:
-        """Wait until the nodes agree. This reads all of them repeatedly, so do it once, after the last move."""
+        """Save the targets, and wait until the nodes agree. This is slow, so do it once, after the last move."""
         with stop_on(Refused, Unreachable, prefix="\n[ERR] ", suffix=RESUME):
+            targets = [member for member in self.view.primaries() if member.node_id in self.unsaved]
+            save_targets(self.session, targets, self.migration.timeout_ms / 1000)
             wait_for(self.view.settled, AGREE_TIMEOUT_S)
 
     def wait_for_earlier_run(self, members: Sequence[Member]) -> None:
@@ -116,15 +131,22 @@ class Mover:
         has_open_slots = any(member.me.migrating or member.me.importing for member in (source, target))
         owned = source.slots()
         whole = [slot for slot in slots if slot in owned]
+
+        def drain_guard(batch: Sequence[int]) -> AbstractContextManager[None]:
+            is_last = bool(whole) and len(whole) == len(owned) and whole[-1] in batch
+            return kept_in_shard(session, self.view, source, target) if is_last else nullcontext()
+
         if whole and not has_open_slots and uses_atomic(session, self.migration, self.view, source, target):
-            if self.move_whole(whole, source, target):
-                slots = [slot for slot in slots if slot not in owned]
+            with drain_guard(whole):
+                if self.move_whole(whole, source, target):
+                    slots = [slot for slot in slots if slot not in owned]
         keys = KeyMover(session, self.migration, source, target)
         size = THROTTLED_SLOTS_AT_ONCE if keys.pace.is_throttled else SLOTS_AT_ONCE
         for begin in range(0, len(slots), size):
             batch = slots[begin : begin + size]
             self.finish_started([slot for slot in batch if slot not in owned], keys)
-            self.move_batch([slot for slot in batch if slot in owned], keys)
+            with drain_guard(batch):
+                self.move_batch([slot for slot in batch if slot in owned], keys)
             self.report_progress(len(batch))
 
     def move_whole(self, slots: Sequence[int], source: Member, target: Member) -> bool:
@@ -212,7 +234,12 @@ class Mover:
         others = [member for member in self.view.primaries() if member is not source and member is not target]
         for member in [source, *others]:
             # A node that loses its last slot becomes a replica at once, and answers "only with masters".
-            member.cluster_each(setslots, but="only with")
+            try:
+                member.cluster_each(setslots, but="only with")
+            except Refused as error:
+                # Valkey waits in vain for replicas that have left for the target. The claim has arrived anyway.
+                if error.code() != "NOREPLICAS" or not has_given_up(member, target, slots):
+                    raise
         if is_guarded:
             require_epoch_known(self.view, target)
 

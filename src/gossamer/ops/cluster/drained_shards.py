@@ -1,0 +1,82 @@
+"""Keeps the nodes of a drained shard from being elected in another shard before they have its data.
+
+A Redis replica that changes its primary stays a candidate, with the offset of its former shard. If the new primary
+fails before the full sync ends, that replica can win the election, and the shard loses all its keys. By default, the
+nodes of a shard make that change by themselves when it loses its last slot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from gossamer.ops.cluster.known_owners import GOSSIP_S, listed_slots
+from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.session import Session
+from gossamer.ops.common.waiting import wait_for
+
+MIGRATION: Final = "cluster-allow-replica-migration"
+
+
+@contextmanager
+def kept_in_shard(session: Session, view: ClusterView, source: Member, target: Member) -> Iterator[None]:
+    """While `source` gives its last slots to `target`, keep it and its replicas from following that node."""
+    replicas = view.replicas_of(source.node_id)
+    changed: list[Member] = []
+    try:
+        if not all(replica.is_gossamer() for replica in replicas):
+            for member in [*replicas, source]:
+                try:
+                    if member.settings(MIGRATION)[MIGRATION] == "yes":
+                        member.call("CONFIG", "SET", MIGRATION, "no")
+                        changed.append(member)
+                except Refused as error:
+                    session.print_error(
+                        f"*** {MIGRATION} cannot be turned off ({error}). {member} may become a replica of "
+                        f"{target}, and could be elected without its keys until it has synchronized."
+                    )
+        yield
+    finally:
+        for member in changed:
+            restore_migration(session, member, source)
+
+
+def restore_migration(session: Session, member: Member, source: Member) -> None:
+    """Turn the directive on again once the node has heard the outcome, which would otherwise still make it follow."""
+
+    def has_heard() -> bool:
+        source.read()
+        member.read()
+        return listed_slots(member, source) == source.slots()
+
+    try:
+        if wait_for(has_heard, GOSSIP_S):
+            member.call("CONFIG", "SET", MIGRATION, "yes")
+            return
+        reason = "it has not heard of the move"
+    except (Refused, Unreachable) as error:
+        reason = str(error)
+    session.print_error(f"*** {member} keeps `{MIGRATION} no`: {reason}")
+
+
+def change_primary(view: ClusterView, member: Member, primary_id: str) -> None:
+    """CLUSTER REPLICATE, for a node that may belong to a drained shard.
+
+    Redis and Valkey replicas of such a shard become empty primaries first: a former primary is no candidate until it
+    has synchronized. That includes the node's own replicas, which would follow it.
+    """
+    for replica in view.replicas_of(member.node_id) if member.is_primary else [member]:
+        if not replica.is_gossamer() and has_drained_primary(replica):
+            replica.cluster("FAILOVER", "TAKEOVER")
+            if replica is not member:
+                replica.cluster("REPLICATE", primary_id)
+    member.cluster("REPLICATE", primary_id)
+
+
+def has_drained_primary(replica: Member) -> bool:
+    """Whether the replica would have neither slots nor keys after a takeover."""
+    replica.read()
+    is_drained = any(node.node_id == replica.me.primary and not node.slots for node in replica.known)
+    return is_drained and not replica.databases()
