@@ -83,7 +83,8 @@ def test_an_empty_primary_that_imports_nothing_restarts_without_a_failover():
         assert keys_on(cluster.heir) == [MOVED] and not cluster.heir.is_primary
 
 
-def test_a_crash_at_the_first_claim_of_a_new_shard_loses_no_later_write():
+@pytest.mark.parametrize("no_failover", [False, True])
+def test_a_crash_at_the_first_claim_of_a_new_shard_loses_no_later_write(no_failover):
     def move():
         target = next(node for node in (cluster.target, cluster.heir) if node.is_primary)
         argv = [b"CLUSTER", b"MIGRATESLOTS", b"SLOTSRANGE", b"0", b"0", b"NODE", target.node_id.encode()]
@@ -98,7 +99,7 @@ def test_a_crash_at_the_first_claim_of_a_new_shard_loses_no_later_write():
                     return
         raise AssertionError("no claim")
 
-    with Layout("0-99", "") as cluster:
+    with Layout("0-99", "", cluster_replica_no_failover=no_failover) as cluster:
         cluster.fill()
         move()
         run_until_claimed()
@@ -106,6 +107,9 @@ def test_a_crash_at_the_first_claim_of_a_new_shard_loses_no_later_write():
         cluster.clock.shift(0.2)
         cluster.target.restart()
         cluster.clock.shift(8)
+        if no_failover:  # as the manual advises
+            cluster.heir.execute("CLUSTER", "FAILOVER", "TAKEOVER")
+            cluster.clock.shift(3)
         cluster.get_node_from_key(MOVED).execute("SET", MOVED, "new")
         if cluster.get_node_from_key(MOVED) is cluster.source:
             move()

@@ -62,10 +62,12 @@ def report_losses(session: Session, view: ClusterView, baseline: Baseline, moves
         missing = {slot: count for slot in slots if (count := baseline.keys[slot] - found.get(slot, 0)) > 0}
         if not missing:
             continue
-        is_loss = run_id is not None and not has_aof(target)
+        # A Gossamer primary that restarts with less data than its replica does not stay a primary.
+        is_guarded = target.is_gossamer() and bool(view.replicas_of(target.node_id))
+        is_loss = run_id is not None and not has_aof(target) and not is_guarded
         event = "replaced the target" if run_id is None else "restarted"
         session.print_error(
-            f"{'[ERR]' if is_loss else '***'} {target} has {event} during the move, and slots "
+            f"\n{'[ERR]' if is_loss else '***'} {target} has {event} during the move, and slots "
             f"{ranges_text(missing)} have {sum(missing.values())} key(s) fewer than before it. "
             "Unless they expired or clients deleted them, they are lost."
         )
