@@ -4,12 +4,12 @@ Owns the schedule only; the work belongs to the subsystems that it calls.
 """
 
 from collections.abc import Callable
-from typing import final
+from typing import Final, final
 
 from mypy_extensions import i64
 
 from gossamer.base.errors import ServerEnds
-from gossamer.base.event_log import EventLog
+from gossamer.base.event_log import LOG_VERBOSE, LOG_WARNING, EventLog
 from gossamer.config.config import Config
 from gossamer.engine.client import Client
 from gossamer.engine.clients.eviction import is_active
@@ -20,6 +20,8 @@ from gossamer.engine.memory import MemoryAccount
 from gossamer.engine.observation.hot_key_commands import stop_hot_keys_if_due
 from gossamer.engine.server_flags import SERVER_LOADING, SERVER_MAXMEMORY, SERVER_PAUSED
 from gossamer.keyspace.expiry import ExpireCycle
+
+IDLE: Final = "Closing idle client"
 
 
 @final
@@ -153,7 +155,7 @@ class Cron:
                 self.active += 1
             reason = self.reason_to_close(client)
             if reason:
-                self.log.warning(closing_text(client, reason))
+                self.log.write(LOG_VERBOSE if reason == IDLE else LOG_WARNING, closing_text(client, reason))
                 client.transport.close()
         self.visit_budget.stop()
         if not unvisited:
@@ -172,7 +174,7 @@ class Cron:
         if client.is_subscribed() or client.is_replica or client.is_replay_source:
             return ""
         idle_us: i64 = self.engine.loop_state.now_us - client.last_interaction_us
-        return "Closing idle client" if idle_us > self.timeout_s * 1_000_000 else ""
+        return IDLE if idle_us > self.timeout_s * 1_000_000 else ""
 
 
 def never(client: Client, pending_bytes: i64) -> bool:
