@@ -272,7 +272,7 @@ class Trial:
 
     # -- search -------------------------------------------------------------------------------------------
 
-    def index(self) -> None:
+    def index(self, dropping: str = "FT.DROPINDEX text") -> None:
         count = int(min(self.gigabytes, 1) * 500_000)
         document = f"HSET doc:{SERIAL} body a{UNIFORM}-b{UNIFORM}-words-in-all tag {UNIFORM} n {NUMBER}"
         self.send([document], count, count)
@@ -282,8 +282,9 @@ class Trial:
         with self.watching("rewriting its documents"):
             self.send([document], count, count, pipeline=16)
         with self.watching("dropping it", self.settling_s):
-            self.call("FT.DROPINDEX", "text")
+            self.call(*dropping.split())
             wait_for(lambda: not self.figure("everything", "search_memory_pending_release"))
+            self.wait_for_freeing()
 
     def graph(self) -> None:
         count = max(3000, int(min(self.gigabytes, 1) * 20_000))

@@ -1,9 +1,13 @@
 """Background work frees blocks in the order of their addresses, and pays for the allocator's sorting itself."""
 
+import gc
 import random
+import sys
 
 from gossamer.keyspace.free_blocks import BLOCKS_PER_STEP, REGION_SHIFT, BlocksToFree
 from gossamer.keyspace.lazyfree import LazyFree
+from gossamer.modules.search.indexing.documents import Documents
+from gossamer.modules.search.indexing.postings import InvertedIndex
 
 
 class Block(bytes):
@@ -52,3 +56,21 @@ def test_work_that_keeps_arriving_does_not_hold_back_the_collected_blocks():
         lazyfree.free_later([[]])
         lazyfree.free_step()
     assert len(freed) >= 1000
+
+
+def test_freeing_an_index_grows_no_list_with_the_number_of_its_terms():
+    """Every term refers to the name of its language. A list of those references would be copied in one step."""
+    index, language, terms = InvertedIndex(Documents()), b"english", 10_000
+    for number in range(terms):
+        index.term(b"%d" % number, False).stem_language = language
+    lazyfree = LazyFree()
+    lazyfree.free_later(index)
+    del index
+    references = sys.getrefcount(language)
+    while lazyfree.garbage.objects:
+        lazyfree.free_step()
+    lengths = [len(holder) for holder in gc.get_referrers(language) if isinstance(holder, list)]
+    assert max(lengths) <= BLOCKS_PER_STEP
+    while lazyfree.free_step():
+        pass
+    assert sys.getrefcount(language) == references - terms

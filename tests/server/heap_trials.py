@@ -69,6 +69,17 @@ def claimed_blocks_are_freed_in_address_order(heap: Heap) -> None:
     assert freed == sorted(starts) and not heap.held
 
 
+def small_holes_make_no_long_list(heap: Heap) -> None:
+    starts = [heap.library.malloc(10_000) for _ in range(6000)]
+    for start in starts[::2]:
+        heap.library.free(start)
+    heap.start()
+    while heap.step():
+        assert len(heap.held) < 100
+    end = heap.library.sbrk(0)
+    assert all(heap.library.malloc(10_000) < end for _ in range(2500))  # the holes are free again
+
+
 def is_in_heap(heap: Heap, address: int) -> bool:
     """`realloc` may copy a block there. It remaps any other."""
     return heap.first_address <= address < heap.library.sbrk(0)

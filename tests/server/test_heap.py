@@ -39,6 +39,10 @@ def test_claimed_blocks_are_freed_in_address_order() -> None:
     run_trial("claimed_blocks_are_freed_in_address_order")
 
 
+def test_small_holes_make_no_long_list() -> None:
+    run_trial("small_holes_make_no_long_list")
+
+
 def test_a_graph_grows_without_a_copy() -> None:
     pytest.importorskip("faiss")
     run_trial("a_graph_grows_without_a_copy")

@@ -33,31 +33,35 @@ def sort_free_blocks() -> None:
 
 @final
 class BlocksToFree:
-    """References that are dropped in the order of their addresses, a region at a time."""
+    """References that are dropped in the order of their addresses, a region at a time.
+
+    A region can have any number of references, because millions of objects may share one block. They are kept in short
+    lists: a long one would be copied as it grows, into new pages, which can cost 5 ms per megabyte.
+    """
 
     def __init__(self) -> None:
-        self.regions: dict[int, list[object]] = {}
+        self.regions: dict[int, list[list[object]]] = {}
         self.order: list[int] = []  # the keys of `regions`, as a heap
 
     def add(self, address: i64, block: object) -> None:
         region = int(address >> REGION_SHIFT)
-        blocks = self.regions.get(region)
-        if blocks is None:
-            self.regions[region] = [block]
+        batches = self.regions.get(region)
+        if batches is None:
+            self.regions[region] = [[block]]
             heappush(self.order, region)
+        elif len(batches[-1]) < BLOCKS_PER_STEP:
+            batches[-1].append(block)
         else:
-            blocks.append(block)
+            batches.append([block])
 
     def is_empty(self) -> bool:
         return not self.order
 
     def free_step(self) -> None:
         """Drop some blocks of the lowest region. There must be one."""
-        blocks = self.regions[self.order[0]]
-        if len(blocks) > BLOCKS_PER_STEP:
-            del blocks[-BLOCKS_PER_STEP:]
-        else:
-            blocks.clear()
+        batches = self.regions[self.order[0]]
+        batches.pop()
+        if not batches:
             del self.regions[heappop(self.order)]
             if not self.order:
                 self.regions = {}  # a dict does not shrink

@@ -66,6 +66,7 @@ class Heap:
         self.page_bytes = mmap.PAGESIZE
         self.steps: Iterator[None] = iter(())
         self.held: list[int] = []  # addresses of the claimed blocks
+        self.pieces: dict[int, list[int]] = {}  # those taken from `held`, by the piece of the heap
         self.large: list[tuple[int, int]] = []  # start and end of each large block of this release
         self.released: list[tuple[int, int]] = []  # the same, sorted, once they are free again
         self.lent = 0  # how many of the large blocks have been halved
@@ -111,6 +112,8 @@ class Heap:
             has_more = self.claim(size)
             for start in self.held[first:]:
                 yield from self.discard_block(start, size)
+            if size < LARGE_BYTES:
+                self.group_held()  # there can be millions, and a long list is copied as it grows
             if not has_more:
                 size = next_size(size)
             yield
@@ -148,16 +151,18 @@ class Heap:
         after = bisect_right(self.released, (address, sys.maxsize))
         return after > 0 and address < self.released[after - 1][1]
 
+    def group_held(self) -> None:
+        for start in self.held[-GROUPED_PER_STEP:]:
+            self.pieces.setdefault(start // PIECE_BYTES, []).append(start)
+        del self.held[-GROUPED_PER_STEP:]
+
     def free_held(self) -> Iterator[None]:
         """In the order of their addresses (free_blocks.py), because their neighbors may have been freed meanwhile."""
-        pieces: dict[int, list[int]] = {}
         while self.held:
-            for start in self.held[-GROUPED_PER_STEP:]:
-                pieces.setdefault(start // PIECE_BYTES, []).append(start)
-            del self.held[-GROUPED_PER_STEP:]
+            self.group_held()
             yield
-        for piece in sorted(pieces):
-            starts = sorted(pieces.pop(piece))
+        for piece in sorted(self.pieces):
+            starts = sorted(self.pieces.pop(piece))
             for first in range(0, len(starts), BLOCKS_PER_STEP):
                 for start in starts[first : first + BLOCKS_PER_STEP]:
                     self.library.free(start)
