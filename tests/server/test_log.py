@@ -2,11 +2,15 @@
 
 import os
 import re
+import socket
+import sys
 
 import pytest
 
+import gossamer
 from gossamer.base.event_log import LOG_DEBUG, LOG_NOTICE, LOG_WARNING
 from gossamer.server.log import Log, format_line
+from gossamer.system import system_log
 
 AT_S = 1_700_000_000.123
 
@@ -81,3 +85,48 @@ def test_a_log_that_cannot_be_written_is_silent(tmp_path):
 def test_standard_output_is_the_default(capfd):
     Log(lambda: AT_S).warning("here \udcff")
     assert capfd.readouterr().out.startswith(f"{os.getpid()}:C 14 Nov 2023")
+
+
+def test_lines_that_a_file_has_refused_are_counted(tmp_path):
+    log = Log(lambda: AT_S)
+    log.configure(b"debug", os.fsencode(tmp_path / "later" / "log"))
+    log.notice("one")
+    log.notice("two")
+    (tmp_path / "later").mkdir()
+    log.notice("three")
+    count, line = lines_of(tmp_path / "later" / "log")
+    assert "# Dropped 2 log lines" in count and line.endswith("* three")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems use the C library")
+@pytest.mark.parametrize("kind", [socket.SOCK_DGRAM, socket.SOCK_STREAM])
+def test_a_syslog_daemon_that_pauses_gets_every_line_or_its_count(kind, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    log = Log(lambda: AT_S)
+    log.configure(b"notice", b"log")
+    log.open_syslog(system_log.SystemLog(b"cache", "local0", "daemon"))
+    with socket.socket(socket.AF_UNIX, kind | socket.SOCK_NONBLOCK) as daemon:
+        daemon.bind("daemon")
+        if kind == socket.SOCK_STREAM:
+            daemon.listen(5)
+        for number in range(1000):
+            log.notice(f"{number}\n" + "x" * 4000)
+        assert len(lines_of(tmp_path / "log")) == 1000
+        expected = 0
+        while expected < 1000:
+            with daemon.accept()[0] if kind == socket.SOCK_STREAM else daemon.dup() as source:
+                message = source.recv(8192).decode()
+            head = rf"\w{{3}} [ \d]\d \d\d:\d\d:\d\d cache\[{os.getpid()}\]:"
+            found = re.fullmatch(rf"<133>{head} (\d+) x{{4000}}\0?|<132>{head} Dropped (\d+) .*", message)
+            assert found[2] or int(found[1]) == expected
+            expected += int(found[2] or 1)
+            log.flush()
+        assert expected == 1000
+
+
+def test_an_idle_timeout_is_logged_as_verbose():
+    with gossamer.Server(timeout=1, loglevel="verbose") as server:
+        with socket.create_connection(("127.0.0.1", server.port), 60) as idle:
+            assert idle.recv(1) == b""
+        (line,) = [line for line in server.log if "Closing idle client" in line]
+        assert " - Client id=" in line

@@ -17,6 +17,13 @@ class EventLog:
     def write(self, level: i64, text: str) -> None:
         """Log a line at one of the levels above."""
 
+    def destination(self, level: i64) -> bytes | None:
+        """Identifies where a line of this level would go now; None if it would be discarded."""
+        return None
+
+    def audit(self, level: i64, text: str, destination: bytes) -> None:
+        """Log an audit line, which reaches `destination` even if the log's settings have changed since."""
+
     def bug(self, what: str, error: BaseException) -> None:
         """Log an unexpected exception and the activity in which it occurred."""
         self.warning(f"A bug in {what}: {error!r}")

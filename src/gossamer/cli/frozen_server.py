@@ -48,6 +48,8 @@ def main(unix_ms: int, directives: list[str]) -> int:
     except Exception as error:
         print(error, file=sys.stderr)
         return 1
+    finally:
+        log.finish()
     return 0
 
 

@@ -12,6 +12,7 @@ from gossamer.config.config import Config, ConfigBackend
 from gossamer.config.file import UnreadableFile
 from gossamer.server.embedded_directory import AOF_DIRECTORY, AOF_PREFIX, DURABLE, SNAPSHOT, EmbeddedDirectory
 from gossamer.server.storage import SystemDisk
+from gossamer.system.log_output import open_output
 
 
 def embedded_directory(config: Config) -> EmbeddedDirectory | None:
@@ -73,7 +74,10 @@ class FileSystemBackend(ConfigBackend):
         return DetachedBackend(directory, standard_input)
 
     def check_log_file(self, path: bytes) -> None:
-        os.close(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644))
+        try:
+            os.close(open_output(path))
+        except BlockingIOError:
+            return  # a FIFO, whose reader may start later
 
     def replace_file(self, path: bytes, content: bytes) -> None:
         name = os.fsdecode(path)

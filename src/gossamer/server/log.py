@@ -4,13 +4,11 @@
     pid:role date and local time     level message
 
 Owns: levels, the format, where lines go. Roles: M primary, S replica, X Sentinel, C a child or a server that is
-starting. Must not know what is logged. Invariants: a line is one write; a failed write loses only that line. The
-file is opened for every line, so that log rotation takes effect immediately.
+starting. Must not know what is logged. Invariants: only `finish` waits for a reader (log_queue.py). Only `audit`
+can write AUDIT_MARK. The file is opened for every line, so that log rotation takes effect immediately.
 """
 
-import errno
 import os
-import sys
 import time
 from collections.abc import Callable
 from typing import Final
@@ -19,8 +17,9 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.event_log import LOG_DEBUG, LOG_NOTICE, LOG_VERBOSE, LOG_WARNING, EventLog
 from gossamer.base.quoting import one_line
-from gossamer.system.files import open_file
-from gossamer.system.system_log import open_system_log, write_system_log
+from gossamer.server.log_queue import LogQueue
+from gossamer.system.log_output import is_stream, write_output
+from gossamer.system.system_log import SystemLog
 
 NOTHING: Final = 4  # valid only as a `loglevel`
 
@@ -33,7 +32,15 @@ LEVELS: Final = {
 }
 LINE_MAX_BYTES: Final = 1024
 SAME_BUG_S: Final = 60
+SYSLOG_MAX_BYTES: Final = 8192
+AUDIT_MARK: Final = "Audit:"
+# At its end, a process waits so long for a reader to take all lines, and then so long for the last of them.
+ALL_LINES_S: Final = 1.0
+LAST_LINES_S: Final = 2.0
+LAST_LINES_BYTES: Final = 32 << 10
 
+# With these, a terminal would show other text than the line has. The formats handle the line breaks.
+_CONTROLS: Final = {code: " " for code in [*range(9), *range(14, 28), 31, *range(127, 133), *range(134, 160)]}
 _MARKS: Final = ".-*#"
 _ROLES: Final = {"M": "primary", "S": "replica", "X": "sentinel", "C": "RDB/AOF"}
 _MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
@@ -78,6 +85,11 @@ def format_line(
     )
 
 
+def escape(text: str) -> str:
+    """A message that cannot pass for an audit line, whatever a client has put into it."""
+    return text[:SYSLOG_MAX_BYTES].translate(_CONTROLS).replace(AUDIT_MARK, "Audit\\:")
+
+
 def traceback_lines(error: BaseException) -> list[str]:
     """An exception's traceback; empty if no more files can be opened."""
     try:
@@ -99,7 +111,9 @@ class Log(EventLog):
         self.timestamp_format = b"legacy"
         self.role = "M"
         self.server_pid = 0
-        self.to_syslog = False
+        self.output = LogQueue(self.send, self.line)
+        self.queues = [self.output]  # and that of the system log
+        self.after_write: Callable[[], None] | None = None
         self.last_bug: list[str] = []
         self.last_bug_s = 0.0
 
@@ -112,10 +126,22 @@ class Log(EventLog):
         self.level = LEVELS[level]
         self.path = path
 
-    def open_syslog(self, ident: bytes, facility: bytes) -> None:
+    def own_queues(self) -> None:
+        """Call before the first child is forked; then call `flush` regularly."""
+        for queue in self.queues:
+            queue.own(queue is not self.output or is_stream(self.file()))
+
+    def file(self) -> int | bytes:
+        """The log's path or descriptor."""
+        return self.path or 1
+
+    def open_syslog(self, system_log: SystemLog) -> None:
         """`syslog-enabled`: lines go to the system log as well."""
-        open_system_log(ident.decode("utf-8", "replace"), facility.decode())
-        self.to_syslog = True
+
+        def syslog_line(level: int, text: str) -> bytes:
+            return system_log.format(level, one_line(text.encode("utf-8", "replace"), b" "))
+
+        self.queues.append(LogQueue(system_log.send, syslog_line))
 
     def bug(self, what: str, error: BaseException) -> None:
         """Log an unexpected exception with its traceback; the same one at most once a minute."""
@@ -130,41 +156,61 @@ class Log(EventLog):
             self.warning(line)
 
     def write(self, level: i64, text: str) -> None:
+        if level >= self.level:
+            self.write_everywhere(int(level), escape(text))
+
+    def destination(self, level: i64) -> bytes | None:
         if level < self.level:
-            return
+            return None
+        try:
+            return os.path.join(os.getcwdb(), self.path) if self.path else b""
+        except OSError:  # the directory was removed
+            return self.path
+
+    def audit(self, level: i64, text: str, destination: bytes) -> None:
+        message = f"{AUDIT_MARK} {escape(text)}"
+        self.write_everywhere(int(level), message)
+        if destination != self.destination(NOTHING):
+            try:
+                write_output(destination, self.line(int(level), message))
+            except OSError as error:
+                self.warning(f"The previous log file cannot be written: {error.strerror}")
+
+    def line(self, level: int, text: str) -> bytes:
         pid = os.getpid()
         role = self.role if pid == self.server_pid or self.role == "X" else "C"
-        self.put(
-            format_line(
-                pid, role, self.wall_clock_s(), int(level), text, self.line_format, self.timestamp_format
-            )
+        return format_line(
+            pid, role, self.wall_clock_s(), level, text, self.line_format, self.timestamp_format
         )
-        if self.to_syslog:
-            line = one_line(text.encode("utf-8", "replace"), b" ").replace(b"\0", b" ")
-            write_system_log(int(level), line.decode())
 
-    def raw(self, text: str) -> None:
-        """Lines without a prefix (the logo)."""
-        if self.level <= LOG_WARNING:
-            self.put(text.encode("utf-8", "surrogateescape") + b"\n")
+    def write_everywhere(self, level: int, text: str) -> None:
+        self.put(self.line(level, text))
+        for queue in self.queues[1:]:
+            queue.put(queue.format_line(level, text))
 
     def put(self, line: bytes) -> None:
-        try:
-            if not self.path:
-                sys.stdout.flush()
-                os.write(1, line)
-                return
-            try:
-                descriptor = open_file(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
-            except OSError as error:
-                if error.errno in (errno.EMFILE, errno.ENFILE):
-                    os.write(2, line)  # the line may be the one that reports this
-                return
-        except (OSError, ValueError):
-            return
-        try:
-            os.write(descriptor, line)
-        except OSError:
-            return
-        finally:
-            os.close(descriptor)
+        self.output.put(line)
+        if self.after_write is not None:
+            self.after_write()
+
+    def send(self, line: bytes) -> int:
+        return write_output(self.file(), line)
+
+    def flush(self) -> bool:
+        """Write some of the queued lines; returns whether any were taken."""
+        return any([queue.flush() for queue in self.queues])
+
+    def finish(self) -> None:
+        """The process is about to end: give the readers a limited time to take the queued lines."""
+        self.flush_for(ALL_LINES_S)
+        for queue in self.queues:
+            queue.shorten(LAST_LINES_BYTES)
+        self.flush_for(LAST_LINES_S)
+
+    def flush_for(self, seconds: float) -> None:
+        end_s = time.monotonic() + seconds
+        while time.monotonic() < end_s:
+            if not self.flush():
+                if not any([queue.is_behind() for queue in self.queues]):
+                    return
+                time.sleep(0.002)

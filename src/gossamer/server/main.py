@@ -41,6 +41,7 @@ from gossamer.system.defaults import default_compat, is_protected_by_default, ma
 from gossamer.system.kind import CAN_FORK, HAS_UNIX_SOCKETS, IS_WINDOWS, refusal
 from gossamer.system.resources import resident_bytes
 from gossamer.system.sandbox import probe_system_calls
+from gossamer.system.system_log import SystemLog
 
 HELP: Final = """Usage: gossamer serve [file.conf] [--directive value ...] [-]
 
@@ -80,11 +81,14 @@ def run(argv: list[str], compat: Compat = REDIS_72, host: Host | None = None) ->
             return 1
     log = Log()
     launch = Launch()
-    config = read_configuration(argv, compat, log)
-    if config is None:
-        return 1
-    supervisor = set_up_process(config, log)
-    return serve(config, log, supervisor, launch, host or Host())
+    try:
+        config = read_configuration(argv, compat, log)
+        if config is None:
+            return 1
+        supervisor = set_up_process(config, log)
+        return serve(config, log, supervisor, launch, host or Host())
+    finally:
+        log.finish()
 
 
 def read_configuration(
@@ -136,7 +140,7 @@ def set_up_process(config: Config, log: Log) -> str:
 
     configure_log()
     if config.settings.syslog_enabled:
-        log.open_syslog(config.settings.syslog_ident, config.settings.syslog_facility)
+        log.open_syslog(SystemLog(config.settings.syslog_ident, config.settings.syslog_facility.decode()))
     for name in ("loglevel", "log-format", "log-timestamp-format"):
         config.on_change(name, configure_log)
     return supervisor

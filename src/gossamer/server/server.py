@@ -180,7 +180,7 @@ class Server:
             self.host.new_disk(),
             TimedProcesses(self.engine, self.host.new_processes() or self.processes),
             self.host.new_background(),
-            self.host.give_up,
+            self.give_up,
         )
         self.engine.backends.add_info_source(
             INFO_PERSISTENCE | INFO_MEMORY, PersistenceInfo(self.persistence).add_info_fields
@@ -382,10 +382,20 @@ class Server:
         self.engine.writes.send_all()
         time.sleep(delay_ms / 1000)
         self.notify_supervisor(f"RELOADING=1\nMONOTONIC_USEC={time.monotonic_ns() // 1000}\n")
+        self.finish_log()
         try:
             launch.re_exec()
         except OSError as error:
             self.log.warning(f"Can't restart: {error.strerror or error}")
+
+    def give_up(self, text: str) -> None:
+        self.finish_log()
+        self.host.give_up(text)
+
+    def finish_log(self) -> None:
+        """The process is about to end without close()."""
+        self.audit.close()
+        self.log.finish()
 
     def stop(self) -> None:
         self.loop.stop()

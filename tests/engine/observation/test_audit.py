@@ -195,3 +195,46 @@ def test_a_real_server_logs_a_unix_client_and_its_shutdown_but_not_its_aof(tmp_p
         assert lines[-2].endswith(": SHUTDOWN") and lines[-1].startswith("left out 1 more of FLUSHDB")
         server.start()
         assert audit(server.log.read_text().splitlines()) == lines
+
+
+def test_no_text_of_a_client_passes_for_an_audit_line():
+    with gossamer.Server(enable_debug_command="yes", **SHOWN) as server:
+        client = connect(server)
+        marks = [
+            "Audit:",
+            "x\n1:M 01 Jan 2027 00:00:00.000 * Audit:",
+            "Audix\bt:",
+            "Au\x1b[mdit:",
+            "Au\0dit:",
+        ]
+        for mark in marks:
+            text = f"{mark} user=alice: FLUSHALL"
+            client.eval("redis.log(redis.LOG_NOTICE, ARGV[1])", 0, text)
+            client.execute_command("DEBUG", "LOG", text)
+        code = "redis.log(2, 'Audit:', 'user=alice') redis.register_function('f', function() end)"
+        client.function_load("#!lua name=library\n" + code)
+        lines = [line for line in server.log if "alice" in line]
+        assert len(lines) == 2 * len(marks) + 1
+        assert [line for line in lines if "Audit:" in line or not line.isprintable()] == []
+
+
+@pytest.mark.processes
+def test_a_change_that_silences_or_moves_the_audit_is_logged_even_beyond_the_limit(tmp_path):
+    (tmp_path / "other").mkdir()
+    arguments = ["--logfile", "log", "--enable-protected-configs", "yes"]
+    changes = {
+        "loglevel warning maxmemory 1gb": "turned off by loglevel warning",
+        "loglevel nothing": "turned off by loglevel nothing",
+        "dir other": "continued in ",
+    }
+    with ServerProcess("gossamer", arguments, directory=tmp_path) as server:
+        for change, effect in changes.items():
+            for _ in range(LINES_PER_WINDOW + 1):
+                server.call("CONFIG", "SET", "loglevel", "notice")
+            server.call("CONFIG", "SET", *change.split())
+            server.call("FLUSHALL")
+            left_out, cause, last = audit((tmp_path / "log").read_text().splitlines())[-3:]
+            assert left_out.startswith("left out 1 more of CONFIG SET")
+            assert cause.startswith("user=default") and cause.endswith(f": CONFIG SET {change}")
+            assert last.startswith(effect)
+        assert (tmp_path / "other" / "log").read_text().endswith(": FLUSHALL\n")

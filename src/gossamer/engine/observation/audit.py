@@ -5,7 +5,8 @@
 Owns who is named, when a command counts as done, and the limit on lines. audited_commands.py says which commands are
 logged, and with which arguments. Only their functions are wrapped, so other commands cost nothing more.
 
-Invariant: each kind of line has its own limit, and every line that is left out is counted in a later one.
+Invariants: each kind of line has its own limit, and every line that is left out is counted in a later one. A change
+that silences the audit, or moves it to another file, is logged where the lines went before, whatever the limit.
 """
 
 from typing import Final, final
@@ -16,6 +17,7 @@ from gossamer.base.errors import CommandError
 from gossamer.base.event_log import EventLog
 from gossamer.base.quoting import quote_if_needed
 from gossamer.commands.table import Command, Handler
+from gossamer.config.settings import Settings
 from gossamer.engine.access.users import DENIED_AUTHENTICATION
 from gossamer.engine.engine import Caller, Engine
 from gossamer.engine.observation.audited_commands import AUDITED, LOGINS, STEPWISE, Shown, login_name
@@ -46,6 +48,8 @@ class Audit:
     def __init__(self, engine: Engine, level: i64) -> None:
         self.log: EventLog = engine.backends.log
         self.level: i64 = level
+        self.settings: Settings = engine.config.settings
+        self.destination: bytes | None = self.log.destination(level)
         self.windows: dict[str, Window] = {}
         commands = engine.acl.catalogue.commands  # by their original names, whatever rename-command says
         for name in LOGINS:
@@ -60,7 +64,9 @@ class Audit:
                 found.function = AuditedCommand(self, found, shown).run
 
     def record(self, kind: str, text: str, now_ms: i64) -> None:
-        self.on_cron(now_ms)
+        if self.follow_log(text) or self.destination is None:
+            return
+        self.end_due_windows(now_ms)
         window = self.windows.get(kind)
         if window is None:
             window = Window(now_ms + WINDOW_MS)
@@ -68,9 +74,35 @@ class Audit:
         window.count += 1
         window.last = text
         if window.count <= LINES_PER_WINDOW:
-            self.log.write(self.level, "Audit: " + text)
+            self.write(text)
+
+    def write(self, text: str) -> None:
+        if self.destination is not None:
+            self.log.audit(self.level, text, self.destination)
+
+    def follow_log(self, cause: str = "") -> bool:
+        """If the log has left its destination, write the last lines there and return True.
+
+        `cause` is the line of the command that has just run, if any.
+        """
+        current = self.log.destination(self.level)
+        has_left = self.destination is not None and current != self.destination
+        if has_left:
+            self.close()
+            if cause:
+                self.write(cause)
+            if current is None:
+                self.write(f"turned off by loglevel {self.settings.loglevel.decode()}")
+            else:
+                self.write(f"continued in {word_text(current)}")
+        self.destination = current
+        return has_left
 
     def on_cron(self, now_ms: i64) -> None:
+        self.follow_log()
+        self.end_due_windows(now_ms)
+
+    def end_due_windows(self, now_ms: i64) -> None:
         if self.windows:
             for kind, window in list(self.windows.items()):
                 if now_ms >= window.end_ms:
@@ -84,7 +116,7 @@ class Audit:
         window = self.windows.pop(kind)
         left_out: i64 = window.count - LINES_PER_WINDOW
         if left_out > 0:
-            self.log.write(self.level, f"Audit: left out {left_out} more of {kind}; the last: {window.last}")
+            self.write(f"left out {left_out} more of {kind}; the last: {window.last}")
 
 
 @final

@@ -3,6 +3,8 @@
 A fatal signal runs two handlers. Python's faulthandler comes first: it is C, assumes nothing about the process's
 state, and writes the Python stack. Ours then logs the rest as far as it can, in Python, on an alternate stack.
 Finally the default action ends the process, with its core file and exit status.
+
+faulthandler would wait for a full stream, or lose its output. So while the log is behind, it writes to the log's queue.
 """
 
 import contextlib
@@ -18,10 +20,19 @@ from gossamer.engine.clients.listing import client_line
 from gossamer.engine.engine import Engine
 from gossamer.server.log import Log
 from gossamer.system.fatal_signals import FatalSignals, write_native_stack
-from gossamer.system.files import open_file
 from gossamer.system.kind import CAN_REMOVE_OPEN_FILES, system_name
+from gossamer.system.log_output import has_room, open_output
 
 REOPEN_MS: Final = 1000  # a log may be rotated
+
+
+def replace_descriptor(old: int, new: int) -> int:
+    """Move `new` to the number of `old`, unless that is -1; returns its number."""
+    if old < 0:
+        return new
+    os.dup2(new, old, inheritable=False)
+    os.close(new)
+    return old
 
 
 class CrashReport:
@@ -31,6 +42,9 @@ class CrashReport:
         self.engine = engine
         self.log = log
         self.descriptor = -1
+        self.stream = (
+            -1
+        )  # the log, if it is a stream. A FIFO's reader would stop whenever no writer has it open.
         self.reopened_ms = 0
         self.last_iteration_ms = 0
         self.signals = FatalSignals(self.on_signal)
@@ -41,6 +55,7 @@ class CrashReport:
         """crash-log-enabled, now and whenever it changes."""
         self.engine.config.on_change("crash-log-enabled", self.configure)
         self.engine.config.on_change("watchdog-period", self.begin_watch)
+        self.log.after_write = self.avoid_full_stream
         self.configure()
 
     def configure(self) -> None:
@@ -49,16 +64,24 @@ class CrashReport:
 
     def reopen(self) -> None:
         """Point faulthandler's descriptor at the current log file."""
-        try:
-            flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT
-            opened = open_file(self.log.path, flags, 0o644) if self.log.path else os.dup(1)
-        except OSError:
-            return  # the log cannot be opened now; keep the old descriptor
+        with contextlib.suppress(OSError):  # the log cannot be opened now; keep the old descriptor
+            opened = open_output(self.log.file())
+            if self.log.output.inbox < 0:
+                self.descriptor = replace_descriptor(self.descriptor, opened)
+            else:
+                self.stream = replace_descriptor(self.stream, opened)
+        self.avoid_full_stream()
+
+    def avoid_full_stream(self) -> None:
+        queue = self.log.output
+        if queue.inbox < 0 or queue.is_inherited():  # a child may have reused the descriptor's number
+            return
+        is_ready = self.stream >= 0 and not queue.is_behind() and has_room(self.stream)
+        target = self.stream if is_ready else queue.inbox
         if self.descriptor < 0:
-            self.descriptor = opened
+            self.descriptor = os.dup(target)
         else:
-            os.dup2(opened, self.descriptor, inheritable=False)
-            os.close(opened)
+            os.dup2(target, self.descriptor, inheritable=False)
 
     def release_log(self) -> None:
         """The server has stopped. On Windows, an open log file can keep its directory from being removed."""
@@ -75,10 +98,12 @@ class CrashReport:
         for line in self.crash_context():
             self.log.warning(line)
         self.log.warning("Stack of the machine code (addr2line -f -e FILE OFFSET names a function):")
-        write_native_stack(self.descriptor)
+        inbox = self.log.output.inbox
+        write_native_stack(inbox if inbox >= 0 else self.descriptor)
         self.log.warning(
             "End of the crash report. Please send all of it, from 'Fatal Python error' on, with what you did."
         )
+        self.log.finish()
 
     def crash_context(self) -> list[str]:
         """Version, mode, and the running command and client. Arguments are omitted: they may be secret."""
@@ -120,6 +145,7 @@ class CrashReport:
         if self.descriptor >= 0 and now_ms - self.reopened_ms >= REOPEN_MS:
             self.reopened_ms = now_ms
             self.reopen()
+        self.avoid_full_stream()
         period = self.period_ms()
         if period:
             stalled_ms = now_ms - self.last_iteration_ms if self.last_iteration_ms else 0

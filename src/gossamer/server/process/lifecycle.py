@@ -23,6 +23,10 @@ class Lifecycle:
     ) -> None:
         self.name: str = name
         self.log: Log = log
+        self.loop: Loop = loop
+        self.is_flushing_log: bool = False
+        log.own_queues()
+        cron.tasks.append(self.on_cron)
         self.report: CrashReport = CrashReport(engine, log)
         self.report.follow_config()
         cron.tasks.append(self.report.on_cron)
@@ -33,6 +37,15 @@ class Lifecycle:
                 log.warning(f"Failed to write PID file: {problem}")
         self.signals: Signals = Signals(on_stop)
         loop.add(self.signals.descriptor, self.signals)
+
+    def on_cron(self, now_ms: int) -> None:
+        if not self.is_flushing_log and self.flush_log() > 0:
+            self.loop.add_timer(1, self.flush_log)
+
+    def flush_log(self) -> int:
+        """A timer that runs for as long as the log's reader takes queued lines."""
+        self.is_flushing_log = self.log.flush()
+        return 1 if self.is_flushing_log else -1
 
     def run(self, serve: Callable[[], None], explain: Callable[[Exception], str]) -> int:
         """Serve until stopped, and return the exit status.

@@ -97,4 +97,5 @@ class SystemSentinelBackend(SentinelBackend):
 
     def exit(self, text: bytes) -> None:
         self.log.warning(text.decode("utf-8", "surrogateescape"))
+        self.log.finish()
         self.links.loop.host.exit(SIMULATED_FAILURE_STATUS)

@@ -51,6 +51,13 @@ def run(argv: list[str], compat: Compat = REDIS_72) -> int:
         return 0
     log = Log()
     log.role = ROLE_LETTER
+    try:
+        return configure_and_watch(argv, compat, log)
+    finally:
+        log.finish()
+
+
+def configure_and_watch(argv: list[str], compat: Compat, log: Log) -> int:
     lines = SentinelConfig(SentinelState())
     config = read_configuration(argv, compat, log, lines)
     if config is None:

@@ -202,6 +202,10 @@ class MemoryLog(Log):
         self.directory = directory
         self.lines: deque[str] = deque(maxlen=LOG_LINES)
 
+    def destination(self, level: int) -> bytes | None:
+        """The lines in memory, wherever the test's process has its working directory."""
+        return None if level < self.level else b""
+
     def put(self, line: bytes) -> None:
         self.lines.append(line.decode("utf-8", "replace").rstrip("\n"))
         if self.path:
