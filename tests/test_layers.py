@@ -50,6 +50,7 @@ HIGHEST_LAYER_WITHOUT_IO = 7
 OPS_LAYERS = {
     "common": 0,
     "stores": 1,
+    "topology": 1,
     "backup.records": 1.5,
     "data": 2,
     "files": 3,

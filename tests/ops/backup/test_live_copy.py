@@ -264,6 +264,7 @@ def test_a_copy_that_sees_a_promotion_before_the_old_primary_does_needs_no_snaps
             shard.feed.nodes = lambda: [
                 DiscoveredNode(Address("127.0.0.1", new.port))
             ]  # as a Sentinel lists it
+            shard.feed.access = shard.feed.access.untracked()  # which would also make it a member
             do(new, "REPLICAOF NO ONE", "INCR counter")
             assert asked.wait(60)
             do(old, f"REPLICAOF 127.0.0.1 {new.port}")

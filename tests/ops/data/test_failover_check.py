@@ -247,6 +247,7 @@ def test_a_restore_is_repeated_after_a_failover_and_a_failback(source, after):
         do(second, "REPLICAOF NO ONE", "SET a older")
         replicate(first, second)
         do(first, "REPLICAOF NO ONE")
+        replicate(second, first)
 
     with ServerProcess(REDIS, AT_ONCE) as first, ServerProcess(REDIS, AT_ONCE) as second:
         replicate(second, first)

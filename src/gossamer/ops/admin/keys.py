@@ -30,6 +30,7 @@ from gossamer.ops.data.replica_target import replica_refusal
 from gossamer.ops.data.shards import Layout
 from gossamer.ops.shell.key_sampling import key_text
 from gossamer.ops.standby.ending import FoundMarks
+from gossamer.ops.topology.tracking import tracked
 from gossamer.resp.reply_reader import ErrorReply
 
 SCAN_COUNT: Final = 500
@@ -84,6 +85,8 @@ def open_primaries(session: Session, target: Target) -> Iterator[OpenSystem]:
 
 def primaries_by_pass(session: Session, target: Target, opened: OpenSystem) -> Iterator[Servers]:
     if opened.system.kind != "cluster":
+        for server in opened.servers:  # the prompt may have been open for long
+            server.connection.check_system()
         yield opened.servers
         return
     for _ in passes(lambda: Layout(target, session.connect, needs_all_slots=False).fingerprint()):
@@ -92,6 +95,7 @@ def primaries_by_pass(session: Session, target: Target, opened: OpenSystem) -> I
 
 
 def run_keys(session: Session, target: Target, job: KeysJob) -> int:
+    target = tracked(target)
     writes = job.verb != "count" and not session.options.dry_run
     failover = watch_primaries(session, target) if job.verb != "count" else lambda: ""
     with open_primaries(session, target) as opened:

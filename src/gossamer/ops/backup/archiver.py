@@ -42,7 +42,7 @@ from gossamer.ops.backup.create import Backup, BackupError, store_snapshot
 from gossamer.ops.backup.flush_watch import FlushWatch, split_at_flushes
 from gossamer.ops.backup.flushes import Request, recovery_from
 from gossamer.ops.backup.key_moves import FLUSHES, KeyMoves
-from gossamer.ops.backup.primaries import Positions, Primaries, ShardNodes
+from gossamer.ops.backup.primaries import Positions, Primaries, ShardFeed
 from gossamer.ops.backup.records import MANIFEST, snapshot_damage
 from gossamer.ops.backup.restarts import DIFFERING_KEYS, NO_KEYS, proof_of_loss
 from gossamer.ops.backup.states import State
@@ -50,7 +50,6 @@ from gossamer.ops.backup.unknown_commands import known_names, remedy_for, unknow
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.waiting import attempts
-from gossamer.ops.data.replica_feed import ReplicaFeed
 from gossamer.ops.data.shards import SlotsMoved
 from gossamer.ops.stores.stores import Absent, Store, StoreError
 
@@ -76,7 +75,7 @@ class Receiver:
         backup = archive.backup
         self.archive = archive
         self.index = index
-        self.feed = ReplicaFeed(ShardNodes(backup.target, backup.shards[index]), backup.target.access)
+        self.feed = ShardFeed(backup.target, backup.shards[index])
         self.feed.stored_offset = 0
         with cleanup_on_error(self.feed.close):
             self.store_first_snapshot(store, stop)

@@ -19,8 +19,9 @@ from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import DataError, KeyTally, PrintLine, Scope, loss_lines
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.router import WAIT_LIMIT_S, Interrupted, SystemRouter
-from gossamer.ops.data.shards import SlotsMoved, with_nodes
+from gossamer.ops.data.shards import SlotsMoved
 from gossamer.ops.data.sides import Side, live_side
+from gossamer.ops.topology.tracking import tracked
 
 RETRY_S: Final = 1.0
 
@@ -39,6 +40,7 @@ class CopyJob:
     stop: threading.Event = field(init=False)
 
     def __post_init__(self) -> None:
+        self.source, self.target = tracked(self.source), tracked(self.target)
         self.scope = self.options.scope()
         self.reported: set[str] = set()
 
@@ -86,9 +88,8 @@ class CopyJob:
                 time.sleep(RETRY_S)
 
     def side(self, sides: ExitStack, router: SystemRouter, scope: Scope, scans: bool) -> Side:
-        location = with_nodes(router.target, router.system)
         side = sides.enter_context(
-            live_side(location, scope, self.print_line, pins_replica=False, scans=scans)
+            live_side(router.target, scope, self.print_line, pins_replica=False, scans=scans)
         )
         side.router = router
         return side

@@ -15,15 +15,23 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.inquiries import SCAN_KEYS, databases_of
+from gossamer.ops.common.scanning import scan
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import MARKER, DataError, Scope
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import SystemRouter
+from gossamer.ops.topology.tracking import tracker_of
 
 HEARTBEAT_S: Final = 0.5
 MISSED_HEARTBEATS: Final = 6
 LINES: Final = 7
+
+
+def select(connection: Connection, db_index: int) -> None:
+    if db_index != connection.database:  # some proxies refuse even SELECT 0
+        connection.call("SELECT", db_index)
 
 
 class CopyMarker:
@@ -83,6 +91,22 @@ class CopyMarker:
             lines = found.split(b"\n")
             self.call("SET", b"\n".join([*lines[:2], record, *lines[3:]]))
 
+    def holds_other_data(self, connection: Connection) -> bool:
+        """Whether a server has keys that this copy would delete, but not its marker."""
+        databases = databases_of(connection)
+        if self.db_index in databases:
+            select(connection, self.db_index)
+            if isinstance(found := connection.call("GET", MARKER), bytes):
+                return found.partition(b"\n")[0] != self.text
+        for db_index in filter(self.scope.covers_db, databases):
+            select(connection, db_index)
+            if any(
+                self.scope.selection.covered_keys(db_index, keys)
+                for keys in scan(connection, count=SCAN_KEYS)
+            ):
+                return True
+        return False
+
     @contextmanager
     def held(self, takes_over: bool, record: Callable[[], bytes]) -> Iterator[None]:
         """Keep the marker set during the block.
@@ -93,19 +117,20 @@ class CopyMarker:
         count = InfoSnapshot(self.router).key_count()
         if self.call("SET", self.value(), *[b"NX"] * (not takes_over)) is None:
             raise DataError(f"{self.router.target}: another copy into it is running")
-        try:
-            with self.heartbeat():
-                yield
-        except Exception:
-            self.router.wait_limit_s = 0  # no retries during the clean-up: report the original error
-            with suppress(DataError, Refused, Unreachable):
-                if not takes_over and InfoSnapshot(self.router).key_count() == count + 1:
-                    self.call("DEL")
-                else:
-                    self.call("SET", self.value())
-            raise
-        self.router.refresh()  # a replaced primary may have accepted the heartbeats
-        self.call("DEL")
+        with tracker_of(self.router.target).recognizing_data(self.holds_other_data):
+            try:
+                with self.heartbeat():
+                    yield
+            except Exception:
+                self.router.wait_limit_s = 0  # no retries during the clean-up: report the original error
+                with suppress(DataError, Refused, Unreachable):
+                    if not takes_over and InfoSnapshot(self.router).key_count() == count + 1:
+                        self.call("DEL")
+                    else:
+                        self.call("SET", self.value())
+                raise
+            self.router.refresh()  # a replaced primary may have accepted the heartbeats
+            self.call("DEL")
 
     @contextmanager
     def heartbeat(self) -> Iterator[None]:

@@ -21,7 +21,7 @@ from gossamer.base.copies import CONTINUES, Copy, relation
 from gossamer.ops.backup.applier import Applier
 from gossamer.ops.backup.copy_checkpoint import Position, Stream
 from gossamer.ops.backup.copy_job import CopyJob
-from gossamer.ops.backup.primaries import ShardNodes
+from gossamer.ops.backup.primaries import ShardFeed
 from gossamer.ops.backup.source_guard import ShardPosition, SourceGuard, ranges_of, record_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Shard, covered_slots
@@ -36,7 +36,7 @@ from gossamer.ops.data.destination import Destination
 from gossamer.ops.data.indexes import has_shared_definitions, warn_of_shards
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.reader import DataReader, slot_ranks
-from gossamer.ops.data.replica_feed import Gap, ReplicaFeed
+from gossamer.ops.data.replica_feed import Gap
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.data.router import WAIT_LIMIT_S, RouterLink
 from gossamer.ops.data.shards import data_shards
@@ -101,7 +101,7 @@ class ShardCopy:
         self.slots = ranges_of(shard)
         self.owned = slots_of(shard)
         self.epoch = shard.primary.config_epoch
-        self.feed = ReplicaFeed(ShardNodes(job.source, shard), job.source.access)
+        self.feed = ShardFeed(job.source, shard)
         self.tally = KeyTally()
         self.is_loaded = threading.Event()
         self.stopping = threading.Event()

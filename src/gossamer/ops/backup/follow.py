@@ -25,6 +25,7 @@ from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.data.live_source import check_followable
 from gossamer.ops.data.replica_snapshot import ReadTooSlowly, SnapshotRefused
 from gossamer.ops.stores.stores import Store, StoreError, WriteAgain
+from gossamer.ops.topology.tracking import tracked
 
 RETRY_S: Final = 10.0
 FAILURES: Final = (Unreachable, Refused, SnapshotRefused, StoreError, CorruptError, BackupError, DataError)
@@ -40,6 +41,7 @@ def follow(
     print_line: PrintLine,
 ) -> None:
     """Archive until stopped. Raises one of FAILURES if the first backup fails or the last writes are lost."""
+    target = tracked(target)
     archiver: Archiver | None = None
     retry_s = ITERATION_S
     missing = "stopped before the first backup was complete"
@@ -47,8 +49,7 @@ def follow(
     try:
         while not stop.is_set():
             try:
-                source = archiver.primaries.target() if archiver else target
-                backup = Backup(source, open_store(), options, print_line)
+                backup = Backup(target, open_store(), options, print_line)
                 if archiver is None:
                     check_followable(target, backup.system, print_line)
                 following = begin(Archiver(backup, open_store, every_s), stop, archiver)

@@ -9,48 +9,53 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.backup.create import BackupError, shards_to_save
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System, discover, read_cluster
 from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.common.membership import status_at
 from gossamer.ops.common.replication import ReplicationStatus, stream_status
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.data.shards import candidates, with_nodes
+from gossamer.ops.data.replica_feed import ReplicaFeed
+from gossamer.ops.data.shards import candidates, data_shards
+from gossamer.ops.topology.identity import node_ids_of
 
 REDISCOVER_S: Final = 10.0
 # While this field is not 0, Redis 8 still counts keys that its stream has already removed.
 TRIMMING: Final = "cluster_slot_migration_active_trim_running"
 
 
-class ShardNodes:
-    """Finds the current nodes of one shard, also after failovers."""
+class ShardFeed(ReplicaFeed):
+    """The stream of one shard of a tracked target, from whichever nodes serve that shard."""
 
     def __init__(self, target: Target, shard: Shard) -> None:
+        super().__init__(self.current_nodes, target.access)
         self.target = target
-        self.nodes = candidates(shard)
+        self.shard = shard
         self.known = {node.address for node in shard.nodes()}
         self.is_first = True
 
-    def __call__(self) -> Sequence[DiscoveredNode]:
-        if self.is_first:
-            self.is_first = False
-            return self.nodes
-        seeds = list(self.target.seeds)
-        if not self.target.sentinel_name:
-            seeds += sorted(self.known - set(seeds))
-        for seed in seeds:
+    def current_nodes(self) -> Sequence[DiscoveredNode]:
+        if not self.is_first:
             with suppress(Unreachable, Refused):
-                for shard in discover(replace(self.target, seeds=(seed,))).shards:
-                    addresses = {node.address for node in shard.nodes()}
-                    if self.known & addresses:
-                        self.known |= addresses
-                        self.nodes = candidates(shard)
-                        return self.nodes
-        return self.nodes
+                self.shard = self.shard_in(discover(self.target))
+                self.known.update(node.address for node in self.shard.nodes())
+        self.is_first = False
+        return candidates(self.shard)
+
+    def shard_in(self, system: System) -> Shard:
+        for shard in system.shards:
+            if system.kind != "cluster" or any(node.address in self.known for node in shard.nodes()):
+                return shard
+        for shard in data_shards(system):  # all its nodes may have been replaced
+            status = status_at(shard.primary.address, self.access, self.connect)
+            if self.replication_id in (status.replication_id, status.promoted_from):
+                return shard
+        return self.shard
 
 
 @dataclass
@@ -67,15 +72,11 @@ class Primaries:
     """Keeps one connection to each primary."""
 
     def __init__(self, target: Target, system: System, connect: Connect = Connection) -> None:
-        self.given = target
+        self.target = target
         self.system = system
         self.connect = connect
         self.connections: dict[Address, Connection] = {}
         self.rediscover_s = time.monotonic() + REDISCOVER_S
-
-    def target(self) -> Target:
-        """The target with every known node as a further seed: the given ones may be gone."""
-        return with_nodes(self.given, self.system)
 
     def positions(self) -> Positions:
         """Query every primary for its offset and key count. Raises Unreachable, Refused or BackupError."""
@@ -83,17 +84,9 @@ class Primaries:
             with suppress(Unreachable, Refused, BackupError):  # the topology may have changed
                 return self.ask_all()
         self.close()
-        self.system = self.rediscover()
+        self.system = discover(self.target, self.connect)
         self.rediscover_s = time.monotonic() + REDISCOVER_S
         return self.ask_all()
-
-    def rediscover(self) -> System:
-        target = self.target()
-        system = discover(target, self.connect)
-        if system.kind != "cluster" or any(shard.primary.slots for shard in system.shards):
-            return system
-        self.given = replace(target, seeds=(*target.seeds[1:], target.seeds[0]))  # it has left the cluster
-        raise BackupError(f"{target.seeds[0]} is no longer part of the cluster")
 
     def ask_all(self) -> Positions:
         positions = Positions()
@@ -111,6 +104,8 @@ class Primaries:
                 positions.counting.add(stream)
             if self.system.kind == "cluster":
                 views.append(read_cluster(connection))
+                if node_ids_of(views[-1]) != node_ids_of(self.system):
+                    connection.check_system()
         if views:
             holders = {node_id for view in views for node_id in key_holders(view)}
             self.system = max(views, key=lambda view: len(view.shards))
@@ -126,7 +121,9 @@ class Primaries:
         for node in sorted(shard.nodes(), key=lambda node: node.address not in self.connections):
             try:
                 if node.address not in self.connections:
-                    self.connections[node.address] = self.connect(node.address, self.given.access)
+                    self.connections[node.address] = self.connect(node.address, self.target.access)
+                elif self.connections[node.address].needs_check():
+                    self.connections[node.address].check_system()
                 fields = self.fields_of(self.connections[node.address])
             except Unreachable as error:
                 if self.connections.pop(node.address, None) is not None:

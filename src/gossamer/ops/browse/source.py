@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from gossamer.ops.browse.connections import ClippingConnection
@@ -25,23 +26,24 @@ from gossamer.ops.data.failover_check import FailoverCheck, FailoverInProgress
 from gossamer.ops.data.live_source import named_replica
 from gossamer.ops.data.replica_target import replica_refusal
 from gossamer.ops.data.router import Request, Router, SystemRouter
-from gossamer.ops.data.shards import with_nodes
+from gossamer.ops.topology.tracking import tracked, tracker_of
 from gossamer.resp.reply_reader import ErrorReply
 
 ROUTERS_MAX: Final = 6
 WAIT_LIMIT_S: Final = 15.0
+DISCOVERY_PERIOD_S: Final = 5.0
 FAILURES: Final = (BrowseError, DataError, Refused, Unreachable)
 
 
-def system_of(target: Target) -> System:
+def system_of(target: Target, connect: Connect) -> System:
     """The system of a target, also for a user who may not run INFO."""
     try:
-        return discover(target)
+        return discover(target, connect)
     except Refused as error:
         if not error.is_denial() or target.sentinel_name:
             raise
         address = error.address
-    with Connection(address, target.access) as connection, unless_denied():
+    with connect(address, target.access) as connection, unless_denied():
         return read_cluster(connection)
     return System("single", [Shard(DiscoveredNode(address))])
 
@@ -79,13 +81,15 @@ class DataSource:
         self.server = ""  # product and version
         self.destination = name  # how a confirmation names the servers
         self.lock = threading.Lock()
+        self.closed = threading.Event()
         self.next_scan_s = 0.0
         self.idle: list[SourceRouter] = []
         self.free = threading.BoundedSemaphore(ROUTERS_MAX)
 
     def attach(self, target: Target) -> None:
         """Find the servers. Raises Unreachable and Refused."""
-        self.target, self.system = target, system_of(target)
+        self.target = target = tracked(target, system_of)
+        self.system = discover(target)
         if self.system.kind == "replication" and named_replica(target, self.system):
             self.notes.append(f"{target} is a replica; the keys shown are those of its primary.")
             self.destination = f"the primary of {self.name}"
@@ -93,7 +97,7 @@ class DataSource:
             self.destination = f"{target.sentinel_name} (Sentinel {self.name})"
         elif self.system.kind == "cluster":
             self.destination = f"the cluster of {self.name}"
-        self.failover_check = FailoverCheck(target, self.system, Connection, system_of)
+        self.failover_check = FailoverCheck(target, self.system, Connection)
         if not target.read_only and (refusal := replica_refusal(self.failover_check)):
             self.target = replace(target, access=replace(target.access, read_only=True))
             self.refusal = f"This page is read-only: {refusal}."
@@ -103,10 +107,13 @@ class DataSource:
             for product in ("gossamer", "valkey", "redis"):
                 if not self.server and (version := fields.get(f"{product}_version")):
                     self.server = f"{product.title()} {version}"
+        if self.system.kind != "single":
+            keep_current = partial(tracker_of(target).keep_current, self.closed, DISCOVERY_PERIOD_S)
+            threading.Thread(target=keep_current, name="discovery", daemon=True).start()
         self.is_ready = True
 
     def rediscover(self) -> System:
-        self.system = system_of(with_nodes(self.target, self.system))
+        self.system = discover(self.target)
         return self.system
 
     def check_ready(self) -> None:
@@ -204,6 +211,7 @@ class DataSource:
         return found
 
     def close(self) -> None:
+        self.closed.set()
         for router in self.idle:
             router.close()
 

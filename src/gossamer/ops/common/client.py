@@ -5,7 +5,8 @@ Owns the login and the replies; `channel.py` has the socket. Must not know the c
 
 Invariants: a connection that failed is closed, and stays closed. Every wait has a time limit. In a dry run
 and on a read-only target, no request that may change the server is sent (`guard.py`). A connection to a discovered
-member of a self-electing group is never forwarded to another member.
+member of a self-electing group is never forwarded to another member. With a tracked target, no connection to another
+system is opened (`topology/tracking.py`).
 """
 
 from __future__ import annotations
@@ -96,11 +97,23 @@ class Connection(Channel):
         self.sent_password = ""
         self.in_transaction = False
         self.database = 0  # the last one that `call` has selected
+        self.checked_s = float("-inf")  # when the server was last seen to be part of the tracked system
         super().__init__(address, Access() if access is None else access, timeout_s)
         with cleanup_on_error(self.close):
             self.log_in()
             if address in self.access.group_members:
                 self.stay_local()
+            self.check_system()
+
+    def needs_check(self) -> bool:
+        tracker = self.access.tracker
+        return tracker is not None and not self.in_transaction and tracker.is_due(self)
+
+    def check_system(self) -> None:
+        """Raise Unreachable if the server has left the tracked system. No reply may be pending."""
+        if self.access.tracker is not None:
+            with cleanup_on_error(self.close):
+                self.access.tracker.check(self)
 
     def open(self) -> Connection:
         """See `inquiries.ServerInfo`."""

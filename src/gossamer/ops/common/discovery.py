@@ -108,6 +108,9 @@ class System:
     sentinel_epoch: int = 0  # of the last failover that the first Sentinel knows of
     is_self_electing: bool = False  # the servers have `group-members`
     is_copy: bool = False  # its log names the members of another quorum
+    is_managed: bool = False  # a cluster whose node names no executable, as in a managed service
+    # Of the server at the top; empty for a cluster and for the Sentinels' view.
+    primary_status: ReplicationStatus = field(default=ReplicationStatus(NO_INFO), compare=False, repr=False)
 
     def seeds(self) -> list[Address]:
         """The addresses from which the system can be found again."""
@@ -137,6 +140,9 @@ def unowned_slots(nodes: Iterable[DiscoveredNode]) -> list[int]:
 
 def discover(target: Target, connect: Connect = Connection) -> System:
     """Discover a target's system. Raises Refused, or the last seed's Unreachable if no seed answers."""
+    if target.access.tracker is not None:
+        system: System = target.access.tracker.discover(connect)
+        return system
     problem: Unreachable | NotAMember | None = None
     for seed in target.seeds:
         try:
@@ -155,6 +161,7 @@ def system_behind(connection: Connection, target: Target, connect: Connect) -> S
     if mode == "cluster":
         system = read_cluster(connection)
         check_cluster_node(connection, system.nodes(), connect)
+        system.is_managed = (info.get("executable") or "-") == "-"
         return system
     if mode == "sentinel":
         return read_sentinel(connection, target.sentinel_name)
@@ -193,7 +200,7 @@ def managed_cluster(connection: Connection, server: Info) -> System | None:
             return None
         raise
     with suppress(Unreachable):  # the text is not a list of nodes
-        system = System("cluster", shards_of(parse_nodes(nodes, connection.address)))
+        system = System("cluster", shards_of(parse_nodes(nodes, connection.address)), is_managed=True)
         if sum(bool(shard.primary.slots) for shard in system.shards) > 1:
             return system
     return None
@@ -381,6 +388,7 @@ def read_replication(connection: Connection, access: Access, connect: Connect) -
         quorum_members=[] if is_copy else members,
         is_self_electing=status.quorum.is_self_electing,
         is_copy=is_copy,
+        primary_status=status,
     )
 
 

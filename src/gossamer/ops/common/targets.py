@@ -23,7 +23,15 @@ from gossamer.ops.common.passwords import RenewablePassword
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from pathlib import Path
-    from typing import Any, Final
+    from typing import Any, Final, Protocol
+
+    class Tracker(Protocol):
+        """See topology/tracking.py. The types of connections and systems are defined above this module."""
+
+        def discover(self, connect: Any) -> Any: ...
+        def is_due(self, connection: Any) -> bool: ...
+        def check(self, connection: Any) -> None: ...
+
 
 DEFAULT_PORT: Final = 6379
 SENTINEL_PORT: Final = 26379
@@ -168,6 +176,12 @@ class Access:
     group_members: set[Address] = field(default_factory=set, compare=False, repr=False)
     # Replicas that did not answer in time, and until when each is not asked again (timeouts.py).
     timed_out: dict[Address, float] = field(default_factory=dict, compare=False, repr=False)
+    # If set, discovery and connections are limited to the system that was found first.
+    tracker: Tracker | None = field(default=None, compare=False, repr=False)
+
+    def untracked(self) -> Access:
+        """For asking a server that may not be part of the system."""
+        return replace(self, tracker=None)
 
     def allows(self, address: Address) -> bool:
         if not self.allowed_peers or address.path or address in self.named:
@@ -179,7 +193,12 @@ class Access:
     def without_login(self) -> Access:
         """The same access, without user and password, and with no request on connecting."""
         return replace(
-            self, user="", password="", sentinel_user="", sentinel_password="", group_members=set()
+            self.untracked(),
+            user="",
+            password="",
+            sentinel_user="",
+            sentinel_password="",
+            group_members=set(),
         )
 
 

@@ -37,11 +37,10 @@ from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.common.timeouts import has_timed_out
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError
-from gossamer.ops.data.shards import with_nodes
+from gossamer.ops.topology.tracking import DETACHED_S, tracked
 
 FAILOVER_WAIT_S: Final = 45.0  # longer than a failover with the default settings of Cluster and Sentinel
 POLL_S: Final = 0.2
-DETACHED_S: Final = 60.0  # a replica's promotion is no failover if it left the primary longer ago than this
 RETRY_S: Final = 60.0  # a node that refused a request is asked again after this time
 RESUBSCRIBE_S: Final = 0.3  # at the end of a failover, a Sentinel reconnects to all servers within 0.1 s
 BACKOFF_FACTOR: Final = 20  # a node that timed out is skipped for this multiple of the time that it took
@@ -103,12 +102,9 @@ class FailoverCheck:
 
     wait_limit_s = FAILOVER_WAIT_S
 
-    def __init__(
-        self, target: Target, system: System, connect: Connect, find: Callable[[Target], System] | None = None
-    ) -> None:
-        self.target = target
+    def __init__(self, target: Target, system: System, connect: Connect) -> None:
+        self.target = tracked(target, system=system)
         self.connect = connect
-        self.find = find or partial(discover, connect=connect)
         self.lock = threading.Lock()
         self.sentinels: list[Address] = []
         self.sentinel_name = ""
@@ -144,7 +140,7 @@ class FailoverCheck:
             self.replicas = {address: each for address, each in self.replicas.items() if each > started_s}
             for _ in attempts(self.wait_limit_s if waits else 0.0, POLL_S):
                 with suppress(Unreachable, Refused):  # the tool's own requests will report the failure
-                    self.observe(self.find(with_nodes(self.target, self.system)))
+                    self.observe(discover(self.target, self.connect))
                 if self.system.kind == "cluster":
                     return {
                         shard.primary.address: NO_INFO for shard in self.system.shards if shard.primary.slots
@@ -230,9 +226,8 @@ class FailoverCheck:
         started_s = time.monotonic()
         if started_s < self.skipped.get(address, 0.0) or has_timed_out(address, self.target.access):
             return None
-        access = self.target.access
-        if not self.trusts_sentinels and address not in self.members:
-            access = access.without_login()
+        is_trusted = self.trusts_sentinels or address in self.members
+        access = self.target.access.untracked() if is_trusted else self.target.access.without_login()
         try:
             with self.connect(address, access) as connection:
                 return read(connection)
@@ -240,7 +235,7 @@ class FailoverCheck:
             self.skipped[address] = started_s + RETRY_S
         except (Unreachable, Refused, SeveralPrimaries) as error:
             needs_login = isinstance(error, Refused) and error.code() == "NOAUTH"
-            if needs_login and access is not self.target.access and address not in self.skipped:
+            if needs_login and not is_trusted and address not in self.skipped:
                 print_error(
                     f"warning: {address} gets no password, because an application may have announced it. To notice "
                     "every failover, name your Sentinel in a sentinel:// target, or in --allowed-peers"

@@ -29,12 +29,14 @@ from gossamer.ops.common.discovery import Connect, System, discover
 from gossamer.ops.common.outages import lack_of_quorum
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.refusals import lacks_quorum
+from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError, key_text
 from gossamer.ops.data.failover_check import FAILOVER_WAIT_S, FailoverCheck
 from gossamer.ops.data.server_clock import ServerClock, read_clock
-from gossamer.ops.data.shards import check_coverage, data_shards, own_entry, with_nodes
+from gossamer.ops.data.shards import check_coverage, data_shards, own_entry
+from gossamer.ops.topology.tracking import tracked
 from gossamer.rdb.transfer.entries import Entry
 from gossamer.rdb.transfer.entry_batches import entries_by_node, keys_by_node
 from gossamer.resp.reply_reader import ErrorReply
@@ -123,7 +125,12 @@ class RouterLink:
         """Send `count` encoded requests without waiting for their replies."""
         pipeline, connection = Pipeline(self, count), self.connection
         try:
-            if connection is None or db_index != self.db_index or connection.has_new_password():
+            if (
+                connection is None
+                or db_index != self.db_index
+                or connection.has_new_password()
+                or connection.needs_check()
+            ):
                 connection = self.select(db_index)
                 connection.refresh_login()
             connection.send_bytes(data)
@@ -150,6 +157,9 @@ class RouterLink:
         """The connection, with no reply pending."""
         while self.in_flight:
             self.receive_oldest()
+        if self.connection is not None and self.connection.needs_check():
+            with cleanup_on_error(self.close):
+                self.connection.check_system()
         if self.connection is None:
             self.connection = self.connect(self.address, self.access)
             self.connection.set_timeout(REPLY_TIMEOUT_S)
@@ -393,14 +403,14 @@ class Router:
 
 
 class SystemRouter(Router):
-    """Sends to the primaries of a server, a replication group or a cluster."""
+    """Sends to the primaries of a server, a replication group or a cluster, and never to another system."""
 
     wait_limit_s = WAIT_LIMIT_S
 
     def __init__(self, target: Target, connect: Connect = Connection, system: System | None = None) -> None:
         """`system` saves the discovery, if another router of this target has just made it."""
+        self.target = target = tracked(target, system=system)
         super().__init__(target.seeds[0], target.access, connect)
-        self.target = target
         self.adopt(system or discover(target, connect))
         self.failover_check = FailoverCheck(target, self.system, connect)
         shards = data_shards(self.system) if self.is_cluster() and system is None else []
@@ -422,7 +432,7 @@ class SystemRouter(Router):
     def refresh(self) -> None:
         # In the middle of a failover the old map stays; the caller has a deadline, and reports its own error.
         with contextlib.suppress(Unreachable, Refused, DataError):
-            self.adopt(discover(with_nodes(self.target, self.system), self.connect))
+            self.adopt(discover(self.target, self.connect))
             self.failover_check.observe(self.system)
 
     def settle(self, waits: bool = True) -> None:

@@ -29,6 +29,7 @@ from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.data.server_info import may_mix_databases
+from gossamer.ops.topology.tracking import tracked
 
 SLOTS_SHOWN: Final = 5
 CATCH_UP_S: Final = 3.0
@@ -120,7 +121,7 @@ def has_other_history(replica: ReplicationStatus, primary: ReplicationStatus) ->
 def own_entry(node: DiscoveredNode, access: Access, connect: Connect) -> DiscoveredNode | None:
     """A cluster node as it sees itself; None if it is down. Raises DataError if another server has its address."""
     try:
-        with connect(node.address, access) as connection:
+        with connect(node.address, access.untracked()) as connection:
             own = listed_node(connection, node.node_id)
     except Unreachable:
         return None  # code that needs the node reports that, or waits for its replica
@@ -175,7 +176,7 @@ class Layout:
     """The shards of a system at one moment. Each primary is asked: only it knows its migrating and importing slots."""
 
     def __init__(self, target: Target, connect: Connect = Connection, needs_all_slots: bool = True) -> None:
-        self.target = target
+        self.target = target = tracked(target)
         self.connect = connect
         self.system = discover_source(target, connect)
         self.shards = data_shards(self.system)
@@ -219,7 +220,7 @@ class Layout:
         """A cluster's layout as it is now. That of another system cannot change."""
         if self.system.kind != "cluster":
             return self
-        return Layout(with_nodes(self.target, self.system), self.connect)
+        return Layout(self.target, self.connect)
 
     def is_unchanged_in(self, later: Layout) -> bool:
         epochs, nodes = self.epochs(), [shard.primary for shard in later.shards]

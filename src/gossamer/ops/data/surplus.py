@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -18,7 +19,8 @@ from gossamer.ops.data.partitions import KeyLog, seen_keys
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import Request, Router, RouterLink, SystemRouter, scan_page
 from gossamer.ops.data.server_info import libraries_of, search_data_of, search_indexes_of
-from gossamer.ops.data.shards import Layout, SlotsMoved, with_nodes
+from gossamer.ops.data.shards import Layout, SlotsMoved
+from gossamer.ops.topology.tracking import tracker_of
 
 SCAN_KEYS: Final = 1000
 
@@ -37,7 +39,7 @@ class NodeDatabase(NamedTuple):
 
 def held_keys(router: SystemRouter, scope: Scope) -> Iterator[Keys]:
     """Every key in the scope, at least once. If slots move meanwhile, the scan is repeated."""
-    layout = Layout(with_nodes(router.target, router.system), router.connect)
+    layout = Layout(router.target, router.connect)
 
     def read_layout() -> Layout:
         nonlocal layout
@@ -91,7 +93,8 @@ def held_definitions(
     """A system's indexes and dictionaries. No command lists aliases or dictionaries, so its snapshot is read."""
     if not any(router.on_primaries(search_data_of).values()):
         return {}
-    parts = LiveSource(with_nodes(router.target, router.system), print_line).parts()
+    whole = replace(router.target, seeds=tracker_of(router.target).seeds())  # not only a named replica
+    parts = LiveSource(whole, print_line).parts()
     reader = DataReader(parts, Scope(), KeyTally(), progress)
     for _ in reader.batches():
         pass

@@ -21,7 +21,7 @@ from gossamer.ops.common.scanning import SlotsKeepMoving, passes
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import DataError, is_standby_record
 from gossamer.ops.data.router import NoDatabase, is_transient
-from gossamer.ops.data.shards import Layout, with_nodes
+from gossamer.ops.data.shards import Layout
 
 SCAN_COUNT: Final = 1000  # about a millisecond of a server's time
 FIRST_COUNT: Final = 200
@@ -76,7 +76,7 @@ class KeyWalk:
         source = self.router.source
         while self.router.is_cluster():
             try:
-                return Layout(with_nodes(source.target, source.system), Connection).fingerprint()
+                return Layout(source.target, Connection).fingerprint()
             except Refused as error:
                 if error.is_denial():
                     nodes = source.rediscover().nodes()

@@ -1,0 +1,1 @@
+"""Which servers make up a system while a tool runs."""

@@ -1,0 +1,287 @@
+"""Keeps a tool with the system that it found first, whatever becomes of the addresses that the user named.
+
+`tracked` puts a TrackedSystem into a target's Access. From then on `discover` finds only that system, through any of
+its nodes, and a `Connection` to a server of another system fails as if that server were down. identity.py weighs the
+evidence. Changes nothing.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from typing import Final
+
+from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
+from gossamer.ops.common.console import print_error
+from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, discover
+from gossamer.ops.common.inquiries import databases_of, info_of
+from gossamer.ops.common.replication import ReplicationStatus
+from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.topology.identity import Identity, Match, node_ids_of
+
+DETACHED_S: Final = 60.0  # a replica's promotion is no failover if it left the primary longer ago than this
+CHECK_VALID_S: Final = 3.0  # a server can change systems without closing its connections
+
+Find = Callable[[Target, Connect], System]
+
+
+class OtherSystem(Unreachable):
+    def __init__(self, address: Address) -> None:
+        super().__init__(
+            address,
+            "it is not part of the system that this command began with; to use it, start the command again",
+        )
+
+
+@dataclass
+class Candidate:
+    seed: Address
+    system: System
+    match: Match
+
+
+def tracked(target: Target, find: Find = discover, system: System | None = None) -> Target:
+    """The target, bound to `system` or else to what its next discovery finds. A tracked one is returned as it is."""
+    if target.access.tracker is not None:
+        return target
+    tracker = TrackedSystem(target, find)
+    if system is not None:
+        tracker.adopt(system, time.monotonic())
+    return replace(target, access=replace(target.access, tracker=tracker))
+
+
+def tracker_of(target: Target) -> TrackedSystem:
+    assert isinstance(target.access.tracker, TrackedSystem)
+    return target.access.tracker
+
+
+class TrackedSystem:
+    """Any thread may use it. No lock is held during a request."""
+
+    def __init__(self, target: Target, find: Find) -> None:
+        self.target = target  # as the user gave it; its connections are not checked
+        self.find = find
+        self.lock = threading.Lock()
+        self.identity: Identity | None = None
+        self.discovered_s = 0.0  # when the discovery of `identity` began
+        self.changed_s = 0.0  # when a change of its members or primaries was last seen
+        # The seeds that led elsewhere while the system answered, with the first and the last such time.
+        self.departed: dict[Address, tuple[float, float]] = {}
+        self.holds_other_data: Callable[[Connection], bool] | None = None
+        self.monitored_history: str | None = None  # of the Sentinels' primary; they do not report it
+
+    def seeds(self) -> tuple[Address, ...]:
+        return tuple(dict.fromkeys([*self.target.seeds, *(self.identity.seeds if self.identity else ())]))
+
+    @contextmanager
+    def recognizing_data(self, holds_other_data: Callable[[Connection], bool]) -> Iterator[None]:
+        """For a tool that keeps a key in the system: only the data tells a restart from another server."""
+        self.holds_other_data = holds_other_data
+        try:
+            yield
+        finally:
+            self.holds_other_data = None
+
+    # -- discovery ------------------------------------------------------------------------------------------
+
+    def discover(self, connect: Connect, *further_seeds: Address) -> System:
+        """The system as it is now. Raises Unreachable or Refused if no known address leads to it."""
+        began_s, known = time.monotonic(), self.identity
+        if known is None:
+            system = self.find(self.target, connect)
+            self.adopt(system, began_s)
+            return system
+        candidates = self.candidates(known, connect, further_seeds)
+        best = max(candidates, key=lambda each: (each.match, known.shared_nodes(each.system)))
+        for other in candidates:
+            if other.match == best.match == Match.RELATED and known.are_rivals(best.system, other.system):
+                raise Unreachable(
+                    best.seed, f"it and {other.seed} are now in separate clusters; start the command again"
+                )
+        if best.match > Match.INCOMPLETE:
+            self.adopt(best.system, began_s)
+        if best.match >= Match.RELATED:
+            self.record_departures(best, candidates)
+        return best.system
+
+    def candidates(self, known: Identity, connect: Connect, further: tuple[Address, ...]) -> list[Candidate]:
+        """What the seeds lead to, until one is certain. At least one matches."""
+        found: list[Candidate] = []
+        problems: list[Unreachable | Refused] = []
+        covered: set[Address] = set()
+        name = self.target.sentinel_name or known.sentinel_name
+        for seed in dict.fromkeys([*self.seeds(), *further]):
+            if seed in covered:
+                continue
+            try:
+                system = self.find(replace(self.target, seeds=(seed,), sentinel_name=name), connect)
+                match = self.judge(known, seed, system, connect)
+            except (Unreachable, Refused) as error:
+                problems.append(error)
+                continue
+            except SeveralPrimaries:  # this Sentinel no longer monitors it
+                problems.append(OtherSystem(seed))
+                continue
+            found.append(Candidate(seed, system, match))
+            if match == Match.SAME:
+                break
+            if match >= Match.RELATED:
+                covered.update(system.seeds())
+            elif match == Match.NONE and seed not in self.departed:
+                problems.append(OtherSystem(seed))
+        if any(each.match for each in found):
+            return found
+        if found:
+            self.changed_s = time.monotonic()
+        answers = [each for each in problems if isinstance(each, Refused | OtherSystem)]
+        raise (answers or problems[-1:] or [OtherSystem(found[0].seed)])[0]
+
+    def judge(self, known: Identity, seed: Address, system: System, connect: Connect) -> Match:
+        match = known.match(system, self.target.seeds)
+        if match in (Match.NONE, Match.SAME):
+            return match
+        if (apart := self.departed.get(seed)) is not None:
+            # In a failover, the old and the new primary run side by side for a moment.
+            if match != Match.PROMOTED or apart[1] - apart[0] > DETACHED_S:
+                return Match.NONE
+        elif match not in (Match.REBUILT, Match.RESTARTED):
+            return match
+        is_other = self.holds_other_data if system.kind != "cluster" else None
+        if match == Match.REBUILT:
+            is_other = holds_keys
+        for shard in system.shards:
+            if is_other is not None and self.probe(shard.primary.address, is_other, connect):
+                return Match.NONE
+        return match
+
+    def probe(self, address: Address, question: Callable[[Connection], bool], connect: Connect) -> bool:
+        """Ask about the data of a server that is in doubt. Raises Unreachable."""
+        with unreachable_if_refused(), connect(address, self.target.access) as connection:
+            if ReplicationStatus(info_of(connection, "persistence")).is_loading:
+                raise Unreachable(address, "it is loading its data")
+            return question(connection)
+
+    def adopt(self, system: System, began_s: float) -> None:
+        with self.lock:
+            if began_s < self.discovered_s:  # another thread has a later result
+                return
+            old, new = self.identity, Identity.of(system, self.identity)
+            if old is None or (old.members, old.primaries) != (new.members, new.primaries):
+                self.changed_s = time.monotonic()
+            self.identity, self.discovered_s = new, began_s
+
+    def record_departures(self, best: Candidate, candidates: list[Candidate]) -> None:
+        now_s, members = time.monotonic(), set(best.system.seeds())
+        with self.lock:
+            self.departed = {
+                seed: times
+                for seed, times in self.departed.items()
+                if seed != best.seed and seed not in members
+            }
+            for each in candidates:
+                seed = each.seed
+                if seed in self.target.seeds and seed not in members and are_apart(best, each):
+                    if seed not in self.departed:
+                        print_error(
+                            f"warning: {seed} is now separate from {best.seed}, with which this command continues"
+                        )
+                    self.departed[seed] = self.departed.get(seed, (now_s,))[0], now_s
+
+    # -- connections ----------------------------------------------------------------------------------------
+
+    def is_due(self, connection: Connection) -> bool:
+        return connection.checked_s < max(self.changed_s, time.monotonic() - CHECK_VALID_S)
+
+    def check(self, connection: Connection) -> None:
+        """Raise Unreachable if the server is not part of the system. No reply may be pending."""
+        if (known := self.identity) is None:
+            return
+        try:
+            is_member = self.is_cluster_node if known.kind == "cluster" else self.is_server
+            if not is_member(known, connection):
+                raise OtherSystem(connection.address)
+        except Refused as error:
+            if "cluster support disabled" in error.text:
+                raise OtherSystem(connection.address) from None
+            if not error.is_denial():  # the caller's own request meets the same error, such as LOADING
+                return
+        connection.checked_s = time.monotonic()
+
+    def refreshed(self, *further_seeds: Address) -> Identity:
+        with unreachable_if_refused():
+            return Identity.of(self.discover(Connection, *further_seeds), self.identity)
+
+    def is_cluster_node(self, known: Identity, connection: Connection) -> bool:
+        # Parsing the whole view of every node would take seconds in a large cluster.
+        lines = [line.split(" ", 8) for line in text_of(connection.call("CLUSTER", "NODES")).splitlines()]
+        nodes = [words for words in lines if len(words) > 7 and "handshake" not in words[2]]
+        ids, owners = {words[0] for words in nodes}, {words[0] for words in nodes if len(words) > 8}
+        if ids == known.node_ids:
+            return True
+        known = self.refreshed(connection.address)
+        if known.is_managed or 2 * len(ids & known.node_ids) > len(known.node_ids):
+            return True
+        # A node that has just joined knows few others.
+        return ids <= known.node_ids and (not owners or len(ids) > 1)
+
+    def is_server(self, known: Identity, connection: Connection) -> bool:
+        address, status = connection.address, ReplicationStatus(info_of(connection, "replication"))
+        if status.replication_id is None:  # a Sentinel, or a service without IDs
+            return True
+        if known.kind == "sentinel":
+            return self.is_monitored(known, connection, status)
+        is_joining = status.is_link_down or (status.quorum.is_self_electing and not status.quorum.group)
+        if known.match_history(status) == Match.SAME or (is_joining and address in known.members):
+            return True
+        if known.group and status.quorum.group == known.group:
+            return True
+        known = self.refreshed()
+        match = known.match_history(status)
+        is_replica = address in known.members and (is_joining or match > Match.NONE)
+        return match == Match.SAME or is_replica or address in known.primaries
+
+    def is_monitored(self, known: Identity, connection: Connection, status: ReplicationStatus) -> bool:
+        """The Sentinels take whatever server answers at an address for the one that they know."""
+        address, last = connection.address, self.monitored_history
+        if status.replication_id == last:
+            return True
+        if address not in known.members or (last and status.is_primary):
+            with suppress(Unreachable):  # without any Sentinel, their last word counts
+                known = self.refreshed()
+        if address in known.primaries and status.is_primary:
+            is_other = None if last and last == status.promoted_from else self.holds_other_data
+            if is_other is not None and self.probe(address, is_other, Connection):
+                return False
+            self.monitored_history = status.replication_id
+        return address in known.members
+
+    def keep_current(self, stop: threading.Event, period_s: float) -> None:
+        """For a tool that may be idle while all nodes are replaced."""
+        while not stop.wait(period_s):
+            with suppress(Unreachable, Refused):  # the tool's next request reports it
+                self.discover(Connection)
+
+
+def holds_keys(connection: Connection) -> bool:
+    return any(databases_of(connection).values())
+
+
+def are_apart(best: Candidate, other: Candidate) -> bool:
+    """Whether two seeds led to separate systems, and not to two views of one."""
+    if other.match in (Match.NONE, Match.INCOMPLETE):
+        return other.match == Match.NONE
+    if best.system.kind == "cluster":
+        return not node_ids_of(best.system) & node_ids_of(other.system)
+    return other.match < best.match
+
+
+@contextmanager
+def unreachable_if_refused() -> Iterator[None]:
+    """A server that is in doubt must not be used before the doubt is resolved."""
+    try:
+        yield
+    except Refused as error:
+        raise Unreachable(error.address, error.text) from None
