@@ -277,6 +277,17 @@ def test_only_the_server_calls_the_intrinsics_that_use_a_socket() -> None:
     assert users == {"server"}
 
 
+def test_only_the_topology_package_finds_a_system_again_through_its_other_nodes() -> None:
+    """Any of those addresses may lead to another system by then."""
+    users = {
+        module.removeprefix("gossamer.ops.")
+        for module, path in module_names(SOURCES).items()
+        if ops_part_of(module) in ("data", "backup", "standby", "browse", "topology")
+        and re.search(r"\bseeds=(?!tracker_of)", path.read_text(encoding="utf-8"))
+    }
+    assert users == {"topology.tracking"}
+
+
 def imported_names(source: str) -> Iterator[str]:
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Import):

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import replace
 from typing import Final
 
 from gossamer.base.copies import Copy
@@ -231,9 +230,3 @@ class Layout:
     def check_unchanged(self) -> None:
         if not self.is_unchanged_in(self.current()):
             raise SlotsMoved(self.target)
-
-
-def with_nodes(target: Target, system: System) -> Target:
-    """The target with all known nodes as further seeds, for when the first one fails."""
-    others = system.seeds()
-    return replace(target, seeds=tuple(dict.fromkeys([*target.seeds, *others])))

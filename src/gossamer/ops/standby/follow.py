@@ -13,14 +13,13 @@ from typing import Final
 
 from gossamer.ops.backup.follow import FAILURES
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
-from gossamer.ops.common.client import LoginRefused, Refused, Unreachable
+from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import PrintLine
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.router import is_transient
-from gossamer.ops.data.shards import with_nodes
 from gossamer.ops.standby.copying import ROUND_S, StandbyCopy
 from gossamer.ops.standby.durability import drop_doubtful_role
 from gossamer.ops.standby.findings import Findings
@@ -35,9 +34,10 @@ from gossamer.ops.standby.pair import (
     open_site,
     roles_of,
 )
-from gossamer.ops.standby.records import ACTIVE, ANCHOR, STANDBY
+from gossamer.ops.standby.records import ACTIVE, ANCHOR, STANDBY, record_key
 from gossamer.ops.standby.site import Site, StandbyChanged, Superseded
 from gossamer.ops.standby.upkeep import Upkeep, protect_standby
+from gossamer.ops.topology.tracking import holds_keys, tracked, tracker_of
 
 POLL_S: Final = 0.1
 RETRY_S: Final = 1.0
@@ -53,12 +53,15 @@ def is_outage(error: BaseException) -> bool:
     return isinstance(error, Unreachable) or (isinstance(error, Refused) and is_transient(error.error))
 
 
+def holds_other_data(connection: Connection) -> bool:
+    return holds_keys(connection) and not connection.call("HGETALL", record_key(ANCHOR))
+
+
 class Follower:
     def __init__(
         self, first: Target, second: Target, options: BackupRestoreOptions, print_line: PrintLine
     ) -> None:
-        self.given = first, second
-        self.targets = [first, second]  # with the nodes that were found last, because the given ones may fail
+        self.targets = [tracked(first), tracked(second)]
         self.has_followed = False
         self.last_token = ""  # of its own last copy, whose heartbeat may outlast it
         # Data that the standby cannot hold makes it unhealthy, but the rest is still worth copying.
@@ -93,7 +96,7 @@ class Follower:
         with ExitStack() as resources:
             try:
                 self.connect(sites, resources)
-                self.follow(*sites)
+                self.follow(sites[0], sites[1], resources)
                 return 0.0
             except (Superseded, StandbyChanged) as error:
                 self.print_line(str(error))
@@ -132,10 +135,9 @@ class Follower:
                 return error
 
         results = in_parallel(connected, self.targets)
-        for index, site in enumerate(results):
+        for site in results:
             if isinstance(site, Site):
                 sites.append(resources.enter_context(closing(site)))
-                self.targets[index] = with_nodes(self.given[index], site.router.system)
         for error in results:
             if isinstance(error, Exception):
                 raise error
@@ -169,7 +171,7 @@ class Follower:
                     site.set_admitted(state.role != ACTIVE or state.is_closing)
                     site.set_fields([ANCHOR], "report", report.encode())
 
-    def follow(self, first: Site, second: Site) -> None:
+    def follow(self, first: Site, second: Site, resources: ExitStack) -> None:
         if not self.wait_for_turn(first, second):
             return
         for site in (first, second):
@@ -185,6 +187,7 @@ class Follower:
             raise Waiting(pair.division_text())
         self.findings.set_problems("former", [])
         check_change(f"continue the copy from {pair.active} to {pair.standby}")
+        resources.enter_context(tracker_of(pair.standby.target).recognizing_data(holds_other_data))
         self.copy(pair)
 
     def wait_for_turn(self, first: Site, second: Site) -> bool:
