@@ -71,6 +71,10 @@ class ClientTransport:
     def close(self) -> None:
         """Close the connection immediately."""
 
+    def kill(self) -> None:
+        """Free the client immediately. The connection still gets the replies that wait for a commit."""
+        self.close()
+
     def flush(self) -> None:
         """Send the contents of the client's reply buffer."""
 

@@ -158,11 +158,18 @@ class ReplyHold:
         """
         unconfirmed = [client for client in clients if self.has_output(client) and self.must_hold(client)]
         self.is_serving = False
+        self.close_killed()
         self.queue = deque()
         self.progress.left = self.progress.entered
         for client in unconfirmed:
             client.transport.close()
         return len(unconfirmed)
+
+    def close_killed(self) -> None:
+        """Close the connections that have stayed open only for their held output."""
+        for held in self.queue:
+            if held.client.closed:
+                held.client.transport.close()
 
     def has_output(self, client: Client) -> bool:
         if client.uncommitted_bytes != 0 or len(client.reply.out) > 0:

@@ -407,6 +407,7 @@ class Server:
         for client in list(self.engine.clients.values()):
             client.transport.flush()
             client.transport.close()
+        self.engine.reply_hold.close_killed()
         self.group.close()
         self.loop.closing.finish()
         if self.cluster is not None:

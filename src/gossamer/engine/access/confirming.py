@@ -39,7 +39,7 @@ def end_revoked_logins(engine: Engine) -> None:
     for client in unconfirmed_clients(engine):
         if not accepts_credential(engine, client.user, client.credential):
             if client.has_logged_in or client.last_command is not None:
-                client.transport.close()
+                client.transport.kill()
             else:
                 act_as_default(engine.acl, client)
 

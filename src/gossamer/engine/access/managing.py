@@ -98,7 +98,7 @@ def disconnect_client(engine: Engine, client: Client) -> None:
     if engine.loop_state.running is client:
         client.close_soon()
     else:
-        client.transport.close()
+        client.transport.kill()
 
 
 # -- startup -------------------------------------------------------------------------------------------------

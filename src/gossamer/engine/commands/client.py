@@ -191,7 +191,7 @@ def client_kill(client: Caller, argv: list[bytes]) -> None:
         if other is client:
             client.close_soon()
         else:
-            other.transport.close()
+            other.transport.kill()
         killed += 1
     if not old_form:
         client.reply.integer(killed)

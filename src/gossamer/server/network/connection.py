@@ -151,6 +151,15 @@ class ConnectionTransport(ClientTransport):
         self.connection.client.is_closed_by_server = True
         self.connection.close()
 
+    def kill(self) -> None:
+        connection = self.connection
+        client = connection.client
+        if client.uncommitted_bytes == 0 or connection.processing:
+            self.close()
+        else:
+            client.close_soon()
+            connection.engine.free_client(client)
+
     def flush(self) -> None:
         self.connection.flush_output(False)
 
@@ -459,7 +468,12 @@ class Connection(ClientEndpoint):
 
     def may_defer(self, size: i64) -> bool:
         """Whether the write of so many more bytes may wait. Deferred output must not add up to a client's limit."""
-        if self.descriptor < 0 or self.unsent.size > 0 or self.client.is_link():
+        if (
+            self.descriptor < 0
+            or self.unsent.size > 0
+            or self.client.close_after_reply
+            or self.client.is_link()
+        ):
             return False
         return self.owed_bytes == 0 or self.owed_bytes + size <= self.loop.reply_watch_bytes
 
@@ -538,8 +552,7 @@ class Connection(ClientEndpoint):
                 client.reply.renew()
             self.keep_rest(rest, sent)
         if client.close_after_reply and self.unsent.size == 0 and client.uncommitted_bytes == 0:
-            if self.owed_bytes == 0:
-                self.close()
+            self.close()
 
     def take_output(self) -> list[bytes]:
         """Remove the output from `gathered` and the writer."""
@@ -606,7 +619,9 @@ class Connection(ClientEndpoint):
         else:
             self.send_later(pieces)
         client = self.client
-        if client.close_after_reply or self.engine.client_memory.is_counting:
+        if client.closed and client.uncommitted_bytes == 0:
+            self.close()  # it was killed, so a full socket does not keep it open
+        elif client.close_after_reply or self.engine.client_memory.is_counting:
             client.mark_pending()  # the next flush closes it, or counts its memory again
 
     def send_later(self, pieces: list[bytes]) -> None:

@@ -1,4 +1,4 @@
-"""A message for the subscribers of a follower crosses the link once, and its publisher waits for that follower."""
+"""Output in a group: a message crosses a link once, its publisher waits for the follower, and a kill loses nothing."""
 
 import pytest
 
@@ -67,3 +67,25 @@ def test_a_publisher_waits_for_a_follower_that_is_behind_but_not_for_a_silent_on
     follower.resume()
     group.clock.shift(0.1)
     assert all(read(sock) == 6 * (b">" + encode(["message", "c", TEXT])[1:]) for sock in subscribers)
+
+
+@pytest.mark.parametrize("is_committed", [True, False])
+def test_a_killed_worker_gets_its_job_if_the_pop_is_committed(group, is_committed):
+    primary, followers = group.primary, list(group.replicas)
+    primary.client().rpush("jobs", "job", "next")
+    worker = primary.connect()
+    worker.sendall(b"CLIENT ID\r\n")
+    number = int(read(worker)[1:])
+    for follower in followers:
+        follower.pause()
+    worker.sendall(b"LPOP jobs\r\n")
+    assert read(worker) == b"" and primary.execute("CLIENT", "KILL", "ID", number) == 1
+    worker.sendall(b"LPOP jobs\r\n")
+    group.clock.shift(0.1 if is_committed else 30)
+    for follower in followers:
+        follower.resume()
+    group.clock.shift(0.1)
+    assert read(worker) == (b"$3\r\njob\r\n" if is_committed else b"")
+    assert worker.has_arrivals() and worker.recv(1) == b""
+    group.wait_until_ok()
+    assert group.primary.client().lindex("jobs", -1) == b"next"
