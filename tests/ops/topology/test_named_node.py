@@ -115,6 +115,7 @@ class Cluster(Scene):
         self.leave()
         do(self.named, f"CLUSTER MEET 127.0.0.1 {self.bystander.port} {self.theirs.bus_ports[0]}")
         wait_until(lambda: b"0-16383" in do(self.named, "CLUSTER NODES"), WAIT_S)
+        self.promote(self.ours.nodes[2])  # so that no tool gets by with the topology that it has
 
     def moved(self):
         [self.primary] = self.cluster(0, join=False).nodes
