@@ -111,6 +111,19 @@ def test_producers_wait_for_the_delivery_and_take_turns_while_others_are_served(
     assert last.index(b"bbb") < last.rindex(b"aaa") and last.index(b"aaa") < last.rindex(b"bbb")
 
 
+@pytest.mark.parametrize("unread_bytes", [0, 900_000])
+def test_a_producer_that_leaves_while_it_waits_loses_no_request(stepped, unread_bytes):
+    subscribers, producer = stepped.crowd(MANY, "SUBSCRIBE c"), stepped.connect()
+    stepped.ask(f"SETRANGE long {unread_bytes} x")
+    producer.send("GET long", *["PUBLISH c x"] * 500, "INCR n")
+    stepped.loop.iterate()
+    assert producer.client.wait is not None
+    producer.socket.close()
+    stepped.settle()
+    assert stepped.ask("GET n") == b"1" and producer.client.closed
+    assert subscribers[-1].read() == message("x") * 500
+
+
 def test_messages_of_a_producer_that_cannot_wait_do_not_pile_up(stepped):
     subscribers, text = stepped.crowd(MANY, "SUBSCRIBE c"), b"x" * 30_000
     stepped.clock.tick_us = 200
@@ -181,3 +194,15 @@ def test_a_long_iteration_accepts_more_connections_than_a_short_one(stepped):
     stepped.clock.current_us += 40_000
     stepped.loop.iterate()
     assert len(accepted) == 60
+
+
+def test_a_long_iteration_runs_more_handshakes_than_a_short_one(stepped):
+    steps = []
+    stepped.loop.iterate()
+    for _ in range(8):
+        stepped.loop.handshakes.add(Step(lambda: steps.append(1), bool), b"host", False, False)
+    stepped.loop.iterate()
+    assert len(steps) == 1
+    stepped.clock.current_us += 40_000
+    stepped.loop.iterate()
+    assert len(steps) == 8

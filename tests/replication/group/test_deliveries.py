@@ -69,6 +69,23 @@ def test_a_publisher_waits_for_a_follower_that_is_behind_but_not_for_a_silent_on
     assert all(read(sock) == 6 * (b">" + encode(["message", "c", TEXT])[1:]) for sock in subscribers)
 
 
+def test_a_forwarded_publisher_that_is_closed_while_it_waits_loses_no_request(group):
+    entry, behind = group.replicas
+    subscribers, publisher = subscribe(behind), entry.connect()
+    primary = group.primary.running().server
+    primary.engine.loop_state.backlog.limit_bytes = 1
+    behind.pause()
+    publisher.sendall(b"PUBLISH c x\r\n" * 3 + b"INCR n\r\n")
+    assert read(publisher).count(b"\n") == 1
+    (forwarded,) = uplink_of(entry).clients.values()
+    entry.execute("CLIENT", "KILL", "ID", forwarded.stream_id)
+    behind.resume()
+    group.clock.shift(0.3)
+    assert group.primary.execute("GET", "n") == b"1"
+    assert read(subscribers[-1]) == 3 * encode(["message", "c", "x"])
+    assert primary.group.node.forwarder.incoming_clients() == SUBSCRIBERS
+
+
 @pytest.mark.parametrize("is_committed", [True, False])
 def test_a_killed_worker_gets_its_job_if_the_pop_is_committed(group, is_committed):
     primary, followers = group.primary, list(group.replicas)

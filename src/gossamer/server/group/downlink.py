@@ -45,7 +45,7 @@ from gossamer.server.group.sent_messages import SentMessages
 from gossamer.server.group.sessions import read_fields, restore_id, restore_session, take_session
 from gossamer.server.loop import Loop
 from gossamer.server.network.acceptor import Acceptor
-from gossamer.server.network.connection import Connection
+from gossamer.server.network.connection import Connection, stops_reading
 from gossamer.server.network.outgoing import OutgoingConnection
 
 SILENT_TICKS: Final = 3  # after these, producers no longer wait for an entry
@@ -60,6 +60,7 @@ class Stream:
         self.stream_id: i64 = stream_id
         self.room_bytes: i64 = WINDOW_BYTES
         self.is_recalled: bool = False
+        self.is_lost: bool = False  # the entry has closed the client
         self.is_once: bool = False  # the client is here for one request (engine/dispatch/shared_changes.py)
         self.is_stoppable: bool = False  # the entry knows STOP and GO, as releases after 0.5.0 do
 
@@ -213,7 +214,7 @@ class Downlink(OutgoingHandler):
         wait = connection.client.wait
         if wait is not None and (wait.reason.survives_end or wait.phase != WAITING):
             self.ended[stream_id] = connection
-        elif is_blocked(connection.client) and is_settled(connection):
+        elif stream_of(connection).is_lost or (is_blocked(connection.client) and is_settled(connection)):
             connection.close()
         else:
             connection.client.close_soon()
@@ -284,6 +285,9 @@ class Downlink(OutgoingHandler):
             self.released[frame.stream_id] = connection
         elif frame.kind == END:
             self.end_input(frame.stream_id, connection)
+        elif stops_reading(connection.client):
+            stream_of(connection).is_lost = True
+            self.ended[frame.stream_id] = connection
         else:
             connection.close()
 
@@ -331,10 +335,6 @@ def recall(connection: Connection) -> None:
     if not stream.is_recalled:
         stream.is_recalled = True
         stream.downlink.writer.put(RECALL, stream.stream_id, b"")
-
-
-def stops_reading(client: Client) -> bool:
-    return client.wait is not None and client.wait.reason.stops_reading
 
 
 def is_settled(connection: Connection) -> bool:

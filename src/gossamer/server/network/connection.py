@@ -132,12 +132,18 @@ HAS_SENDMSG: Final[bool] = hasattr(BARE_SOCKET, "sendmsg")
 # a longer request runs at once, while still in the CPU cache, instead of joining a prefetch group (server/loop.py)
 SINGLE_REQUEST_MAX_BYTES: Final = 4096
 ENCRYPTED_BYTES: Final = 256 << 10  # at a time, and only when the socket has taken the rest
+DISCARDED_BYTES: Final = 1 << 50  # what a broken socket counts as having taken, until it is closed
 FREE_REPLY_BYTES: Final = 16384  # exempt from output limits, like Redis's static reply buffer
 
 
 def is_closed(connection: "Connection") -> bool:
     """Whether the connection is closed. A function, since mypyc would optimize a repeated inline test away."""
     return connection.closed
+
+
+def stops_reading(client: Client) -> bool:
+    """Whether a request waits only for this server. It and those read with it run even if their client has gone."""
+    return client.wait is not None and client.wait.stops_reading()
 
 
 @final
@@ -286,7 +292,7 @@ class Connection(ClientEndpoint):
         if relay is not None and not relay.accepts_input():
             self.unwatch()
             return False
-        if self.client.wait is not None and self.client.wait.stops_reading():
+        if stops_reading(self.client):
             self.defer_input()
             return False
         asked = self.next_read_bytes()
@@ -785,6 +791,8 @@ class Connection(ClientEndpoint):
         except (BlockingIOError, InterruptedError):
             pass
         except OSError:
+            if stops_reading(self.client):
+                return DISCARDED_BYTES
             self.close()
             return 0
         self.engine.statistics.writes_processed += 1
@@ -814,8 +822,10 @@ class Connection(ClientEndpoint):
         except (BlockingIOError, InterruptedError):
             pass
         except OSError:
-            self.close()
-            return
+            if not stops_reading(self.client):
+                self.close()
+                return
+            self.unsent.clear()
         has_written: bool = self.unsent.size < before
         if self.tls is not None and self.unencrypted is not None:
             self.encrypt_queued(self.tls, self.unencrypted)
