@@ -35,7 +35,7 @@ from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.targets import Address
-from gossamer.ops.common.waiting import attempts
+from gossamer.ops.common.waiting import attempts, wait_for
 from gossamer.ops.data.server_info import expiring_hashes
 
 COMMON_RDB_VERSION: Final = 11  # the RDB version that Valkey sends to older replicas and to Redis
@@ -194,6 +194,27 @@ def carry_out(session: Session, view: ClusterView, new: Sequence[Member], shards
         for node_id in shard.replicas:
             wait_for_data(session, by_id[node_id], by_id[shard.heir])
             wait_for_membership(session, by_id[node_id], by_id[shard.heir])
+    spread_roles(session, new)
+
+
+def spread_roles(session: Session, new: Sequence[Member]) -> None:
+    """Wait until the new nodes know each replica's primary. Otherwise it is in no shard once the old one is gone."""
+
+    def uninformed() -> list[tuple[Member, Member]]:
+        for member in new:
+            member.read()
+        replicas = {member.node_id: member for member in new if not member.is_primary}
+        return [
+            (member, replicas[node.node_id])
+            for member in new
+            for node in member.known
+            if node.node_id in replicas and node.primary != replicas[node.node_id].me.primary
+        ]
+
+    for member, replica in uninformed():
+        replica.cluster("MEET", *member.bus())  # sooner than their next PING
+    if not wait_for(lambda: not uninformed(), session.options.wait_s):
+        raise Stop("[ERR] The new nodes do not agree on their roles. Run the same command again to resume.")
 
 
 def replace_primary(session: Session, view: ClusterView, old: Member, heir: Member) -> None:
