@@ -161,7 +161,8 @@ def test_a_standby_stays_protected_catches_up_and_takes_over(released, kind, tmp
             wait_until_healthy(standby)
         done("switchover", active, standby)
         assert do(standby, "RPUSH list d", "LRANGE list 0 -1") == [b"a", b"b", b"c", b"d"]
-        assert standby.value("ACL", "USERS") == [b"app", b"default"]
+        marks = [] if "gossamer_version" in standby.info() else [b"gossamer-standby-role"]
+        assert standby.value("ACL", "USERS") == [b"app", b"default", *marks]
         assert do(standby, "ACL DRYRUN app SET key 1") == b"OK"
         assert standby.value("ACL", "DRYRUN", "app", "DEL", "key") != b"OK"
 

@@ -62,7 +62,9 @@ OF_THE_PROCESS = re.compile(
 UNOBSERVABLE = re.compile(
     r"\.(known_marks|collected|recent|recent_names|spelled|spare_sandbox|spare_parser|forgotten_changes|last_command|was_requested"
     r"|at_\w+|new_extra|sweep_earliest|expire_sample|info_fields|poller|endpoints|next_port|hidden_slots"
-    r"|descriptors\.limit|closing\.(iteration|closed)"  # the system's limit; one iteration's budget
+    r"|descriptors\.limit"  # the system's limit
+    r"|\w*budget\.(iteration|free_steps|left_us|charged_before_us)|budgets\.(iteration|(began|idle_since|charged|other)_us)"
+    r"|backlog\.size_bytes"  # delivered messages, which the next round subtracts
     r"|(cron|client_memory)\.active"  # counted anew each second
     r"|steps_us"  # the host adjusts its clock; what a test adds is in skipped_us and travelled_us
     r"|access_now|iterations|seconds|last_second|last_save_s|now_ms|(now|last|due|woke|started|next_due|last_sample|unit_unix)_us)\b"

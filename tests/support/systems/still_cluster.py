@@ -57,7 +57,9 @@ class StillNode:
     ) -> None:
         self.folder = tempfile.TemporaryDirectory(prefix="still-")
         directory = Path(self.folder.name)
-        (directory / "nodes.conf").write_text(nodes + "vars currentEpoch 9 lastVoteEpoch 0\n")
+        # Gossamer moves no slot while a replica from before its start may have more data, so the replica joins later.
+        saved = nodes.replace(f" slave {ME} ", " master - ") if kind == "gossamer" else nodes
+        (directory / "nodes.conf").write_text(saved + "vars currentEpoch 9 lastVoteEpoch 0\n")
         if snapshot:
             (directory / "dump.rdb").write_bytes(snapshot)
         options = [
@@ -76,17 +78,23 @@ class StillNode:
 
     def send_first_pongs(self, nodes: str, bus_port: int) -> socket.socket:
         """Send one PONG from every primary, which then stays silent: Gossamer serves nothing before it has
-        seen a majority.
+        seen a majority. Its replicas send one too.
         """
         state = read_file(nodes.encode() + b"vars currentEpoch 9 lastVoteEpoch 0\n", 0)
         assert state is not None
         link = socket.create_connection(("127.0.0.1", bus_port))
         for node in state.order:
-            if node.votes() and node is not state.myself:
+            if (node.votes() and node is not state.myself) or node.primary is state.myself:
                 message = Message(PONG, node.node_id)
                 message.port, message.bus_port, message.flags = node.port, node.bus_port, node.flags
                 message.config_epoch, message.slots, message.current_epoch = node.config_epoch, node.slots, 9
+                if node.primary is state.myself:
+                    message.primary, message.slots = state.myself.node_id, state.myself.slots
                 link.sendall(packet_of(message))
+        replicas = len(state.myself.replicas)
+        wait_until(
+            lambda: not replicas or len(self.client.call("CLUSTER", "REPLICAS", ME).plain()) == replicas
+        )
         return link
 
     def stop(self) -> None:
