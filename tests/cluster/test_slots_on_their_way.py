@@ -4,6 +4,7 @@ migration.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -82,6 +83,9 @@ def test_a_snapshot_carries_the_open_slots_to_replicas(cluster: ClusterOfProcess
         assert cluster.call(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", ids[target]) == b"+OK\r\n"
     before = [open_slots(cluster, index) for index in (2, 3)]
     assert [len(slots) for slots in before] == [2, 2]
+    # Valkey 8.0 does not start from a file in which a replica has not taken its primary's shard ID yet.
+    saved = cluster.nodes[2].directory / "nodes.conf"
+    wait_until(lambda: len(set(re.findall(r"shard-id=\w+", saved.read_text()))) == 2, LONG_S, "two shard IDs")
     for index in (2, 3):
         replica = cluster.nodes[index]
         replica.crash()
