@@ -10,7 +10,7 @@ import pytest
 from gossamer import __version__
 from gossamer.cli.tools import all_subcommands
 from gossamer.config.directives import DIRECTIVES
-from gossamer.ops.admin.doctor import KINDS
+from gossamer.ops.diagnosis.doctor import KINDS
 
 pytestmark = pytest.mark.sources
 

@@ -58,12 +58,14 @@ OPS_LAYERS = {
     "monitor": 3,
     "backup": 4,
     "cluster": 4,
-    "standby": 5,
-    "browse": 6,
-    "admin": 6,
-    "kubernetes": 7,
-    "monitor.node_actions": 7,
-    "monitor.stat_screen": 8,
+    "copy": 5,
+    "standby": 6,
+    "browse": 7,
+    "admin": 7,
+    "diagnosis": 8,
+    "kubernetes": 9,
+    "monitor.node_actions": 9,
+    "monitor.stat_screen": 10,
 }
 
 # Modules by which a process reaches clock, chance, disk, network, threads, other processes or its log.
@@ -282,7 +284,7 @@ def test_only_the_topology_package_finds_a_system_again_through_its_other_nodes(
     users = {
         module.removeprefix("gossamer.ops.")
         for module, path in module_names(SOURCES).items()
-        if ops_part_of(module) in ("data", "backup", "standby", "browse", "topology")
+        if ops_part_of(module) in ("data", "backup", "copy", "standby", "browse", "topology")
         and re.search(r"\bseeds=(?!tracker_of)", path.read_text(encoding="utf-8"))
     }
     assert users == {"topology.tracking"}

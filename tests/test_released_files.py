@@ -11,8 +11,8 @@ import pytest
 import gossamer
 from gossamer.base.limits import Limits
 from gossamer.ops.admin.member_copy import MemberCopy
-from gossamer.ops.backup import copy_marker, source_guard
-from gossamer.ops.backup.copy_checkpoint import Checkpoint
+from gossamer.ops.copy import copy_marker, source_guard
+from gossamer.ops.copy.copy_checkpoint import Checkpoint
 from gossamer.ops.standby.records import Heartbeat, Report, Saved, Sent, SiteState, record_key
 from gossamer.resp.parser import RequestParser
 from support.released_files import (

@@ -11,8 +11,6 @@ from types import SimpleNamespace
 import pytest
 
 import gossamer
-from gossamer.ops.admin import doctor
-from gossamer.ops.admin.twins import TwinSearch
 from gossamer.ops.cluster import members
 from gossamer.ops.cluster.agent import Agent, JoinOptions
 from gossamer.ops.cluster.create import unreachable_pairs
@@ -25,6 +23,8 @@ from gossamer.ops.common.client import Connection
 from gossamer.ops.common.parallel import FIRST_THREADS, in_parallel
 from gossamer.ops.common.session import Session, SessionOptions
 from gossamer.ops.common.targets import Access, Address, Target
+from gossamer.ops.diagnosis import doctor
+from gossamer.ops.diagnosis.twins import TwinSearch
 from gossamer.ops.monitor.monitor import Monitor
 from support.servers import wait_until
 from support.tools.manager import run_tool

@@ -1,4 +1,4 @@
-"""Declares `gossamer doctor`. The work is done in `ops/admin/doctor.py`."""
+"""Declares `gossamer doctor`. The work is done in `ops/diagnosis/doctor.py`."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from gossamer.cli.key_encoding import KEY_ENCODING
 from gossamer.cli.options import Arguments, Option, flag
 from gossamer.cli.session import JSON, options_of, run_session
 from gossamer.cli.subcommand import Subcommand, Writes
-from gossamer.ops.admin.doctor import KINDS, run_doctor
 from gossamer.ops.common.session import Session
+from gossamer.ops.diagnosis.doctor import KINDS, run_doctor
 
 
 def doctor(arguments: Arguments) -> int:

@@ -1,4 +1,4 @@
-"""Declares `gossamer restore`. The work is done in `ops/backup/`."""
+"""Declares `gossamer restore`. The work is done in `ops/backup/`, or with --follow in `ops/copy/`."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ def restore(arguments: Arguments) -> int:
             f"--ttl {options.ttl} cannot be used with --follow: the source deletes the keys that expire"
         )
     from gossamer.ops.backup.jobs import report
-    from gossamer.ops.backup.live_copy import LiveCopy
+    from gossamer.ops.copy.live_copy import LiveCopy
 
     source = target_of(arguments, origin.text, uses_database=True)
     with event_on("SIGTERM", "SIGINT") as stop, event_on("SIGUSR1") as switch:

@@ -1,7 +1,7 @@
 """Turns the writes of a replication stream into requests for another system, and checks their replies.
 
 A live copy keeps a target in step with a running source. This is the part that runs for every write. If a write cannot
-be sent as it is, its keys are marked stale, and their current values are copied later. `ops/backup/applier.py` explains
+be sent as it is, its keys are marked stale, and their current values are copied later. `ops/copy/applier.py` explains
 that, sends the batches and handles commands without keys. Must not know the connections.
 
 Invariant: the batches of one node, in the order in which `pop_batches` returns them, have its writes in stream order.

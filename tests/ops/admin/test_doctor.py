@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossamer.ops.admin.doctor import Evidence, Finding, examine
+from gossamer.ops.diagnosis.doctor import Evidence, Finding, examine
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING
 from gossamer.ops.monitor.readings import Readings
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample, SystemSample

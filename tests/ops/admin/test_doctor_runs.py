@@ -8,12 +8,12 @@ from itertools import islice
 
 import pytest
 
-from gossamer.ops.admin.doctor_evidence import inspect_silent
 from gossamer.ops.common.channel import Channel
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.parallel import GrowingPool
 from gossamer.ops.common.targets import Access, Address, Target, parse_target
 from gossamer.ops.common.tls import Loaders
+from gossamer.ops.diagnosis.doctor_evidence import inspect_silent
 from gossamer.ops.monitor import discoveries
 from gossamer.ops.monitor.feed import Feed, StatOptions
 from gossamer.ops.monitor.monitor import Monitor, MonitorLink
@@ -159,7 +159,7 @@ def test_the_exit_waits_for_threads_that_load_certificates():
 
 def test_servers_that_hang_give_a_document(monkeypatch):
     monkeypatch.setattr("gossamer.ops.monitor.monitor.CONNECT_TIMEOUT_S", 0.05)
-    monkeypatch.setattr("gossamer.ops.admin.doctor_evidence.STEP_S", 0.05)
+    monkeypatch.setattr("gossamer.ops.diagnosis.doctor_evidence.STEP_S", 0.05)
     with ExitStack() as stack:
         ports = [
             stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(2)

@@ -247,7 +247,7 @@ def test_force_asks_first_and_keeps_the_longest_log(servers):
 
 @pytest.mark.processes
 def test_the_doctor_finds_logins_that_would_fail_after_a_failover(servers, monkeypatch):
-    monkeypatch.setattr("gossamer.ops.admin.doctor.SAMPLE_INTERVAL_S", 0)
+    monkeypatch.setattr("gossamer.ops.diagnosis.doctor.SAMPLE_INTERVAL_S", 0)
     group = primary, *replicas = servers.group()
     for server in group:
         do(server, *(["CONFIG SET masterauth pw"] if server in replicas else []), "CONFIG SET requirepass pw")

@@ -9,11 +9,11 @@ import pytest
 
 from gossamer.ops.backup import create, retention
 from gossamer.ops.backup.archiver import LATE_MS
-from gossamer.ops.backup.copy_job import CopyJob
 from gossamer.ops.backup.create import BackupError
 from gossamer.ops.backup.records import backups_in
 from gossamer.ops.backup.restore import MARKER
 from gossamer.ops.cluster import replace_nodes
+from gossamer.ops.copy.copy_job import CopyJob
 from gossamer.ops.stores.stores import open_location
 from ops.backup.pairs import AOF, UNATTENDED, fill, names, run, size
 from ops.backup.released import STORES

@@ -5,8 +5,8 @@ from contextlib import closing
 import pytest
 
 import gossamer
-from gossamer.ops.backup.copied_definitions import CopiedDefinitions
 from gossamer.ops.common.targets import parse_target
+from gossamer.ops.copy.copied_definitions import CopiedDefinitions
 from gossamer.ops.data.dataset import Scope
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.router import SystemRouter

@@ -10,10 +10,10 @@ from contextlib import closing
 
 import pytest
 
-from gossamer.ops.backup.copy_shards import ShardCopy
 from gossamer.ops.backup.restore import MARKER
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.copy.copy_shards import ShardCopy
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_feed import ReplicaFeed
 from support.samples.data_set import change, content, fill
@@ -258,7 +258,7 @@ def test_a_copy_that_sees_a_promotion_before_the_old_primary_does_needs_no_snaps
         do(old, "CONFIG SET repl-ping-replica-period 9999", "INCR counter", "WAIT 1 60000")
         with copying(old.port, target.port) as running:
             (shard,) = running.copy.mirror.shards.shards
-            monkeypatch.setattr("gossamer.ops.backup.copy_shards.PROMOTION_WAIT_S", 600)
+            monkeypatch.setattr("gossamer.ops.copy.copy_shards.PROMOTION_WAIT_S", 600)
             asked, has_seen_promotion = threading.Event(), shard.has_seen_promotion
             shard.has_seen_promotion = lambda: (asked.set(), has_seen_promotion())[1]
             shard.feed.nodes = lambda: [
@@ -286,7 +286,7 @@ def interrupt(source, target):
 
 @pytest.mark.peers
 def test_an_interrupted_copy_continues_without_a_snapshot_and_applies_no_write_twice(pair, monkeypatch):
-    monkeypatch.setattr("gossamer.ops.backup.copy_marker.MISSED_HEARTBEATS", 1)
+    monkeypatch.setattr("gossamer.ops.copy.copy_marker.MISSED_HEARTBEATS", 1)
     source, target = pair
     interrupt(source, target)
     monkeypatch.setattr(ShardCopy, "load", None)
@@ -298,7 +298,7 @@ def test_an_interrupted_copy_continues_without_a_snapshot_and_applies_no_write_t
 
 @pytest.mark.peers
 def test_only_replace_continues_a_copy_whose_target_has_got_other_writes(pair, monkeypatch):
-    monkeypatch.setattr("gossamer.ops.backup.copy_marker.MISSED_HEARTBEATS", 1)
+    monkeypatch.setattr("gossamer.ops.copy.copy_marker.MISSED_HEARTBEATS", 1)
     source, target = pair
     interrupt(source, target)
     do(target, "SET foreign 1")

@@ -8,12 +8,12 @@ import pytest
 
 from gossamer.ops.admin import keys
 from gossamer.ops.backup import restore
-from gossamer.ops.backup.live_copy import LiveCopy
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.browse.text import BrowseError
 from gossamer.ops.cluster.importing import Import
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import parse_target
+from gossamer.ops.copy.live_copy import LiveCopy
 from gossamer.ops.data.dataset import MARKER, DataError
 from gossamer.ops.data.failover_check import FailoverCheck
 from gossamer.ops.data.writer import KeyWriter

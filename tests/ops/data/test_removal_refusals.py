@@ -3,11 +3,11 @@
 import pytest
 
 import gossamer
-from gossamer.ops.backup import copy_marker
 from gossamer.ops.backup.origins import CollapsedBackup
 from gossamer.ops.backup.restore import PASSES
 from gossamer.ops.common.scanning import SlotsKeepMoving
 from gossamer.ops.common.targets import parse_target
+from gossamer.ops.copy import copy_marker
 from gossamer.ops.data import removed_keys
 from gossamer.ops.data.dataset import MARKER, DataError, Scope
 from gossamer.ops.data.destination import Destination

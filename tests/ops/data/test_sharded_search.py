@@ -6,8 +6,8 @@ import threading
 import pytest
 
 from gossamer.ops.backup import create
-from gossamer.ops.backup.copied_definitions import with_initial_scan
-from gossamer.ops.backup.copy_shards import ShardCopy
+from gossamer.ops.copy.copied_definitions import with_initial_scan
+from gossamer.ops.copy.copy_shards import ShardCopy
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.replica_feed import Gap

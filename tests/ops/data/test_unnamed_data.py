@@ -7,10 +7,10 @@ from types import SimpleNamespace
 import pytest
 
 import gossamer
-from gossamer.ops.backup import copy_marker
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.browse.text import BrowseError
 from gossamer.ops.common.targets import parse_target
+from gossamer.ops.copy import copy_marker
 from gossamer.ops.data.dataset import MARKER
 from gossamer.ops.data.destination import Destination
 from support.servers import wait_until

@@ -10,7 +10,7 @@ import shutil
 
 import pytest
 
-from gossamer.ops.admin.doctor import KINDS
+from gossamer.ops.diagnosis.doctor import KINDS
 from gossamer.ops.monitor.readings import Readings
 from gossamer.ops.monitor.samples import REPLICA, SENTINEL
 from ops.monitor.made_samples import down, node, sample

@@ -8,11 +8,11 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from gossamer.ops.admin import doctor
 from gossamer.ops.admin.group_files import without_protection
 from gossamer.ops.common.parallel import GrowingPool
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.standby_site import ANCHOR_KEY
+from gossamer.ops.diagnosis import doctor
 from gossamer.ops.monitor import standby_watch
 from gossamer.ops.monitor.followed import FollowedSystem
 from gossamer.ops.monitor.metrics import exposition

@@ -5,13 +5,13 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from gossamer.ops.backup import copy_job
 from gossamer.ops.backup.restore import ServerRestore
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import read_cluster
 from gossamer.ops.common.session import Session
 from gossamer.ops.common.targets import parse_target
+from gossamer.ops.copy import copy_job
 from gossamer.ops.data.failover_check import FailoverCheck
 from gossamer.ops.data.router import SystemRouter
 from support.servers import ServerProcess, wait_until

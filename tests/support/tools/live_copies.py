@@ -7,10 +7,10 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from gossamer.ops.backup.live_copy import LiveCopy
 from gossamer.ops.backup.restore import MARKER, BackupRestoreOptions
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import parse_target
+from gossamer.ops.copy.live_copy import LiveCopy
 from support.servers import wait_until
 from support.tools.data_path import data
 

@@ -1,1 +1,1 @@
-"""`gossamer doctor`, `failover`, `config`, `keys` and `acl`."""
+"""`gossamer failover`, `quorum`, `config` and `keys`."""

@@ -13,7 +13,6 @@ import time
 from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.admin.doctor import examine, gather
 from gossamer.ops.admin.failover import FailoverRequest, run_failover
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import printable
@@ -24,6 +23,7 @@ from gossamer.ops.common.passwords import current
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.session import Session, SessionOptions, Stop
 from gossamer.ops.common.targets import PASSWORD_VARIABLE, LocationError
+from gossamer.ops.diagnosis.doctor import examine, gather
 from gossamer.ops.monitor.client_list import client_fields
 from gossamer.ops.monitor.monitor import Monitor, MonitorLink
 from gossamer.ops.monitor.samples import REPLICA, Sample, number_of

@@ -8,9 +8,9 @@ from functools import partial
 from itertools import groupby, islice
 from typing import Final
 
-from gossamer.ops.backup.copy_job import CopyJob
-from gossamer.ops.backup.foreign_writes import checked_differences, compare_beside
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.copy.copy_job import CopyJob
+from gossamer.ops.copy.foreign_writes import checked_differences, compare_beside
 from gossamer.ops.data.compare import MISSING
 from gossamer.ops.data.dataset import Name, PrintLine, label, loss_lines
 from gossamer.ops.data.partitions import KeyLog

@@ -1,4 +1,4 @@
-"""The live copy (backup/live_copy.py) from the active site into the standby, for as long as nothing interrupts it.
+"""The live copy (copy/live_copy.py) from the active site into the standby, for as long as nothing interrupts it.
 
 Owns the start from the standby's records, and the heartbeat. After any error, a new `StandbyCopy` continues.
 """
@@ -13,15 +13,15 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.base.copies import Copy
-from gossamer.ops.backup.applier import Applier
-from gossamer.ops.backup.copy_job import CopyJob
-from gossamer.ops.backup.copy_shards import DISCOVERY_PERIOD_S, SourceShards
-from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
-from gossamer.ops.backup.source_guard import ShardPosition, SourceGuard, SourceLostData, recorded
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, Shard
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.copy.applier import Applier
+from gossamer.ops.copy.copy_job import CopyJob
+from gossamer.ops.copy.copy_shards import DISCOVERY_PERIOD_S, SourceShards
+from gossamer.ops.copy.mirror import Mirror
+from gossamer.ops.copy.source_guard import ShardPosition, SourceGuard, SourceLostData, recorded
 from gossamer.ops.data.dataset import DataError, KeyTally, loss_lines
 from gossamer.ops.data.removed_keys import NOWHERE, default_directory
 from gossamer.ops.data.router import SystemRouter

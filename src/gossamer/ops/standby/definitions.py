@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from gossamer.ops.backup.copy_leftovers import index_names
 from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.copy.copy_leftovers import index_names
 from gossamer.ops.data.dataset import key_text, library_name
 from gossamer.ops.data.destination import LOST_LIBRARY
 from gossamer.ops.data.extras import LOST_MODULE_DATA

@@ -8,10 +8,10 @@ from __future__ import annotations
 import hashlib
 from dataclasses import dataclass, field
 
-from gossamer.ops.backup.copy_checkpoint import Checkpoint, Position
 from gossamer.ops.common.discovery import System
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.replication import ReplicationStatus
+from gossamer.ops.copy.copy_checkpoint import Checkpoint, Position
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.standby.records import Saved, record_key
 from gossamer.ops.standby.site import Site

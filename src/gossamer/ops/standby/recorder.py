@@ -13,13 +13,13 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.backup.copy_checkpoint import Recorder
-from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.common.client import Connection, Refused, Word, encode, text_of
 from gossamer.ops.common.discovery import Connect, as_list
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.copy.copy_checkpoint import Recorder
+from gossamer.ops.copy.mirror import Mirror
 from gossamer.ops.data.router import Pipeline, Request, Router, RouterLink
 from gossamer.ops.standby.progress import StoredProgress, layout_of
 from gossamer.ops.standby.records import Saved, Sent, encode_slots, placement, record_key

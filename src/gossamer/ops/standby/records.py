@@ -101,8 +101,8 @@ class SiteState(Stored):
 class Saved(Stored):
     serial: int  # orders the writes of `saved` and `sent`
     generation: int
-    checkpoint: str  # see `backup/copy_checkpoint.py`
-    histories: str = ""  # see `backup/source_guard.py`
+    checkpoint: str  # see `copy/copy_checkpoint.py`
+    histories: str = ""  # see `copy/source_guard.py`
     complete_ms: int = 0  # by the standby's clock; 0: unknown
     was_complete: bool = False  # the first copy has ended
     is_exact: bool = False  # it had the writes up to the checkpoint, and no later ones

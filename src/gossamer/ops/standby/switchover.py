@@ -18,10 +18,8 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
-from gossamer.ops.backup.copy_checkpoint import Checkpoint, Position, Stream
 from gossamer.ops.backup.follow import FAILURES
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
-from gossamer.ops.backup.source_guard import ShardPosition, ranges_of, record_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.guard import check_change
@@ -31,6 +29,8 @@ from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Address
+from gossamer.ops.copy.copy_checkpoint import Checkpoint, Position, Stream
+from gossamer.ops.copy.source_guard import ShardPosition, ranges_of, record_of
 from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.data.replica_snapshot import next_line, send_options
 from gossamer.ops.data.router import Request, RouterLink

@@ -9,12 +9,12 @@ import time
 from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.backup.copy_leftovers import index_names, library_names
 from gossamer.ops.common.client import Refused, Unreachable, unless_denied
 from gossamer.ops.common.progress import duration_text, size_text
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address
+from gossamer.ops.copy.copy_leftovers import index_names, library_names
 from gossamer.ops.data.dataset import DataError, key_text
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import Router

@@ -9,10 +9,10 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 
-from gossamer.ops.backup.copied_definitions import ALIASING, CREATING, names_in
-from gossamer.ops.backup.copy_job import CopyJob
-from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.common.client import unless_denied
+from gossamer.ops.copy.copied_definitions import ALIASING, CREATING, names_in
+from gossamer.ops.copy.copy_job import CopyJob
+from gossamer.ops.copy.mirror import Mirror
 from gossamer.ops.data.dataset import key_text, library_name
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.server_info import libraries_of, search_indexes_of

@@ -20,13 +20,13 @@ from typing import Final
 
 from gossamer.base.copies import CONTINUES, Copy, relation
 from gossamer.base.crc16 import key_slot
-from gossamer.ops.backup.copy_job import CopyJob
 from gossamer.ops.backup.drops import is_almost_empty
 from gossamer.ops.backup.restarts import is_proven, proof_of_loss
 from gossamer.ops.common.discovery import SLOTS, Shard, System, covered_slots
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.reports import NO_INFO
+from gossamer.ops.copy.copy_job import CopyJob
 from gossamer.ops.data.compare import EXTRA, MISSING, OTHER_BOOKKEEPING, Comparison
 from gossamer.ops.data.dataset import DataError, KeyTally, Name, label, loss_lines
 from gossamer.ops.data.destination import InfoSnapshot

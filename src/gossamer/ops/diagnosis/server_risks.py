@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Final
 
-from gossamer.ops.admin.doctor_evidence import Evidence
-from gossamer.ops.admin.finding import Finding
 from gossamer.ops.common.reports import NO_SETTINGS
 from gossamer.ops.common.targets import parse_address
+from gossamer.ops.diagnosis.doctor_evidence import Evidence
+from gossamer.ops.diagnosis.finding import Finding
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, size, typed
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample
 

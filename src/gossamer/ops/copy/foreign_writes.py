@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import closing
 
-from gossamer.ops.backup.applier import Applier
-from gossamer.ops.backup.change_log import ChangeLog
-from gossamer.ops.backup.copy_job import CopyJob
 from gossamer.ops.common.suppress import cleanup_on_error
+from gossamer.ops.copy.applier import Applier
+from gossamer.ops.copy.change_log import ChangeLog
+from gossamer.ops.copy.copy_job import CopyJob
 from gossamer.ops.data.compare import OTHER_BOOKKEEPING, Comparison
 from gossamer.ops.data.dataset import Name
 

@@ -10,21 +10,21 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.admin.doctor_evidence import Evidence, collect_evidence, connect_briefly
-from gossamer.ops.admin.doctor_gaps import gaps
-from gossamer.ops.admin.doctor_output import print_findings, print_gaps
-from gossamer.ops.admin.finding import Finding
 from gossamer.ops.admin.group_files import (
-    FILE_KINDS,
     report_undeclared,
 )
-from gossamer.ops.admin.quorum_findings import QUORUM_KINDS
-from gossamer.ops.admin.server_risks import server_risks
-from gossamer.ops.admin.system_risks import system_risks
-from gossamer.ops.admin.twins import TWIN
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries
 from gossamer.ops.common.session import Session, stop_on
 from gossamer.ops.common.targets import Target
+from gossamer.ops.diagnosis.doctor_evidence import Evidence, collect_evidence, connect_briefly
+from gossamer.ops.diagnosis.doctor_gaps import gaps
+from gossamer.ops.diagnosis.doctor_output import print_findings, print_gaps
+from gossamer.ops.diagnosis.file_findings import FILE_KINDS
+from gossamer.ops.diagnosis.finding import Finding
+from gossamer.ops.diagnosis.quorum_findings import QUORUM_KINDS
+from gossamer.ops.diagnosis.server_risks import server_risks
+from gossamer.ops.diagnosis.system_risks import system_risks
+from gossamer.ops.diagnosis.twins import TWIN
 from gossamer.ops.monitor.alert import NOTICE, SEVERITIES, Alert
 from gossamer.ops.monitor.samples import PRIMARY, SENTINEL
 from gossamer.ops.monitor.standby_view import statuses, summaries

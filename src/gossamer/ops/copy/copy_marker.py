@@ -115,7 +115,7 @@ class CopyMarker:
         """
         self.record = record
         count = InfoSnapshot(self.router).key_count()
-        if self.call("SET", self.value(), *[b"NX"] * (not takes_over)) is None:
+        if self.call("SET", self.value(), *([] if takes_over else [b"NX"])) is None:
             raise DataError(f"{self.router.target}: another copy into it is running")
         with tracker_of(self.router.target).recognizing_data(self.holds_other_data):
             try:

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from gossamer.ops.admin.finding import Finding
 from gossamer.ops.cluster.host_loss import ELECTION_REMEDY, NODE_NAME, Place, election_risks, place_in, risks
 from gossamer.ops.common.reports import NO_SETTINGS, Report
 from gossamer.ops.common.targets import parse_address
+from gossamer.ops.diagnosis.finding import Finding
 from gossamer.ops.monitor.alert import WARNING
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample
 

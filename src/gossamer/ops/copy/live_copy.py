@@ -16,18 +16,18 @@ from contextlib import ExitStack, closing
 from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.backup.applier import Applier
-from gossamer.ops.backup.copy_checkpoint import Checkpoint, Recorder
-from gossamer.ops.backup.copy_job import CopyJob
-from gossamer.ops.backup.copy_leftovers import adopt_leftovers, own_names_record
-from gossamer.ops.backup.copy_marker import CopyMarker
-from gossamer.ops.backup.copy_shards import DISCOVERY_PERIOD_S, ITERATION_S, SourceShards
-from gossamer.ops.backup.foreign_writes import checked_differences, compare_beside
-from gossamer.ops.backup.mirror import Mirror
-from gossamer.ops.backup.source_guard import SourceGuard, SourceLostData, record_of, recorded
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.copy.applier import Applier
+from gossamer.ops.copy.copy_checkpoint import Checkpoint, Recorder
+from gossamer.ops.copy.copy_job import CopyJob
+from gossamer.ops.copy.copy_leftovers import adopt_leftovers, own_names_record
+from gossamer.ops.copy.copy_marker import CopyMarker
+from gossamer.ops.copy.copy_shards import DISCOVERY_PERIOD_S, ITERATION_S, SourceShards
+from gossamer.ops.copy.foreign_writes import checked_differences, compare_beside
+from gossamer.ops.copy.mirror import Mirror
+from gossamer.ops.copy.source_guard import SourceGuard, SourceLostData, record_of, recorded
 from gossamer.ops.data.compare import EXTRA, Comparison
 from gossamer.ops.data.dataset import MARKER, DataError, KeyTally, Name, Scope, label, loss_lines
 from gossamer.ops.data.destination import InfoSnapshot, check_databases

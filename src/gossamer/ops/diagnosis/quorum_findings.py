@@ -9,8 +9,8 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from gossamer.ops.admin.finding import Finding
 from gossamer.ops.common.reports import NO_SETTINGS, Report
+from gossamer.ops.diagnosis.finding import Finding
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING
 from gossamer.ops.monitor.samples import PRIMARY, NodeSample
 

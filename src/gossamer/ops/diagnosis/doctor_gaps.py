@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from gossamer.ops.admin.doctor_evidence import Evidence
-from gossamer.ops.admin.server_risks import CHECKED_FIELDS
 from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.reports import NO_SETTINGS
+from gossamer.ops.diagnosis.doctor_evidence import Evidence
+from gossamer.ops.diagnosis.server_risks import CHECKED_FIELDS
 from gossamer.ops.monitor.alert import NOTICE
 from gossamer.ops.monitor.client_list import CLIENT_LIST, FEW_CLIENTS
 from gossamer.ops.monitor.latency_events import LATENCY_EVENTS

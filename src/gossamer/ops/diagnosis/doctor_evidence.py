@@ -15,14 +15,11 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final, TypeVar
 
-from gossamer.ops.admin.acl_users import may_use_all_keys
-from gossamer.ops.admin.finding import Finding
 from gossamer.ops.admin.group_files import (
     MemberFiles,
     member_files,
 )
 from gossamer.ops.admin.replication_login import StaleLogin, refused_by_shards, stale_logins
-from gossamer.ops.admin.twins import TwinSearch
 from gossamer.ops.common.channel import TIMED_OUT, TUNNEL_TIMEOUT_S
 from gossamer.ops.common.client import Connection, Refused, Unreachable, encode, text_of
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, as_list, nodes_mentioning
@@ -34,6 +31,9 @@ from gossamer.ops.common.suppress import SuppressIf
 from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.server_info import ACROSS_SHARDS
+from gossamer.ops.diagnosis.acl_users import may_use_all_keys
+from gossamer.ops.diagnosis.finding import Finding
+from gossamer.ops.diagnosis.twins import TwinSearch
 from gossamer.ops.monitor.client_list import NEAR_LIMIT
 from gossamer.ops.monitor.followed import FollowedSystem
 from gossamer.ops.monitor.monitor import CONNECT_TIMEOUT_S, Monitor, MonitorLink, connect_leniently
@@ -184,9 +184,12 @@ def inspect_servers(monitor: Monitor, evidence: Evidence, connect: Connect) -> s
         if found.open_slots is not None:
             evidence.open_slots[address] = found.open_slots
         evidence.files |= found.files
-        evidence.passwordless += [address] * found.is_open
-        evidence.without_config += [address] * found.refuses_config
-        evidence.paused += [address] * found.is_paused
+        if found.is_open:
+            evidence.passwordless.append(address)
+        if found.refuses_config:
+            evidence.without_config.append(address)
+        if found.is_paused:
+            evidence.paused.append(address)
     return {address for address, found in inspections.items() if found.has_shared_indexes}
 
 

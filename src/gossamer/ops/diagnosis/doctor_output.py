@@ -7,9 +7,9 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from gossamer.ops.admin.doctor_gaps import Gap
-from gossamer.ops.admin.finding import Finding
 from gossamer.ops.common.session import Session
+from gossamer.ops.diagnosis.doctor_gaps import Gap
+from gossamer.ops.diagnosis.finding import Finding
 from gossamer.ops.monitor.symptoms.server_view import duration
 
 ALIKE_SHOWN: Final = 3

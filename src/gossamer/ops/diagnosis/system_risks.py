@@ -7,17 +7,15 @@ from itertools import chain
 from typing import Final
 
 from gossamer.ops.admin.config import differences
-from gossamer.ops.admin.doctor_evidence import Evidence
-from gossamer.ops.admin.finding import Finding
-from gossamer.ops.admin.group_files import (
-    file_findings,
-)
-from gossamer.ops.admin.host_findings import crowded_primaries, shared_hosts
-from gossamer.ops.admin.powerful_users import powerful_users
-from gossamer.ops.admin.quorum_findings import quorum_findings
-from gossamer.ops.admin.server_risks import at_least
 from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.data import mixed_releases
+from gossamer.ops.diagnosis.doctor_evidence import Evidence
+from gossamer.ops.diagnosis.file_findings import file_findings
+from gossamer.ops.diagnosis.finding import Finding
+from gossamer.ops.diagnosis.host_findings import crowded_primaries, shared_hosts
+from gossamer.ops.diagnosis.powerful_users import powerful_users
+from gossamer.ops.diagnosis.quorum_findings import quorum_findings
+from gossamer.ops.diagnosis.server_risks import at_least
 from gossamer.ops.monitor.alert import NOTICE, WARNING, size
 from gossamer.ops.monitor.readings import total, version_of
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample

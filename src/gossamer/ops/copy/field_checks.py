@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
-from gossamer.ops.backup.copy_shards import ReadKeys, SourceShards
-from gossamer.ops.backup.offset_reader import BATCH_KEYS, TRANSACTION_KEYS
 from gossamer.ops.common.client import Word
 from gossamer.ops.common.refusals import is_denial
+from gossamer.ops.copy.copy_shards import ReadKeys, SourceShards
+from gossamer.ops.copy.offset_reader import BATCH_KEYS, TRANSACTION_KEYS
 from gossamer.ops.data.dataset import Name
 from gossamer.replication.early_expiry import Field
 from gossamer.replication.forwarding import FIELD_CHECK

@@ -23,12 +23,12 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from gossamer.ops.backup.change_log import ChangeLog
-from gossamer.ops.backup.copied_definitions import CopiedDefinitions, with_initial_scan
-from gossamer.ops.backup.copy_checkpoint import Recorder
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.targets import Address
+from gossamer.ops.copy.change_log import ChangeLog
+from gossamer.ops.copy.copied_definitions import CopiedDefinitions, with_initial_scan
+from gossamer.ops.copy.copy_checkpoint import Recorder
 from gossamer.ops.data.dataset import DataError, Name, Scope, key_text
 from gossamer.ops.data.destination import check_databases
 from gossamer.ops.data.extras import Extras

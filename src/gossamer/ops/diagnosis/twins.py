@@ -11,12 +11,12 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from gossamer.ops.admin.finding import Finding
 from gossamer.ops.common.client import Connection, Refused, Unreachable, address_in, pairs, text_of
 from gossamer.ops.common.discovery import Connect, as_list, parse_nodes
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.system_nodes import ConnectedServer
 from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.diagnosis.finding import Finding
 from gossamer.ops.monitor.alert import CRITICAL
 from gossamer.ops.monitor.monitor import Monitor
 

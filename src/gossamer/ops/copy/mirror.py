@@ -17,14 +17,14 @@ from itertools import islice
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
-from gossamer.ops.backup.change_log import ChangeLog
-from gossamer.ops.backup.copy_checkpoint import Checkpoint, Position, slot_ranges
-from gossamer.ops.backup.copy_shards import ReadKeys, ShardCopy, SourceChanged, SourceShards
-from gossamer.ops.backup.field_checks import FieldChecks
-from gossamer.ops.backup.offset_reader import OffsetReader, Reading
 from gossamer.ops.common.discovery import covered_slots
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.targets import Address
+from gossamer.ops.copy.change_log import ChangeLog
+from gossamer.ops.copy.copy_checkpoint import Checkpoint, Position, slot_ranges
+from gossamer.ops.copy.copy_shards import ReadKeys, ShardCopy, SourceChanged, SourceShards
+from gossamer.ops.copy.field_checks import FieldChecks
+from gossamer.ops.copy.offset_reader import OffsetReader, Reading
 from gossamer.ops.data.dataset import KeyTally, Name, key_text, label, library_name
 from gossamer.ops.data.destination import InfoSnapshot, carry_libraries
 from gossamer.ops.data.key_table import KeyTable

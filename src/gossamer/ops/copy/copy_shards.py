@@ -18,11 +18,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from gossamer.base.copies import CONTINUES, Copy, relation
-from gossamer.ops.backup.applier import Applier
-from gossamer.ops.backup.copy_checkpoint import Position, Stream
-from gossamer.ops.backup.copy_job import CopyJob
 from gossamer.ops.backup.primaries import ShardFeed
-from gossamer.ops.backup.source_guard import ShardPosition, SourceGuard, ranges_of, record_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Shard, covered_slots
 from gossamer.ops.common.inquiries import databases_of, info_of
@@ -31,6 +27,10 @@ from gossamer.ops.common.replication import ReplicationStatus, stream_status
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import attempts
+from gossamer.ops.copy.applier import Applier
+from gossamer.ops.copy.copy_checkpoint import Position, Stream
+from gossamer.ops.copy.copy_job import CopyJob
+from gossamer.ops.copy.source_guard import ShardPosition, SourceGuard, ranges_of, record_of
 from gossamer.ops.data.dataset import STANDBY_PREFIX, DataError, KeyTally, Name, Part
 from gossamer.ops.data.destination import Destination
 from gossamer.ops.data.indexes import has_shared_definitions, warn_of_shards

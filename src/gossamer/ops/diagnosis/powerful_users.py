@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from gossamer.base.peers import restricts_hellos
-from gossamer.ops.admin.acl_users import restricted_users
-from gossamer.ops.admin.finding import Finding
 from gossamer.ops.common.reports import NO_SETTINGS, Report
+from gossamer.ops.diagnosis.acl_users import restricted_users
+from gossamer.ops.diagnosis.finding import Finding
 from gossamer.ops.monitor.alert import NOTICE, WARNING
 from gossamer.ops.monitor.samples import SENTINEL, NodeSample
 

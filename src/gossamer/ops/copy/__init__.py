@@ -1,0 +1,1 @@
+"""The live copy: `gossamer restore --follow`, and the base of `gossamer standby`."""
