@@ -76,6 +76,32 @@ IO_MODULES = frozenset(
 )
 IO_BUILTINS = frozenset({"open", "print", "input", "breakpoint"})
 
+# What the tools get from ops/common/runtime.py.
+RUNTIME_NAMES = re.compile(
+    r"(asyncio|concurrent|multiprocessing|queue|random|sched|secrets|select|signal|subprocess|threading|_thread)\.\w.*"
+    r"|time\.(time|monotonic|perf_counter|sleep)(_ns)?|datetime\.date(time)?\.(now|utcnow|today)"
+    r"|socket\.(socket|socketpair|create_\w+|getaddrinfo|gethostby\w+)|selectors\.\w+Selector|os\.urandom|uuid\.uuid\d"
+    r"|gossamer\.system\.(connecting|sockets|events|resolver)\..*"
+)
+READS_CLOCK_WITH_ARGUMENTS = {"time.strftime": 1, "time.localtime": 0, "time.gmtime": 0, "time.ctime": 0}
+# The parts of ops/ that the simulator does not run, with the modules that they may use directly.
+OUTSIDE_THE_RUNTIME = {
+    "stores": "os queue threading time",  # object stores and SFTP
+    "shell.terminal_shell": "subprocess",  # the terminal's pager
+    "monitor.stat_screen": "subprocess",  # the terminal's shell
+    "shell.mass_load": "gossamer",  # `cli --pipe` waits until its socket is writable
+    "common.targets": "subprocess",  # a command that prints a password
+    "common.tunnel": "subprocess",  # ssh
+    "common.tls": "threading",  # OpenSSL at the exit
+    "files.rdb_summary": "concurrent multiprocessing",  # reads files on all cores
+    "backup.scratch": "signal subprocess threading",  # a temporary server's process
+    "backup.scratch_watchdog": "signal time",
+    "backup.replay": "socket",  # listens for the temporary server
+    "cluster.local": "subprocess",  # `cluster up` starts servers
+    "kubernetes.supervisor": "subprocess",  # a pod's server
+    "kubernetes.peer_sockets": "gossamer socket",  # a pod's DNS cache
+}
+
 
 @dataclass(frozen=True)
 class Use:
@@ -288,6 +314,55 @@ def test_only_the_topology_package_finds_a_system_again_through_its_other_nodes(
         and re.search(r"\bseeds=(?!tracker_of)", path.read_text(encoding="utf-8"))
     }
     assert users == {"topology.tracking"}
+
+
+def calls_past_the_runtime(source: str) -> set[str]:
+    """The uses of RUNTIME_NAMES outside annotations, under whatever name they were imported."""
+    tree, imported, found = ast.parse(source), {}, set()
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            imported |= {alias.asname or alias.name.partition(".")[0]: alias.name for alias in node.names}
+        elif isinstance(node, ast.ImportFrom):
+            imported |= {alias.asname or alias.name: f"{node.module}.{alias.name}" for alias in node.names}
+        node.annotation = node.returns = None
+
+    def full_name(node: ast.AST) -> str:
+        if isinstance(node, ast.Attribute):
+            return f"{full_name(node.value)}.{node.attr}"
+        return imported.get(node.id, "") if isinstance(node, ast.Name) else ""
+
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Call):
+            if READS_CLOCK_WITH_ARGUMENTS.get(name := full_name(node.func)) == len(node.args):
+                found.add(name)
+        elif RUNTIME_NAMES.fullmatch(name := full_name(node)):
+            found.add(name)
+    return found | {name for name in imported.values() if name.startswith("gossamer.ops.common.runtime.")}
+
+
+def test_the_tools_get_time_connections_and_threads_only_from_their_runtime() -> None:
+    found: dict[str, set[str]] = {}
+    for module, path in module_names(SOURCES).items():
+        if (package := ops_part_of(module)) and module != "gossamer.ops.common.runtime":
+            part = package if package in OUTSIDE_THE_RUNTIME else module.removeprefix("gossamer.ops.")
+            for name in calls_past_the_runtime(path.read_text(encoding="utf-8")):
+                found.setdefault(part, set()).add(name.partition(".")[0])
+    assert {part: " ".join(sorted(names)) for part, names in found.items()} == OUTSIDE_THE_RUNTIME
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "from time import sleep as pause\npause(1)",
+        "import time\ndef f(now=time.monotonic): ...",
+        "import time\ntime.strftime('%H')",
+        "import threading\nclass Reader(threading.Thread): ...",
+        "from datetime import datetime\ndatetime.now()",
+        "from gossamer.ops.common.runtime import sleep",
+    ],
+)
+def test_a_planted_call_past_the_runtime_is_caught(source: str) -> None:
+    assert len(calls_past_the_runtime(source)) == 1
 
 
 def imported_names(source: str) -> Iterator[str]:

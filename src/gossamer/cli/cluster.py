@@ -7,9 +7,7 @@ in `cluster_options.py`, and the syntax of redis-cli --cluster in `cluster_synta
 from __future__ import annotations
 
 import getpass
-import signal
 import sys
-import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
@@ -22,6 +20,7 @@ from gossamer.cli.options import YES, Arguments, Option
 from gossamer.cli.restore import WRITE_COMMANDS
 from gossamer.cli.session import JSON, WAIT, Job, fields_of, run_session
 from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.ops.common import runtime
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Access, target_of_text
 
@@ -73,8 +72,8 @@ def join(line: Line) -> Job:
     wanted = DesiredLayout(given.shards, given.replicas, given.scales_in, given.grace_s)
     once = given.once or given.dry_run
     joining = JoinOptions(Lookup(given.dns, given.resolver), wanted, once, given.interval_s, line.migration())
-    if not once and threading.current_thread() is threading.main_thread():
-        signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # PID 1 of a container has no default handler
+    if not once:
+        runtime.handle_signals(["SIGTERM"], sys.exit)  # PID 1 of a container has no default handler
     return lambda session: run_join(session, joining)
 
 

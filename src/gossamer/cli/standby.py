@@ -14,6 +14,7 @@ from gossamer.cli.session import JSON
 from gossamer.cli.signals import event_on
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import duration_s, not_empty
+from gossamer.ops.common import runtime
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.guard import DryRunStop
 
@@ -91,14 +92,13 @@ def sites(arguments: Arguments, *texts: str) -> Iterator[list[Site]]:
 
 def run(arguments: Arguments) -> int:
     import json
-    import time
 
     from gossamer.ops.backup.jobs import report
     from gossamer.ops.standby.follow import Follower
     from gossamer.ops.standby.status import moment_text
 
     def report_as_json(line: str) -> None:
-        print(json.dumps({"time": moment_text(int(time.time() * 1000)), "message": line}), flush=True)
+        print(json.dumps({"time": moment_text(int(runtime.unix_time() * 1000)), "message": line}), flush=True)
 
     first, second = (target_of(arguments, text, writes=True) for text in (arguments.first, arguments.second))
     options = options_of(arguments)

@@ -36,12 +36,12 @@ class SentinelInstance(Instance):
 
     server: SentinelServer
 
-    def __init__(self, runtime: Runtime, directory: Directory) -> None:
+    def __init__(self, runtime: Runtime, directory: Directory, file: str = FILE) -> None:
         super().__init__(runtime, directory)
         self.log.role = "X"
         lines = SentinelConfig(SentinelState())
         config = read_configuration(
-            [FILE.encode()], InProcessConfigBackend(directory, b""), sentinel_lines=lines
+            [file.encode()], InProcessConfigBackend(directory, b""), sentinel_lines=lines
         )
         self.server = SentinelServer(config, lines, self.log, runtime.clock, self.host)
         self.server.loop.budgets.lift()

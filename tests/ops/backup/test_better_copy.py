@@ -7,12 +7,13 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from gossamer.ops.backup import create, retention
+from gossamer.ops.backup import create
 from gossamer.ops.backup.archiver import LATE_MS
 from gossamer.ops.backup.create import BackupError
 from gossamer.ops.backup.records import backups_in
 from gossamer.ops.backup.restore import MARKER
 from gossamer.ops.cluster import replace_nodes
+from gossamer.ops.common import runtime
 from gossamer.ops.copy.copy_job import CopyJob
 from gossamer.ops.stores.stores import open_location
 from ops.backup.pairs import AOF, UNATTENDED, fill, names, run, size
@@ -33,13 +34,7 @@ def restart(server):
 
 
 def set_clock(monkeypatch, days):
-    class Shifted(datetime):
-        @classmethod
-        def now(cls, tz=None):
-            return datetime.now(tz) + timedelta(days=days)
-
-    monkeypatch.setattr(create, "datetime", Shifted)
-    monkeypatch.setattr(retention, "datetime", Shifted)
+    monkeypatch.setattr(runtime, "utc_now", lambda: datetime.now(UTC) + timedelta(days=days))
 
 
 def test_a_collapsed_backup_is_restored_only_on_request(source, target, tmp_path, capfd):

@@ -155,7 +155,7 @@ def test_segments_join_without_losing_a_byte_or_a_timestamp(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clock = [1000.0]
-    monkeypatch.setattr("gossamer.ops.backup.archive.time.monotonic", lambda: clock[0])
+    monkeypatch.setattr("gossamer.ops.common.runtime.monotonic", lambda: clock[0])
     store = open_location(str(tmp_path))
     writer = SegmentWriter(store, "b/stream/0", 500, KEY)
     sent: list[tuple[int, bytes]] = []

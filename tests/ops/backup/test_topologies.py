@@ -4,17 +4,17 @@ import os
 import random
 import shutil
 from contextlib import ExitStack
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 
 from gossamer.base.copies import Copy
-from gossamer.ops.backup import create, jobs, retention
 from gossamer.ops.backup.archive import Window
 from gossamer.ops.backup.drops import census_at
 from gossamer.ops.backup.records import read_catalog
 from gossamer.ops.backup.states import State, snapshot_state
+from gossamer.ops.common import runtime
 from gossamer.ops.stores.stores import open_location
 from support.servers import ServerProcess
 from support.systems.topologies import TOPOLOGIES, Grouped, Replicated, Sharded, strings_of
@@ -58,14 +58,9 @@ class Operator:
 
 @pytest.fixture
 def operator(tmp_path, monkeypatch):
-    class Calendar(datetime):
-        @classmethod
-        def now(cls, tz=None):
-            return datetime(2024, 1, 1, 3, tzinfo=tz) + timedelta(days=operator.day)
-
+    first_day = datetime(2024, 1, 1, 3, tzinfo=UTC)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
-    for module in (create, jobs, retention):
-        monkeypatch.setattr(module, "datetime", Calendar)
+    monkeypatch.setattr(runtime, "utc_now", lambda: first_day + timedelta(days=operator.day))
     with ExitStack() as stack:
         operator = Operator(stack, tmp_path)
         yield operator

@@ -3,11 +3,11 @@
 import random
 import re
 from contextlib import ExitStack
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from gossamer.ops.backup import create, jobs, retention
+from gossamer.ops.common import runtime
 from gossamer.ops.data.server_clock import ServerClock
 from ops.backup.pairs import UNATTENDED, names, run
 from support.servers import ServerProcess
@@ -97,14 +97,9 @@ class Site:
 
 @pytest.fixture
 def site(tmp_path, monkeypatch):
-    class Calendar(datetime):
-        @classmethod
-        def now(cls, tz=None):
-            return datetime(2024, 1, 1, 3, tzinfo=tz) + timedelta(days=site.day)
-
+    first_day = datetime(2024, 1, 1, 3, tzinfo=UTC)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
-    for module in (create, jobs, retention):
-        monkeypatch.setattr(module, "datetime", Calendar)
+    monkeypatch.setattr(runtime, "utc_now", lambda: first_day + timedelta(days=site.day))
     with ExitStack() as stack:
         site = Site(stack, tmp_path)
         yield site

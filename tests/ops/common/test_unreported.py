@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 import gossamer
-from gossamer.ops.common import channel
+from gossamer.ops.common import runtime
 from support.network.service_proxies import ManagedServer
 from support.tools.data_path import fails, succeeds, tool
 
@@ -96,7 +96,7 @@ def unreachable(monkeypatch):
     """The INFO of a primary whose replica never answers, and the attempts to connect to that."""
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))
-        port, attempts, connect = unused.getsockname()[1], [], channel.connect_tcp
+        port, attempts, connect = unused.getsockname()[1], [], runtime.connect
         entry = b"connected_slaves:1\r\nslave0:ip=127.0.0.1,port=%d,state=online,offset=0,lag=0" % port
 
         def connect_or_time_out(host, wanted, timeout_s):
@@ -105,7 +105,7 @@ def unreachable(monkeypatch):
             attempts.append(wanted)
             raise TimeoutError
 
-        monkeypatch.setattr(channel, "connect_tcp", connect_or_time_out)
+        monkeypatch.setattr(runtime, "connect", connect_or_time_out)
         yield (lambda text: text.replace(b"connected_slaves:0", entry)), attempts
 
 

@@ -5,6 +5,7 @@ from contextlib import ExitStack
 import pytest
 
 import gossamer
+from gossamer.ops.common import runtime
 from gossamer.ops.monitor import hot_keys
 from gossamer.ops.standby.records import ANCHOR, record_key
 from support.servers import ServerProcess
@@ -35,7 +36,7 @@ def server(started, monkeypatch):
     call("HOTKEYS", "STOP")
     call("HOTKEYS", "RESET")
     monkeypatch.setattr(hot_keys, "DURATION_S", 600)
-    monkeypatch.setattr(hot_keys, "sleep", lambda _: [call("INCR", "订单".encode("gbk")) for _ in range(50)])
+    monkeypatch.setattr(runtime, "sleep", lambda _: [call("INCR", "订单".encode("gbk")) for _ in range(50)])
     return started
 
 
@@ -49,7 +50,7 @@ def test_the_hottest_key_is_named_and_nothing_is_left(server):
 
 def test_the_key_that_the_monitor_asks_for_is_not_named(server, monkeypatch):
     address, call = server
-    monkeypatch.setattr(hot_keys, "sleep", lambda _: [call("GET", key) for key in (record_key(ANCHOR), "a")])
+    monkeypatch.setattr(runtime, "sleep", lambda _: [call("GET", key) for key in (record_key(ANCHOR), "a")])
     rows = succeeds("stat", address, "--hot-keys").splitlines()[1:]
     assert [row.split()[0] for row in rows] == ["a"]
 
@@ -59,7 +60,7 @@ def test_an_interrupt_leaves_nothing(server, monkeypatch):
         raise KeyboardInterrupt
 
     address, call = server
-    monkeypatch.setattr(hot_keys, "sleep", interrupt)
+    monkeypatch.setattr(runtime, "sleep", interrupt)
     fails("stat", address, "--hot-keys", status=130)
     assert call("HOTKEYS", "GET") is None
 
@@ -80,7 +81,7 @@ def test_a_dry_run_and_a_read_only_target_start_nothing(server, tmp_path, monkey
     address, call = server
     (tmp_path / "targets").write_text(f'[prod]\nseeds = ["{address}"]\nread-only = true\n')
     monkeypatch.setenv("GOSSAMER_TARGETS", str(tmp_path / "targets"))
-    monkeypatch.setattr(hot_keys, "sleep", pytest.fail)
+    monkeypatch.setattr(runtime, "sleep", pytest.fail)
     assert "not sent: this is a dry run" in succeeds("stat", address, "--hot-keys", "--dry-run")
     assert "not sent: the target is read-only" in fails("stat", "@prod", "--hot-keys", status=1)
 

@@ -15,7 +15,6 @@ themselves.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -28,6 +27,7 @@ from gossamer.ops.cluster.best_copy import refuse_worse_copy, why_worse_than
 from gossamer.ops.cluster.quorum_checks import quorum_of, refuse_non_member, wait_until_serving
 from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, rejected_writes
 from gossamer.ops.cluster.view import Member, settled_view
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, address_in, pairs, text_of
 from gossamer.ops.common.discovery import (
     HELLO_CHANNEL,
@@ -212,7 +212,7 @@ def direct_failover(
         session, f"{successor} takes over from {primary}; its replicas are then {primary}{followers}"
     ):
         return declined(session)
-    started_s = time.monotonic()
+    started_s = runtime.monotonic()
     address = successor.address
     try:
         timeout_ms = int(session.options.wait_s * 1000)
@@ -231,7 +231,7 @@ def direct_failover(
         for other in others:  # the successor needs their votes
             send_replicaof(other, address)
         wait_until_serving(session, successor)
-    session.print_line(f"[OK] {successor} is the primary, after {time.monotonic() - started_s:.1f} s.")
+    session.print_line(f"[OK] {successor} is the primary, after {runtime.monotonic() - started_s:.1f} s.")
     follow(session, successor, [primary, *others])
     for node, _ in opened.absent:
         outcome = "rejoins by itself" if opened.system.is_self_electing else f"still follows {primary}"
@@ -303,10 +303,10 @@ def by_election(session: Session, target: Target, group: QuorumGroup, request: F
         session, f"{successor} becomes the primary; a majority of the members has every acknowledged write"
     ):
         return declined(session)
-    started_s = time.monotonic()
+    started_s = runtime.monotonic()
     others = group.point_at(successor)
     wait_until_serving(session, successor)
-    session.print_line(f"[OK] {successor} is the primary, after {time.monotonic() - started_s:.1f} s.")
+    session.print_line(f"[OK] {successor} is the primary, after {runtime.monotonic() - started_s:.1f} s.")
     follow(session, successor, others)
     for member in group.missing():
         session.print_line(
@@ -499,7 +499,7 @@ def by_sentinels(session: Session, target: Target, request: FailoverRequest) -> 
         plan = f"promote {successor}, which" if request.to else f"choose a replica of {name} that"
         if not agreed(session, f"The Sentinels {plan} takes over from {before}"):
             return declined(session)
-        started_s = time.monotonic()
+        started_s = runtime.monotonic()
         with preferred(session, target, sentinel, priorities, successor if needs_preference else None):
             after = switch(session, target, sentinel, before)
         if request.to is not None and after != successor:
@@ -507,7 +507,7 @@ def by_sentinels(session: Session, target: Target, request: FailoverRequest) -> 
                 f"[ERR] The Sentinels promoted {after} instead of {successor}: see the log of {sentinel.address}."
             )
         with_retry(session, target, after, lambda server: wait_until_serving(session, server))
-        session.print_line(f"[OK] {after} is the primary, after {time.monotonic() - started_s:.1f} s.")
+        session.print_line(f"[OK] {after} is the primary, after {runtime.monotonic() - started_s:.1f} s.")
         session.document["primary"] = str(after)
         old_status = partial(status_at, before, target.access, session.connect)
         if not wait_for(lambda: old_status().is_linked, session.options.wait_s):
@@ -677,8 +677,8 @@ def in_cluster(session: Session, target: Target, request: FailoverRequest) -> in
         name = str(primary) if primary is not successor else "its primary, which is gone"
         if not agreed(session, f"{successor} takes over from {name}"):
             return declined(session)
-        started_s = time.monotonic()
+        started_s = runtime.monotonic()
         hand_over(session, view, primary, successor, is_forced)
-        session.print_line(f"[OK] {successor} is the primary, after {time.monotonic() - started_s:.1f} s.")
+        session.print_line(f"[OK] {successor} is the primary, after {runtime.monotonic() - started_s:.1f} s.")
         session.document["primary"] = str(successor)
         return 0

@@ -8,7 +8,6 @@ request, so that slots do not matter.
 from __future__ import annotations
 
 import shlex
-import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -17,6 +16,7 @@ from functools import partial
 from itertools import product
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Reply
 from gossamer.ops.common.inquiries import databases_of
 from gossamer.ops.common.key_names import name_text
@@ -148,12 +148,12 @@ def batches(
     for server, database in product(servers, databases):
         server.select(database)
         names_records = is_standby_record(job.pattern)
-        started_s = time.monotonic()
+        started_s = runtime.monotonic()
         for keys in scan(server.connection, job.pattern, SCAN_COUNT):
             yield server, [key for key in keys if names_records or not is_standby_record(key)]
             if not job.at_full_speed:
-                time.sleep(min((time.monotonic() - started_s) * (1 / SHARE - 1), REST_MAX_S))
-            started_s = time.monotonic()
+                runtime.sleep(min((runtime.monotonic() - started_s) * (1 / SHARE - 1), REST_MAX_S))
+            started_s = runtime.monotonic()
 
 
 def count(each_pass: Iterable[Servers], job: KeysJob, databases: Sequence[int]) -> Found:
@@ -214,7 +214,7 @@ def change(
 ) -> int:
     """Change each key. Returns 1 if a server refused some, else 0."""
     seen, done, refused = 0, 0, Counter[str]()
-    reported_s = time.monotonic()
+    reported_s = runtime.monotonic()
     for servers in each_pass:
         seen, refused = 0, Counter()
         if job.extends:  # each pass changes every key again
@@ -226,8 +226,8 @@ def change(
                     refused[reply.code().decode("utf-8", "replace")] += 1
                 elif isinstance(reply, int):
                     done += reply
-            if time.monotonic() - reported_s > REPORT_EVERY_S:
-                reported_s = time.monotonic()
+            if runtime.monotonic() - reported_s > REPORT_EVERY_S:
+                reported_s = runtime.monotonic()
                 session.print_error(f"{done} keys so far")
     if reason := failover():
         raise Stop(f"[ERR] The changes may have been lost, because {reason}. Run the command again.")

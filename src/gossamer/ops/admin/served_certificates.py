@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import replace
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.channel import TIMEOUT_S, Channel
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.session import Session
@@ -79,7 +80,7 @@ class ServedCertificates:
         self.session.print_line(
             f">>> {server} serves {which} certificate: serial {serial.decode()}, valid until {until}"
         )
-        if expires_s < time.time():
+        if expires_s < runtime.unix_time():
             self.errors.append(f"{server} serves an expired certificate")
         elif expects_new and is_new is False:
             self.warnings.append(

@@ -10,7 +10,6 @@ from __future__ import annotations
 import itertools
 import re
 import struct
-import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from dataclasses import dataclass, field
@@ -18,6 +17,7 @@ from datetime import datetime
 from typing import Final, Literal
 
 from gossamer.ops.backup.records import Manifest, snapshot_damage
+from gossamer.ops.common import runtime
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter
 from gossamer.ops.stores.stores import Absent, Store, StoreError
 
@@ -78,12 +78,12 @@ class SegmentWriter:
         self.checkpoints: list[str] = []  # the names of the stored checkpoint files
         self.last_count: KeyCount | None = None
         self.recent_counts: list[str] = []
-        self.lasting_count_s = time.monotonic() + JOINED_S
+        self.lasting_count_s = runtime.monotonic() + JOINED_S
         self.frames: list[Frame] = []
         self.recent: list[Frame] = []  # stored in short segments since `recent_start`
         self.recent_start = offset
         self.recent_files: list[str] = []
-        self.joined_s = time.monotonic()
+        self.joined_s = runtime.monotonic()
 
     def add(self, data: bytes, at_ms: int) -> None:
         self.now_ms = max(self.now_ms, at_ms)
@@ -109,8 +109,8 @@ class SegmentWriter:
         name = f"{self.folder}/keys-{count.offset}-{count.keys}"
         self.store.put(name, b"")
         self.last_count = count
-        if time.monotonic() >= self.lasting_count_s:
-            self.lasting_count_s = time.monotonic() + JOINED_S
+        if runtime.monotonic() >= self.lasting_count_s:
+            self.lasting_count_s = runtime.monotonic() + JOINED_S
         else:
             self.recent_counts.append(name)
         self.store.delete(self.recent_counts[:-2])
@@ -123,7 +123,10 @@ class SegmentWriter:
             self.recent += self.frames
             self.frames = []
             self.stored_offset = self.offset
-        if self.offset - self.recent_start >= SEGMENT_BYTES or time.monotonic() - self.joined_s >= JOINED_S:
+        if (
+            self.offset - self.recent_start >= SEGMENT_BYTES
+            or runtime.monotonic() - self.joined_s >= JOINED_S
+        ):
             self.join()
 
     def join(self) -> None:
@@ -134,7 +137,7 @@ class SegmentWriter:
         self.recent_start = self.stored_offset
         self.recent = []
         self.recent_files = []
-        self.joined_s = time.monotonic()
+        self.joined_s = runtime.monotonic()
 
     def write(self, frames: list[Frame], start: int, end: int) -> str:
         name = f"{self.folder}/{start:016x}-{end:016x}-{frames[0][0]}-{frames[-1][0]}{self.ending}"

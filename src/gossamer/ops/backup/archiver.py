@@ -18,10 +18,8 @@ acknowledged to the server only once a stored checkpoint covers it.
 from __future__ import annotations
 
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from typing import Final
 
@@ -47,7 +45,9 @@ from gossamer.ops.backup.records import MANIFEST, snapshot_damage
 from gossamer.ops.backup.restarts import DIFFERING_KEYS, NO_KEYS, proof_of_loss
 from gossamer.ops.backup.states import State
 from gossamer.ops.backup.unknown_commands import known_names, remedy_for, unknown_among
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.parallel import GrowingPool
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.shards import SlotsMoved
@@ -115,7 +115,7 @@ class Receiver:
         archive, feed = self.archive, self.feed
         try:
             while not archive.stopped.is_set():
-                feed.is_silent = self.is_counted and time.monotonic() - archive.stored_s > STALLED_S
+                feed.is_silent = self.is_counted and runtime.monotonic() - archive.stored_s > STALLED_S
                 was_live = feed.is_live()
                 if self.held_bytes() >= HELD_BYTES:
                     feed.pause(ITERATION_S)
@@ -134,11 +134,11 @@ class Timeline:
         self.is_confirmed = False  # whether any moment has been confirmed
         self.late: list[tuple[int, int]] = []  # not stored yet
         self.late_until_ms = 0
-        self.arrived = threading.Condition()  # guards the following, and the receivers' frames
+        self.arrived = runtime.new_condition()  # guards the following, and the receivers' frames
         self.moves = KeyMoves(shards)
         self.flushes = FlushWatch()
         self.clock_ms = 0
-        self.epoch_s = time.time() - time.monotonic()
+        self.epoch_s = runtime.unix_time() - runtime.monotonic()
         self.is_clock_set_back = False
         self.write_ms = 0  # the arrival of the last write
         self.late_write_ms = 0  # the arrival of the last late write
@@ -146,11 +146,11 @@ class Timeline:
     def now_ms(self) -> int:
         """Unix time in ms. It never decreases, even if the system clock is set back."""
         with self.arrived:
-            epoch_s = time.time() - time.monotonic()
+            epoch_s = runtime.unix_time() - runtime.monotonic()
             self.is_clock_set_back = epoch_s < self.epoch_s - LATE_MS / 1000
             if not self.is_clock_set_back:
                 self.epoch_s = epoch_s
-            now_s = time.monotonic() + self.epoch_s if self.is_clock_set_back else time.time()
+            now_s = runtime.monotonic() + self.epoch_s if self.is_clock_set_back else runtime.unix_time()
             self.clock_ms = max(self.clock_ms, int(now_s * 1000))
             return self.clock_ms
 
@@ -205,15 +205,15 @@ class Archiver:
         self.primaries = Primaries(backup.target, backup.system)
         self.receivers: list[Receiver] = []
         self.threads: list[threading.Thread] = []
-        self.uploads = ThreadPoolExecutor(len(backup.shards))
-        self.stopping, self.stopped = threading.Event(), threading.Event()
-        self.is_live = threading.Event()  # set once the first moment can be restored
+        self.uploads = GrowingPool()
+        self.stopping, self.stopped = runtime.new_event(), runtime.new_event()
+        self.is_live = runtime.new_event()  # set once the first moment can be restored
         self.problem: Exception | None = None  # why a new backup is needed
         self.delay = ""  # why moments are not being confirmed
         self.warned_ms = 0
         self.is_source_down = False
         self.store_error = ""
-        self.started_s = self.stored_s = self.matched_s = time.monotonic()
+        self.started_s = self.stored_s = self.matched_s = runtime.monotonic()
         self.checkpoint_ms = 0
         self.inspected_s = self.started_s
         self.marked: set[bytes] = set()  # the commands that `mark_commands` has seen
@@ -227,7 +227,7 @@ class Archiver:
             except Exception as error:  # no caller would see it in this thread; follow.py polls `problem`
                 self.problem = error
 
-        self.threads.append(threading.Thread(target=run))
+        self.threads.append(runtime.new_thread(target=run))
         self.threads[-1].start()
 
     def begin(self, stop: threading.Event, previous: Archiver | None) -> None:
@@ -247,7 +247,7 @@ class Archiver:
             manifest.method = "replay"
             self.print_line("slots moved meanwhile; a restore of this backup will replay its archive")
         self.backup.finish(lambda earlier: self.mark_restart(earlier, previous))
-        self.matched_s = time.monotonic()
+        self.matched_s = runtime.monotonic()
         self.timeline.confirmed_ms = max(shard.taken_ms for shard in manifest.shards)
         while not self.is_live.wait(ITERATION_S) and not stop.is_set() and self.problem is None:
             pass
@@ -308,8 +308,8 @@ class Archiver:
                 is_first = self.timeline.confirmed_ms > 0 and not self.is_live.is_set() and not self.delay
                 is_urgent = any(r.is_counted or r.held_bytes() >= SEGMENT_BYTES for r in self.receivers)
                 has_news = self.timeline.flushes.unmarked or self.timeline.flushes.unreported
-                if is_first or is_urgent or has_news or time.monotonic() >= due_s:
-                    due_s = time.monotonic() + self.every_s
+                if is_first or is_urgent or has_news or runtime.monotonic() >= due_s:
+                    due_s = runtime.monotonic() + self.every_s
                     self.store()
             if self.timeline.confirmed_ms:
                 self.confirm_the_end()
@@ -320,7 +320,6 @@ class Archiver:
         finally:
             self.stopped.set()
             self.primaries.close()
-            self.uploads.shutdown()
 
     def pause_s(self) -> float:
         is_starting = not self.is_live.is_set() and not self.delay and not self.store_error
@@ -342,7 +341,7 @@ class Archiver:
             if condition():
                 return True
             if self.delay:
-                time.sleep(ITERATION_S)
+                runtime.sleep(ITERATION_S)
         return False
 
     def confirm(self) -> None:
@@ -390,7 +389,7 @@ class Archiver:
             self.is_source_down = False
             positions = self.primaries.positions()
         except Unreachable:
-            self.is_source_down, self.matched_s = True, time.monotonic()
+            self.is_source_down, self.matched_s = True, runtime.monotonic()
             raise
         goals = self.match(positions)
         with timeline.arrived:
@@ -420,8 +419,8 @@ class Archiver:
         is_resized = len(followed) != len(positions.offsets)
         error = BackupError("the cluster's shards have changed" if is_resized else "a primary was replaced")
         if not different:
-            self.matched_s = time.monotonic()
-        elif time.monotonic() - self.matched_s > (CONFIRM_S if is_resized else WAIT_LIMIT_S):
+            self.matched_s = runtime.monotonic()
+        elif runtime.monotonic() - self.matched_s > (CONFIRM_S if is_resized else WAIT_LIMIT_S):
             self.problem = self.problem or error
         if different - positions.empty:
             raise error
@@ -460,7 +459,7 @@ class Archiver:
             return
         if self.store_error:
             self.print_line("the store works again")
-        self.store_error, self.stored_s = "", time.monotonic()
+        self.store_error, self.stored_s = "", runtime.monotonic()
 
     def mark(self, kind: Marker) -> None:
         self.receivers[0].writer.store.put(stream_marker(self.backup.manifest.name, kind), b"")
@@ -504,14 +503,16 @@ class Archiver:
                 store.get(f"{manifest.name}/{MANIFEST}")
             except Absent:
                 found.append(f"{MANIFEST} is missing")
-            if self.stopping.is_set() or time.monotonic() - self.inspected_s > INSPECT_S:
+            if self.stopping.is_set() or runtime.monotonic() - self.inspected_s > INSPECT_S:
                 found += snapshot_damage(store, manifest)
-                self.inspected_s = time.monotonic()
+                self.inspected_s = runtime.monotonic()
             if found:
                 self.damage = f"{store.where(manifest.name)} was removed or damaged: {found[0]}"
                 self.problem = BackupError(self.damage)
         return bool(self.damage)
 
     def in_parallel(self, step: Callable[[Receiver], None]) -> None:
-        for future in wait([self.uploads.submit(step, receiver) for receiver in self.receivers]).done:
+        for future in runtime.wait_for_futures(
+            [self.uploads.submit(step, receiver) for receiver in self.receivers]
+        ):
             future.result()

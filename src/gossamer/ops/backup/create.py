@@ -10,12 +10,10 @@ from __future__ import annotations
 
 import sys
 import threading
-import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
 from functools import partial
 from typing import Final
 
@@ -34,6 +32,7 @@ from gossamer.ops.backup.retention import apply_retention, remove_backup
 from gossamer.ops.backup.slot_counts import SlotCounts
 from gossamer.ops.backup.states import State, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode, Shard, System
 from gossamer.ops.common.inquiries import counted_info_of, info_of
@@ -199,8 +198,8 @@ class Backup:
         self.system, self.shards = self.source.layout.system, self.source.layout.shards
         self.slots = SlotCounts()
         self.predecessors = set(store.folders())
-        self.started_s = time.monotonic()
-        now = datetime.now(UTC)
+        self.started_s = runtime.monotonic()
+        now = runtime.utc_now()
         self.manifest = Manifest(
             free_name(store, now),
             str(target),
@@ -327,7 +326,9 @@ class Backup:
     def order_after(self, states: list[State]) -> None:
         """Order this backup after those that existed when it began."""
         manifest = self.manifest
-        elapsed_ms = int((time.monotonic() - self.started_s) * 1000)  # an archive may have grown by so much
+        elapsed_ms = int(
+            (runtime.monotonic() - self.started_s) * 1000
+        )  # an archive may have grown by so much
         earlier = [state for state in states if state.backup.name in self.predecessors]
         latest_ms = max((s.order_ms() - (elapsed_ms if s.window else 0) for s in earlier), default=0)
         if latest_ms > manifest.begun_ms:
@@ -357,7 +358,7 @@ def create_backup(target: Target, store: Store, options: BackupOptions, print_li
             if attempt == ATTEMPTS:
                 raise BackupError(f"no backup: {error}") from None
             print_line("slots moved meanwhile; starting over")
-            time.sleep(RETRY_S * attempt)
+            runtime.sleep(RETRY_S * attempt)
     manifest = backup.finish()
     print_line(summary_line(manifest))
     backup.apply_retention()

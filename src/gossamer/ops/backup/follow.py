@@ -8,7 +8,6 @@ when there are new shards.
 from __future__ import annotations
 
 import threading
-import time
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -19,6 +18,7 @@ from gossamer.ops.backup.archiver import ITERATION_S, Archiver
 from gossamer.ops.backup.create import Backup, BackupError, BackupOptions, summary_line
 from gossamer.ops.backup.records import open_store
 from gossamer.ops.backup.retention import remove_backup
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, PrintLine
@@ -102,7 +102,7 @@ def watch(archiver: Archiver, previous_ms: int, backup_every_s: float, stop: thr
                 backup.apply_retention()
             except StoreError as error:
                 backup.print_line(f"warning: {error}")  # archiving matters more
-        is_due = time.monotonic() - archiver.started_s >= backup_every_s
+        is_due = runtime.monotonic() - archiver.started_s >= backup_every_s
         if stop.wait(ITERATION_S) or (is_due and (is_applied or archiver.delay or archiver.store_error)):
             return
         if archiver.problem is not None:

@@ -7,9 +7,7 @@ from __future__ import annotations
 
 import sys
 import threading
-import time
 from dataclasses import replace
-from datetime import UTC, datetime
 from typing import Final
 
 from gossamer.base.errors import CorruptError
@@ -28,6 +26,7 @@ from gossamer.ops.backup.records import Manifest, ShardRecord, backups_in, open_
 from gossamer.ops.backup.retention import apply_retention, read_back
 from gossamer.ops.backup.states import newest_snapshot, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.discovery import SeveralPrimaries, discover
@@ -64,7 +63,7 @@ def run_backup(source: Target, location: str, options: BackupOptions) -> int:
 def show_plan(source: Target, store: Store, options: BackupOptions, follows: bool = False) -> int:
     """Print what a backup would save and remove, judged by the servers' present key counts."""
     system = discover(source)
-    manifest = Manifest("", str(source), system.kind, "", int(time.time() * 1000), follows=follows)
+    manifest = Manifest("", str(source), system.kind, "", int(runtime.unix_time() * 1000), follows=follows)
     for shard in shards_to_save(system):
         node = candidates(shard)[0]
         with Connection(node.address, source.access) as connection:
@@ -94,7 +93,7 @@ def check(source: Target, store: str, key: bytes | None) -> int:
 
 def report(line: str) -> None:
     """Print a line with the time: `backup follow` runs for days."""
-    print_line(f"{time.strftime('%Y-%m-%d %H:%M:%S')} {line}")
+    print_line(f"{runtime.local_time_text()} {line}")
     sys.stdout.flush()
 
 
@@ -122,7 +121,7 @@ def list_all(
 
 def prune(location: str, options: BackupOptions) -> int:
     """Apply retention without making a backup."""
-    store, now = open_store(location), datetime.now(UTC)
+    store, now = open_store(location), runtime.utc_now()
     backups = [each for each in backups_in(store, options.key, options.system) if each.start_time() <= now]
     if not backups:
         raise StoreError(f"{location}: no backup")

@@ -19,6 +19,7 @@ from gossamer.ops.backup.flush_notes import notes, recoveries
 from gossamer.ops.backup.flushes import Recovery, Request
 from gossamer.ops.backup.records import Manifest, authenticated, read_catalog
 from gossamer.ops.backup.states import states_of
+from gossamer.ops.common import runtime
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.progress import duration_text, size_text
 from gossamer.ops.common.targets import without_passwords
@@ -69,7 +70,7 @@ def inspect(store: Store, backup: Manifest) -> ListedBackup:
 
 def newest_times_s(entries: list[ListedBackup]) -> tuple[float, float]:
     """When the newest intact backup began, and where the newest archive ends; 0 if there is none."""
-    limit_s = time.time() + CLOCKS_DIFFER_S
+    limit_s = runtime.unix_time() + CLOCKS_DIFFER_S
     started_s = [each.backup.begun_ms / 1000 for each in entries if not each.damage]
     ends = [each.window.periods()[-1][1] / 1000 for each in entries if each.window]
     return (
@@ -89,7 +90,7 @@ def list_backups(
     systems: dict[str, list[ListedBackup]] = {}
     for each in entries:
         systems.setdefault(each.backup.system, []).append(each)
-        if each.backup.begun_ms / 1000 > time.time() + CLOCKS_DIFFER_S:
+        if each.backup.begun_ms / 1000 > runtime.unix_time() + CLOCKS_DIFFER_S:
             print_error(
                 f"{each.backup.name} was begun in the future: a clock was wrong; its age does not count"
             )
@@ -126,8 +127,8 @@ def too_old(location: str, systems: dict[str, list[ListedBackup]], max_age_s: fl
     lines = []
     for name, entries in systems.items():
         newest_s = max(newest_times_s(entries))
-        if time.time() - newest_s > max_age_s or not newest_s:
-            age = duration_text(time.time() - newest_s) + " old" if newest_s else "absent"
+        if runtime.unix_time() - newest_s > max_age_s or not newest_s:
+            age = duration_text(runtime.unix_time() - newest_s) + " old" if newest_s else "absent"
             where = f"{location}: {name}" if name else location
             lines.append(f"{where}: the newest backup is {age}; the limit is {duration_text(max_age_s)}")
     return lines

@@ -6,13 +6,13 @@ is identified by its replication ID, so failovers and new addresses need no spec
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.backup.create import BackupError, shards_to_save
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System, discover, read_cluster
 from gossamer.ops.common.inquiries import info_of
@@ -76,16 +76,16 @@ class Primaries:
         self.system = system
         self.connect = connect
         self.connections: dict[Address, Connection] = {}
-        self.rediscover_s = time.monotonic() + REDISCOVER_S
+        self.rediscover_s = runtime.monotonic() + REDISCOVER_S
 
     def positions(self) -> Positions:
         """Query every primary for its offset and key count. Raises Unreachable, Refused or BackupError."""
-        if time.monotonic() < self.rediscover_s:
+        if runtime.monotonic() < self.rediscover_s:
             with suppress(Unreachable, Refused, BackupError):  # the topology may have changed
                 return self.ask_all()
         self.close()
         self.system = discover(self.target, self.connect)
-        self.rediscover_s = time.monotonic() + REDISCOVER_S
+        self.rediscover_s = runtime.monotonic() + REDISCOVER_S
         return self.ask_all()
 
     def ask_all(self) -> Positions:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import sys
-import time
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from typing import Final
@@ -17,6 +16,7 @@ from gossamer.ops.backup.restore import restore
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
 from gossamer.ops.backup.states import newest_snapshot, states_of
 from gossamer.ops.backup.verify import verify
+from gossamer.ops.common import runtime
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.key_names import pattern_text
 from gossamer.ops.common.progress import Progress, duration_text
@@ -44,7 +44,7 @@ def run_verify(word: str, choice: Choice, show_progress: bool | None) -> int:
 
 
 def verify_one(store: Store, manifest: Manifest, choice: Choice, show_progress: bool | None) -> int:
-    started_s = time.monotonic()
+    started_s = runtime.monotonic()
     print_line(f"backup   {manifest.name}")
     try:
         verdict = verify(
@@ -58,7 +58,7 @@ def verify_one(store: Store, manifest: Manifest, choice: Choice, show_progress: 
     for line in [*verdict.lines, *verdict.problems]:
         print_line(line)
     print_line(
-        f"{'equal' if verdict.is_equal else 'NOT EQUAL'}, after {duration_text(time.monotonic() - started_s)}"
+        f"{'equal' if verdict.is_equal else 'NOT EQUAL'}, after {duration_text(runtime.monotonic() - started_s)}"
     )
     return 0 if verdict.is_equal else UNHEALTHY
 

@@ -26,6 +26,7 @@ from gossamer.ops.backup.records import (
     read_catalog,
 )
 from gossamer.ops.backup.states import State, snapshot_state, states_of
+from gossamer.ops.common import runtime
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.stores.stores import CLAIMED, Store, StoreError
 
@@ -190,7 +191,7 @@ def apply_retention(
     is_checked: bool = False,
 ) -> None:
     """Check the newest backup of a system, then remove what has expired. Raises StoreError."""
-    catalog, now = read_catalog(store), datetime.now(UTC)
+    catalog, now = read_catalog(store), runtime.utc_now()
     reasons = reasons_to_keep(store, catalog, newest, census, rules, now) if rules else {}
     names, unfinished = [name for name in reasons if not reasons[name]], leftovers(store, catalog, now)
     if is_dry_run():

@@ -6,8 +6,6 @@ tab holds one of the few connections that a browser opens to a site.
 
 from __future__ import annotations
 
-import threading
-import time
 from collections import deque
 from contextlib import ExitStack, nullcontext
 from typing import Final, NamedTuple
@@ -16,6 +14,7 @@ from gossamer.ops.browse.connections import ClippingConnection
 from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.source import DataSource, SourceRouter
 from gossamer.ops.browse.text import BrowseError, Document, cell, clipped, escape, literal_of, size_of
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, unless_denied
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import DataError, now_ms
@@ -62,7 +61,7 @@ class Subscription(Job):
         self.pattern = pattern
         self.link_state = "connecting"  # or "subscribed" or "reconnecting"
         self.interruption: Document | None = None  # the latest
-        self.lock = threading.Lock()
+        self.lock = runtime.new_lock()
         self.received = 0
         self.messages: deque[Message] = deque(maxlen=MESSAGES_MAX)
         self.large: dict[int, bytes] = {}  # by number
@@ -82,7 +81,7 @@ class Subscription(Job):
             router.refresh()
 
     def pause(self, seconds: float = 0.0) -> None:
-        if time.monotonic() - self.polled_s > ABANDONED_S:
+        if runtime.monotonic() - self.polled_s > ABANDONED_S:
             self.stopped.set()
         super().pause(seconds)
 
@@ -98,11 +97,11 @@ class Subscription(Job):
         return connections
 
     def receive(self, connections: list[Connection]) -> None:
-        received_s = dict.fromkeys(connections, pinged_s := time.monotonic())
+        received_s = dict.fromkeys(connections, pinged_s := runtime.monotonic())
         while True:
             ready = [connection for connection in connections if connection.has_bytes(0)]
             self.pause(0 if ready else POLL_S)
-            now_s = time.monotonic()
+            now_s = runtime.monotonic()
             for connection in ready:
                 reply = connection.receive()
                 received_s[connection] = now_s

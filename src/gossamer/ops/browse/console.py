@@ -6,7 +6,6 @@ change the state of a shared connection, wait, or administer the server are refu
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from functools import cache
@@ -18,6 +17,7 @@ from gossamer.ops.browse.connections import ClippedList, ClippingConnection, Sta
 from gossamer.ops.browse.elements import BLOCKING_BYTES, EXACT_MAX_ELEMENTS, as_bytes, size_of_key
 from gossamer.ops.browse.source import DataSource, Key, SourceRouter
 from gossamer.ops.browse.text import BrowseError, Document, NeedsConfirmation, encoded, escape, size_of
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Reply, Unreachable, pairs, unless_denied
 from gossamer.ops.common.command_records import command_of, records
 from gossamer.ops.common.discovery import as_list
@@ -264,14 +264,14 @@ def run_command(
         words.append(words[1])  # name the key twice: with one key, PFCOUNT writes its result into the value
     if tuple(word.lower() for word in words[:2]) in WHILE_BUSY:
         with SourceRouter(source, ClippingConnection) as router:  # those of the pool may all be waiting
-            started_s = time.monotonic()
+            started_s = runtime.monotonic()
             replies = ask_each(router, router.addresses, 0, words)
             return replies_document(router, db_index, words, replies, started_s), []
     with nullcontext() if is_read(words) else source.changing(), source.router() as router:
         keys = keys_of(router, words)
         if not confirmed:
             check_harmless(router, db_index, words, keys)
-        started_s = time.monotonic()
+        started_s = runtime.monotonic()
         replies = send(router, db_index, words, keys, confirmed)
         document = replies_document(router, db_index, words, replies, started_s)
     command = words[0].lower()
@@ -334,7 +334,7 @@ def replies_document(
     router: SourceRouter, db_index: int, words: list[bytes], replies: dict[Address, Reply], started_s: float
 ) -> Document:
     return {
-        "elapsed_ms": (time.monotonic() - started_s) * 1000,
+        "elapsed_ms": (runtime.monotonic() - started_s) * 1000,
         "replies": [
             {"node": str(address) if router.is_cluster() else "", **reply_document(words, reply)}
             for address, reply in replies.items()

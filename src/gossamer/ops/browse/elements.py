@@ -7,7 +7,6 @@ from the key's memory usage, and a key with very large elements is read only aft
 from __future__ import annotations
 
 import hashlib
-import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
@@ -16,6 +15,7 @@ from gossamer.ops.browse.connections import STRING_MAX_BYTES, ClippedList
 from gossamer.ops.browse.scans.name_search import NameSearch
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.text import BrowseError, Clipped, NeedsConfirmation, clipped, size_of
+from gossamer.ops.common import runtime
 from gossamer.ops.common.progress import size_text
 
 PAGE_ELEMENTS: Final = 100
@@ -155,7 +155,7 @@ class Collection:
         parts = position.split("-") if position else ["0", "0", str(SEARCH_COUNT if searches else self.count)]
         cursor, skipped, count = map(number_in, (parts + ["", ""])[:3])
         count = max(1, min(count, SEARCH_COUNT))
-        deadline_s = time.monotonic() + SEARCH_S
+        deadline_s = runtime.monotonic() + SEARCH_S
         elements: list[Element] = []
         used = 0
         while True:
@@ -170,7 +170,7 @@ class Collection:
                 elements.append(found[index])
                 used += found[index].shown_bytes()
             cursor, skipped = following, 0
-            if not cursor or len(elements) >= self.count or time.monotonic() > deadline_s:
+            if not cursor or len(elements) >= self.count or runtime.monotonic() > deadline_s:
                 return Page(elements, f"{cursor}-0-{count}" if cursor else None)
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[Element]]:
@@ -245,13 +245,13 @@ class Collection:
 
     def list_search(self, position: str) -> Page:
         """The elements that match, which no server command finds. It reads pages until it has enough, or time is up."""
-        deadline_s = time.monotonic() + SEARCH_S
+        deadline_s = runtime.monotonic() + SEARCH_S
         matches: list[Element] = []
         while True:
             elements, following = self.list_page(position)
             matches += [each for each in elements if self.finds(each.values[0])]
             is_full = len(matches) >= self.count or sum(map(Element.shown_bytes, matches)) >= PAGE_BYTES
-            if following is None or is_full or time.monotonic() > deadline_s:
+            if following is None or is_full or runtime.monotonic() > deadline_s:
                 return Page(matches, following)
             position = following
 

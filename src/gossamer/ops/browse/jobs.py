@@ -8,15 +8,13 @@ load on the server.
 from __future__ import annotations
 
 import math
-import secrets
 import sqlite3
-import threading
-import time
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
 from gossamer.ops.browse.source import FAILURES
 from gossamer.ops.browse.text import OUT_OF_MEMORY, BrowseError, Document
+from gossamer.ops.common import runtime
 from gossamer.ops.common.guard import Blocked
 
 UNWATCHED_S: Final = 4.0
@@ -36,13 +34,13 @@ class Job:
     is_costly = False  # expensive to repeat, so `Jobs` drops other jobs first
 
     def __init__(self) -> None:
-        self.id = secrets.token_hex(8)
+        self.id = runtime.token_hex(8)
         self.state = "running"
         self.error = ""
         self.is_queued = False
-        self.stopped = threading.Event()
-        self.ended = threading.Event()
-        self.started_s = self.polled_s = self.progressed_s = self.ended_s = time.monotonic()
+        self.stopped = runtime.new_event()
+        self.ended = runtime.new_event()
+        self.started_s = self.polled_s = self.progressed_s = self.ended_s = runtime.monotonic()
 
     def work(self) -> None:
         raise NotImplementedError
@@ -63,7 +61,7 @@ class Job:
             self.error, self.state = f"{type(error).__name__}: {error}", "failed"
             raise
         finally:
-            self.ended_s = time.monotonic()
+            self.ended_s = runtime.monotonic()
             self.ended.set()
 
     def pause(self, seconds: float = 0.0) -> None:
@@ -75,7 +73,7 @@ class Job:
             self.record_progress()
 
     def record_progress(self) -> None:
-        self.progressed_s = time.monotonic()
+        self.progressed_s = runtime.monotonic()
 
     def wait(self, seconds: float) -> None:
         """Wait without counting as progress, as before a retry. Raises Cancelled."""
@@ -86,7 +84,7 @@ class Job:
             raise Cancelled
 
     def is_watched(self) -> bool:
-        return time.monotonic() - self.polled_s <= UNWATCHED_S
+        return runtime.monotonic() - self.polled_s <= UNWATCHED_S
 
     def is_idle(self) -> bool:
         """Whether the job does no work, and no page waits for its result."""
@@ -96,7 +94,7 @@ class Job:
 
     def status(self) -> Document:
         """`stalled_ms` is the time since a running job last made progress."""
-        now_s = self.polled_s = time.monotonic()
+        now_s = self.polled_s = runtime.monotonic()
         state = self.state
         return {
             "id": self.id,
@@ -115,7 +113,7 @@ class Jobs(Generic[J]):
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
-        self.lock = threading.RLock()
+        self.lock = runtime.new_rlock()
         self.by_id: dict[str, J] = {}
 
     def all(self) -> list[J]:
@@ -130,7 +128,9 @@ class Jobs(Generic[J]):
             job.is_queued = job.pauses_unwatched
             self.by_id[job.id] = job
             self.may_begin(job)
-        threading.Thread(target=job.run, args=(self.may_begin,), name=type(job).__name__, daemon=True).start()
+        runtime.new_thread(
+            target=job.run, args=(self.may_begin,), name=type(job).__name__, daemon=True
+        ).start()
         return job
 
     def may_begin(self, job: Job) -> bool:

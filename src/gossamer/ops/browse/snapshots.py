@@ -7,7 +7,6 @@ memory is limited to a share of what the machine has available.
 from __future__ import annotations
 
 import re
-import threading
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from itertools import chain, islice
@@ -19,6 +18,7 @@ from gossamer.ops.backup.jobs import FAILURES
 from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.browse.transfer.problems import page_lines
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, LocationError, Target
@@ -62,7 +62,7 @@ class SnapshotSource(DataSource):
         super().__init__(name, kind, scan_rate)
         self.scratch: ScratchServer | None = None
         self.is_closed = False
-        self.loaded = threading.Event()  # also set after a failure
+        self.loaded = runtime.new_event()  # also set after a failure
 
     def start(self, load: Callable[[], ScratchServer]) -> None:
         def run() -> None:
@@ -80,7 +80,7 @@ class SnapshotSource(DataSource):
                     self.close()
                 self.loaded.set()
 
-        threading.Thread(target=run, name="load", daemon=True).start()
+        runtime.new_thread(target=run, name="load", daemon=True).start()
 
     def start_server(self, at_ms: int, *directives: str) -> ScratchServer:
         self.frozen_ms = at_ms

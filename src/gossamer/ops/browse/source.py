@@ -6,8 +6,6 @@ Every view reads from a server; `snapshots.py` loads a file or a backup into a t
 
 from __future__ import annotations
 
-import threading
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -16,6 +14,7 @@ from typing import Any, Final
 
 from gossamer.ops.browse.connections import ClippingConnection
 from gossamer.ops.browse.text import BrowseError, Document
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, unless_denied
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System, discover, read_cluster
 from gossamer.ops.common.inquiries import databases_of, info_of
@@ -80,11 +79,11 @@ class DataSource:
         self.notes: list[str] = []
         self.server = ""  # product and version
         self.destination = name  # how a confirmation names the servers
-        self.lock = threading.Lock()
-        self.closed = threading.Event()
+        self.lock = runtime.new_lock()
+        self.closed = runtime.new_event()
         self.next_scan_s = 0.0
         self.idle: list[SourceRouter] = []
-        self.free = threading.BoundedSemaphore(ROUTERS_MAX)
+        self.free = runtime.new_semaphore(ROUTERS_MAX)
 
     def attach(self, target: Target) -> None:
         """Find the servers. Raises Unreachable and Refused."""
@@ -109,7 +108,7 @@ class DataSource:
                     self.server = f"{product.title()} {version}"
         if self.system.kind != "single":
             keep_current = partial(tracker_of(target).keep_current, self.closed, DISCOVERY_PERIOD_S)
-            threading.Thread(target=keep_current, name="discovery", daemon=True).start()
+            runtime.new_thread(target=keep_current, name="discovery", daemon=True).start()
         self.is_ready = True
 
     def rediscover(self) -> System:
@@ -157,7 +156,7 @@ class DataSource:
     def scan_delay_s(self, keys: int) -> float:
         """Count examined keys against the rate that all scans share. Returns how long to pause."""
         with self.lock:
-            now_s = time.monotonic()
+            now_s = runtime.monotonic()
             self.next_scan_s = max(self.next_scan_s, now_s - 0.1) + keys / self.scan_rate
             return max(self.next_scan_s - now_s, 0)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
 from typing import Final
 
 from gossamer.ops.browse.channels import Subscription
@@ -12,6 +11,7 @@ from gossamer.ops.browse.scans.key_scan import KeyScan
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.browse.text import BrowseError
 from gossamer.ops.browse.transfer.recovery import Comparison
+from gossamer.ops.common import runtime
 
 SCANS_MAX: Final = 4
 SUBSCRIPTIONS_MAX: Final = 32
@@ -19,7 +19,7 @@ SUBSCRIPTIONS_MAX: Final = 32
 
 class Workspace:
     def __init__(self, main: DataSource, backup: DataSource | None = None, separator: bytes = b":") -> None:
-        self.id = secrets.token_hex(8)  # tells a page that another process now answers at its address
+        self.id = runtime.token_hex(8)  # tells a page that another process now answers at its address
         self.main = main
         self.backup = backup
         self.separator = separator

@@ -13,10 +13,8 @@ from __future__ import annotations
 
 import math
 import re
-import secrets
-import time
 from collections.abc import Iterable, Sequence
-from concurrent.futures import Future, wait
+from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, TypeVar
@@ -49,6 +47,7 @@ from gossamer.ops.cluster.steps import (
 from gossamer.ops.cluster.takeover import MANUAL_FAILOVER_S, hand_over, refuse_rejecting
 from gossamer.ops.cluster.tied_epochs import raise_epoch, tied_primaries
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, serving
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.parallel import GrowingPool
@@ -87,7 +86,7 @@ class Agent:
     def __init__(self, session: Session, joining: JoinOptions) -> None:
         self.session = session
         self.joining = joining
-        self.token = secrets.token_hex(8)
+        self.token = runtime.token_hex(8)
         self.pool = GrowingPool([session.options.access])
         self.asked: dict[Address, Future[Member | None]] = {}
         self.listed: set[Address] = set()
@@ -145,8 +144,8 @@ class Agent:
     def time_roles(self, roles: object) -> None:
         """Record whether the roles and machines have stayed the same for long enough to repair the placement."""
         if roles != self.roles:
-            self.roles, self.roles_s, self.has_acted = roles, time.monotonic(), False
-        unchanged_s = time.monotonic() - self.roles_s
+            self.roles, self.roles_s, self.has_acted = roles, runtime.monotonic(), False
+        unchanged_s = runtime.monotonic() - self.roles_s
         self.state.is_stable = unchanged_s > min(STABLE_S, self.joining.wanted.grace_s)
         self.state.is_settled = unchanged_s > SETTLED_S and not self.has_acted
 
@@ -165,8 +164,10 @@ class Agent:
         for address in addresses:
             if address not in self.asked:
                 self.asked[address] = self.pool.submit(self.ask, address)
-        wait([future for address, future in self.asked.items() if address in self.members], ANSWER_S)
-        wait(self.asked.values(), NEW_ANSWER_S)
+        runtime.wait_for_futures(
+            [future for address, future in self.asked.items() if address in self.members], ANSWER_S
+        )
+        runtime.wait_for_futures(self.asked.values(), NEW_ANSWER_S)
         done = [address for address, future in self.asked.items() if future.done()]
         found = {address: self.asked.pop(address).result() for address in done}
         return {address: member for address, member in found.items() if member is not None}
@@ -212,7 +213,9 @@ class Agent:
         # The nodes may have noticed the absence before the agent started. A restarted node counts from its own
         # start, so keep the longer time.
         for node_id, at_ms in last_received_ms.items():
-            self.state.absent_s[node_id] = max(self.state.absent_s[node_id], time.time() - at_ms / 1000)
+            self.state.absent_s[node_id] = max(
+                self.state.absent_s[node_id], runtime.unix_time() - at_ms / 1000
+            )
         view = ClusterView(self.state.members)
         self.state.open_s = self.lasting("open", view.open_slots())
         self.state.has_replaced_target = any(reason_to_stay_open(view, each) for each in view.primaries())
@@ -220,7 +223,7 @@ class Agent:
     def lasting(self, what: str, now: Iterable[T]) -> dict[T, float]:
         """For each item of `now`, how many seconds `what` has been true of it without a break."""
         current = set(now)
-        now_s = time.monotonic()
+        now_s = runtime.monotonic()
         for key in [key for key in self.since if key[0] == what and key[1] not in current]:
             del self.since[key]
         return {item: now_s - self.since.setdefault((what, item), now_s) for item in current}
@@ -375,7 +378,7 @@ class Agent:
                 step = next_step(self.state, self.joining.wanted)
                 if step is not None and not isinstance(step, Wait):
                     self.report(f">>> {type(step).__name__}: {step.why}")
-                    self.roles_s, self.has_acted = time.monotonic(), True  # a failed repair must wait
+                    self.roles_s, self.has_acted = runtime.monotonic(), True  # a failed repair must wait
                     self.act(step)
             finally:
                 self.release_lock()
@@ -407,7 +410,7 @@ def run_join(session: Session, joining: JoinOptions) -> int:
             if agent.round():
                 if joining.once:
                     return 0
-                time.sleep(max(joining.interval_s - ROUND_S, 0))
+                runtime.sleep(max(joining.interval_s - ROUND_S, 0))
         except (Unreachable, Refused, Stop) as error:
             agent.report(f"*** {str(error).strip()}")
     raise Stop(f"[ERR] Not done within {session.options.wait_s:.0f} s. {agent.last_report}")

@@ -5,7 +5,6 @@ Owns the lines that scripts search for: `M:` and `S:` lines, [OK], [ERR], [WARNI
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -13,6 +12,7 @@ from typing import Final
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of
 from gossamer.ops.cluster.search_warnings import warn_of_unusable_indexes
 from gossamer.ops.cluster.view import ClusterView, Member, open_view, ranges_text, slots_of
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode, covered_slots
 from gossamer.ops.common.session import Session
@@ -279,13 +279,13 @@ def clock_differences(view: ClusterView) -> list[str]:
     """Clocks that differ from the first node's: expire times shift if a node with another clock takes over."""
     offsets = []
     for member in view.members:
-        started_s = time.time()
+        started_s = runtime.unix_time()
         try:
             reply = member.call("TIME")
         except Refused:
             return []
         assert isinstance(reply, list)
-        offsets.append(int(reply[0]) + int(reply[1]) / 1e6 - (started_s + time.time()) / 2)
+        offsets.append(int(reply[0]) + int(reply[1]) / 1e6 - (started_s + runtime.unix_time()) / 2)
     return [
         f"the clock of {member} is {abs(offset - offsets[0]):.1f} s "
         f"{'ahead of' if offset > offsets[0] else 'behind'} that of {view.members[0]}"

@@ -12,6 +12,7 @@ import socket
 from typing import TYPE_CHECKING, Final
 
 from gossamer.base.extras import needs_extra
+from gossamer.ops.common import runtime
 from gossamer.ops.common.targets import DEFAULT_PORT, Address, TargetError, parse_address
 
 if TYPE_CHECKING:
@@ -69,12 +70,12 @@ class Lookup:
 
     def ask_system(self) -> set[Address]:
         try:
-            answers = socket.getaddrinfo(self.address.host, self.address.port, type=socket.SOCK_STREAM)
+            answers = runtime.resolve(self.address.host)
         except socket.gaierror as error:
             if error.errno in (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)):
                 return set()
             raise NoAnswer(f"{self.address.host}: {error.strerror}") from None
-        return {Address(str(answer[4][0]), self.address.port) for answer in answers}
+        return {Address(answer, self.address.port) for answer in answers}
 
     def records(self, name: str, kind: str) -> set[str]:
         import dns.resolver

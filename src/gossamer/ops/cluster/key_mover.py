@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import base64
 import json
-import threading
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cached_property
@@ -19,6 +17,7 @@ from gossamer.base.peers import NOT_ALLOWED
 from gossamer.datatypes.back_lengths import UNKNOWN, form_of_server
 from gossamer.ops.cluster.plan import MigrationOptions, journal_directory, slot_groups
 from gossamer.ops.cluster.view import Member
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, text_of
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.passwords import current, renewed
@@ -62,7 +61,7 @@ class BatchSizer:
             elif 2 * keys > self.keys and elapsed_s < self.bound_s / 2:
                 self.keys = min(self.keys * 2, BATCH_KEYS_MAX)
         if self.is_throttled:
-            time.sleep(min(elapsed_s, REST_MAX_S))  # clients get as much time as the keys took
+            runtime.sleep(min(elapsed_s, REST_MAX_S))  # clients get as much time as the keys took
 
 
 class KeyMover:
@@ -84,9 +83,9 @@ class KeyMover:
         """Move the keys that a migrating slot has in one database."""
         with self.source.selected(database), self.target.selected(database):
             while keys := self.source.keys_in_slot(slot, self.pace.keys):
-                started_s = time.monotonic()
+                started_s = runtime.monotonic()
                 self.move(slot, keys)
-                self.pace.record(len(keys), time.monotonic() - started_s)
+                self.pace.record(len(keys), runtime.monotonic() - started_s)
                 on_batch()
 
     def move_small(self, database: int, counts: dict[int, int]) -> set[int]:
@@ -106,9 +105,9 @@ class KeyMover:
                 found = zip(group, source.keys_in_slots(group), strict=True)
                 batches = {slot: keys for (slot, _), keys in found if keys}
                 words = self.prepare_migrate(replaces=False)
-                started_s = time.monotonic()
+                started_s = runtime.monotonic()
                 replies = source.connection.call_each([[*words, "KEYS", *keys] for keys in batches.values()])
-                self.pace.record(sum(map(len, batches.values())), time.monotonic() - started_s)
+                self.pace.record(sum(map(len, batches.values())), runtime.monotonic() - started_s)
                 for slot, reply in zip(batches, replies, strict=True):
                     if not isinstance(reply, ErrorReply):
                         moved.add(slot)
@@ -244,11 +243,13 @@ class KeyMover:
 
         A client that deleted a key at the source would be redirected to its copy, and find the key again.
         """
-        connection, is_over = self.source.connection, threading.Event()
-        deadline_s = time.monotonic() + self.timeout_ms / 1000
+        connection, is_over = self.source.connection, runtime.new_event()
+        deadline_s = runtime.monotonic() + self.timeout_ms / 1000
 
         def renew() -> None:
-            while not is_over.wait(CONVERSION_PAUSE_MS / 1000 / RENEWALS) and time.monotonic() < deadline_s:
+            while (
+                not is_over.wait(CONVERSION_PAUSE_MS / 1000 / RENEWALS) and runtime.monotonic() < deadline_s
+            ):
                 # If the pause ends, the caller's WATCH notices every write.
                 with (
                     suppress(Unreachable, Refused),
@@ -257,7 +258,7 @@ class KeyMover:
                     other.call("CLIENT", "PAUSE", CONVERSION_PAUSE_MS, "WRITE")
 
         connection.call("CLIENT", "PAUSE", CONVERSION_PAUSE_MS, "WRITE")
-        thread = threading.Thread(target=renew, name="pause", daemon=True)
+        thread = runtime.new_thread(target=renew, name="pause", daemon=True)
         thread.start()
         try:
             yield
@@ -358,7 +359,7 @@ def keep(session: Session, slot: int, member: Member, key: bytes, payload: bytes
     given = session.options.journal
     path = journal_directory("" if given == "none" else given) / KEPT_FILE
     entry = {
-        "time": time.strftime("%Y-%m-%d %H:%M:%S"),
+        "time": runtime.local_time_text(),
         "node": str(member),
         "slot": slot,
         "db": member.database,

@@ -11,7 +11,6 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
@@ -19,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import text_of
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import is_dry_run
@@ -202,7 +202,7 @@ class Journal:
         try:
             self.path.parent.mkdir(parents=True, exist_ok=True)
             with WholeFile(self.path) as file:
-                file.write(json.dumps({"begun": time.strftime("%Y-%m-%d %H:%M:%S"), **content}).encode())
+                file.write(json.dumps({"begun": runtime.local_time_text(), **content}).encode())
         except OSError as error:
             print_error(
                 f"no journal in {self.path.parent}: {error.strerror}; an interrupted run cannot resume"

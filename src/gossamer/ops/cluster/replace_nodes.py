@@ -11,7 +11,6 @@ If the new nodes could not load the data, this is reported before anything chang
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from dataclasses import asdict, dataclass
@@ -29,6 +28,7 @@ from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_
 from gossamer.ops.cluster.search_warnings import warn_before_joining
 from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, refuse_rejecting, uninformed_voters
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, serving, settled_view
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.progress import size_text
@@ -224,9 +224,9 @@ def replace_primary(session: Session, view: ClusterView, old: Member, heir: Memb
     refuse_rejecting(heir)
     for voter in uninformed_voters(view, heir):
         heir.cluster("MEET", *voter.bus())  # Redis may let a minute pass before two nodes exchange a PING
-    started_s = time.monotonic()
+    started_s = runtime.monotonic()
     hand_over(session, view, old, heir)
-    session.print_line(f">>> {heir} has taken over from {old}, in {time.monotonic() - started_s:.1f} s")
+    session.print_line(f">>> {heir} has taken over from {old}, in {runtime.monotonic() - started_s:.1f} s")
 
 
 def wait_for_membership(session: Session, replica: Member, primary: Member) -> None:

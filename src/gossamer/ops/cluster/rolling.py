@@ -7,8 +7,6 @@ a killed one.
 
 from __future__ import annotations
 
-import subprocess
-
 from gossamer.base.copies import has_collapsed
 from gossamer.ops.cluster.best_copy import is_volatile, refuse_worse_copy
 from gossamer.ops.cluster.check import check
@@ -16,6 +14,7 @@ from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_spare_member, wait_to_rejoin
 from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, open_view
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.replication import best_replica, status_of
@@ -111,7 +110,7 @@ def restart(session: Session, view: ClusterView, member: Member, command: str) -
         command = command.replace("{" + name + "}", quote_word(value))
     session.print_line(f">>> Restarting {member}: {command}")
     check_change(f"run {command}")
-    status = subprocess.run(command, shell=True, stdin=subprocess.DEVNULL, check=False).returncode
+    status = runtime.run_shell(command)
     if status != 0:
         raise Stop(f"[ERR] The command ended with status {status}.")
     if not wait_for(lambda: is_back(session, view, member, before), session.options.wait_s):

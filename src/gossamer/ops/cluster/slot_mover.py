@@ -11,7 +11,6 @@ database. Where it is safe, the nodes move the slots themselves (atomic_mover.py
 from __future__ import annotations
 
 import sys
-import time
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from itertools import groupby
@@ -33,6 +32,7 @@ from gossamer.ops.cluster.moved_keys import save_targets
 from gossamer.ops.cluster.plan import RESUME, MigrationOptions, Move
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.replication import status_of
@@ -63,7 +63,7 @@ class Mover:
         self.migration = migration
         self.view = view
         self.style = style
-        self.started_s = self.reported_s = time.monotonic()
+        self.started_s = self.reported_s = runtime.monotonic()
         self.done = self.total = 0  # slots
         self.keys = 0
         self.unsaved: set[str] = set()  # the IDs of the targets that have received keys
@@ -75,7 +75,7 @@ class Mover:
 
     def move(self, moves: Sequence[Move]) -> None:
         """Make all moves, and finish those that an earlier run began. Raises Stop if one fails."""
-        self.started_s = self.reported_s = time.monotonic()
+        self.started_s = self.reported_s = runtime.monotonic()
         self.done, self.total = 0, len(moves)
         with stop_on(Refused, Unreachable, DataError, prefix="\n[ERR] ", suffix=RESUME):
             warn_before_moves(self.session, self.view, moves)
@@ -262,7 +262,7 @@ class Mover:
     def report_progress(self, slots: int) -> None:
         """Print the progress now and then, if a person is watching the terminal."""
         self.done += slots
-        done, total, now_s = self.done, self.total, time.monotonic()
+        done, total, now_s = self.done, self.total, runtime.monotonic()
         if now_s - self.reported_s >= REPORT_EVERY_S and sys.stderr.isatty():
             self.reported_s = now_s
             left_s = (now_s - self.started_s) / done * (total - done)

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import math
 import re
-import time
 from contextlib import suppress
 from typing import Final
 
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.quorum_checks import refuse_non_member, wait_until_serving
 from gossamer.ops.cluster.view import ClusterView, Member, serving
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.inquiries import ServerInfo
 from gossamer.ops.common.replication import status_of
@@ -174,13 +174,13 @@ class Takeover:
             wait_for_voters(self.session, self.view, self.successor)
         left_s = self.session.options.wait_s
         while True:
-            started_s = time.monotonic()
+            started_s = runtime.monotonic()
             has_started = not self.successor.is_primary and self.ask()
             if wait_for(self.is_done, min(MANUAL_FAILOVER_S if has_started else ASK_AGAIN_S, left_s)):
                 return
             if has_started and left_s < MANUAL_FAILOVER_S and not self.successor.is_primary:
                 raise self.failure("see its log. Its last attempt may still run for up to 5 s.")
-            left_s -= time.monotonic() - started_s
+            left_s -= runtime.monotonic() - started_s
             if left_s <= 0:
                 raise self.failure(self.problem)
             if has_started and not self.is_forced and self.is_pending():

@@ -8,7 +8,6 @@ change a cluster need the view of every node.
 from __future__ import annotations
 
 import ipaddress
-import socket
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
@@ -16,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.cluster.host_loss import announced_place
+from gossamer.ops.common import runtime
 from gossamer.ops.common.channel import OUT_OF_FILES
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, text_of
 from gossamer.ops.common.discovery import (
@@ -62,7 +62,7 @@ def ip_of(address: Address) -> str:
     with suppress(ValueError):
         return str(ipaddress.ip_address(address.host))
     try:
-        return str(socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)[0][4][0])
+        return runtime.resolve(address.host)[0]
     except OSError as error:
         raise Unreachable(address, error.strerror or str(error)) from None
 

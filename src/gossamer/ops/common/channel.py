@@ -9,9 +9,9 @@ from __future__ import annotations
 import errno
 import os
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.guard import ReadOnlyError, check_change, is_dry_run
 from gossamer.ops.common.targets import EMBEDDED_FOLDER, Access, Address, Tls
-from gossamer.system.connecting import connect_tcp
 from gossamer.system.kind import HAS_SIGNALS
 from gossamer.system.local_sockets import connect_local
 
@@ -106,7 +106,7 @@ class Channel:
         elif address.path:
             sock = connect_local(address.path, timeout_s)
         else:
-            sock = connect_tcp(address.host, address.port, timeout_s)
+            sock = runtime.connect(address.host, address.port, timeout_s)
         if sock.fileno() > FEW_FILES:
             from gossamer.system.resources import grant_descriptors
 
@@ -191,9 +191,7 @@ class Channel:
             return True
         if sock.fileno() < 0:
             raise self.lost("the connection is closed")
-        from gossamer.system.sockets import is_ready
-
-        return is_ready(sock, timeout_s)
+        return runtime.is_readable(sock, timeout_s)
 
     def set_timeout(self, timeout_s: float | None) -> None:
         """Set how long a reply may take from now on; None means for ever."""

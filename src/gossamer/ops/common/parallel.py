@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import threading
-import time
 from collections import deque
 from collections.abc import Callable, Iterable
-from concurrent.futures import FIRST_EXCEPTION, Future, wait
+from concurrent.futures import Future
 from typing import Any, Final, TypeVar
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.targets import Access
 
 FIRST_THREADS: Final = 8  # sshd drops logins when more than ten are under way
@@ -26,20 +25,20 @@ class GrowingPool:
 
     def __init__(self, accesses: Iterable[Access] = ()) -> None:
         self.most = FIRST_THREADS if any(access.via for access in accesses) else MOST_THREADS
-        self.lock = threading.Lock()
+        self.lock = runtime.new_lock()
         self.waiting: deque[tuple[Future[Any], Callable[..., object], tuple[object, ...]]] = deque()
         self.threads = 0
         self.begun = 0  # calls
         self.is_watched = False
 
     def submit(self, function: Callable[..., Result], *arguments: object) -> Future[Result]:
-        future: Future[Result] = Future()
+        future: Future[Result] = runtime.new_future()
         with self.lock:
             self.waiting.append((future, function, arguments))
             if self.threads < FIRST_THREADS:
                 self.add_thread()
             elif not self.is_watched:
-                threading.Thread(target=self.watch, name="pool", daemon=True).start()
+                runtime.new_thread(target=self.watch, name="pool", daemon=True).start()
                 self.is_watched = True
         return future
 
@@ -50,7 +49,7 @@ class GrowingPool:
 
     def add_thread(self) -> None:
         try:
-            threading.Thread(target=self.work, name="request", daemon=True).start()
+            runtime.new_thread(target=self.work, name="request", daemon=True).start()
         except RuntimeError:  # the system allows no more, so the others do the work
             if not self.threads:
                 raise
@@ -60,7 +59,7 @@ class GrowingPool:
     def watch(self) -> None:
         while True:
             begun = self.begun
-            time.sleep(STALL_S)
+            runtime.sleep(STALL_S)
             with self.lock:
                 if not self.waiting:
                     self.is_watched = False
@@ -94,10 +93,9 @@ def in_parallel(
     pool = GrowingPool([access] if access else [])
     try:
         futures = [pool.submit(function, item) for item in items]
-        wait(futures, return_when=FIRST_EXCEPTION)
+        runtime.wait_for_futures(futures, until_error=True)
     finally:
         pool.cancel_waiting()
-    wait(
-        [future for future in futures if not future.cancelled()]
-    )  # so that the caller can close what they open
+    begun = [future for future in futures if not future.cancelled()]
+    runtime.wait_for_futures(begun)  # so that the caller can close what they open
     return [future.result() for future in futures]

@@ -6,7 +6,7 @@ because a command may prompt its user for confirmation.
 
 from __future__ import annotations
 
-import time
+from gossamer.ops.common import runtime
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -31,28 +31,26 @@ class RenewablePassword(str):
     refresh_at_s: float  # by the wall clock
 
     def __new__(cls, fetch: Callable[[], str], failure: type[Exception]) -> RenewablePassword:
-        import threading
-
         value = fetch()
         self = super().__new__(cls, value)
         self.fetch, self.failure, self.latest, self.problem = fetch, failure, value, ""
-        self.lock, self.retry_at_s, self.refresh_at_s = threading.Lock(), 0.0, refresh_time_s(value)
+        self.lock, self.retry_at_s, self.refresh_at_s = runtime.new_lock(), 0.0, refresh_time_s(value)
         return self
 
     def renew(self, stale: str) -> bool:
         """Fetch the password, unless another connection just has. Returns whether `latest` differs from `stale`."""
         with self.lock:
-            if self.latest == stale and time.monotonic() >= self.retry_at_s:
+            if self.latest == stale and runtime.monotonic() >= self.retry_at_s:
                 try:
                     self.latest, self.problem = self.fetch(), ""
                 except self.failure as error:
                     self.problem = str(error)
-                self.retry_at_s = time.monotonic() + RETRY_S
+                self.retry_at_s = runtime.monotonic() + RETRY_S
                 self.refresh_at_s = refresh_time_s(self.latest)
             return self.latest != stale
 
     def is_expiring(self) -> bool:
-        return time.time() >= self.refresh_at_s and not self.lock.locked()
+        return runtime.unix_time() >= self.refresh_at_s and not self.lock.locked()
 
 
 def refresh_time_s(token: str) -> float:
@@ -67,7 +65,7 @@ def refresh_time_s(token: str) -> float:
     expiry = re.search(rb'"exp"\s*:\s*([0-9]{1,12})', base64.urlsafe_b64decode(found[1] + "=="))
     if expiry is None:
         return float("inf")
-    now_s = time.time()
+    now_s = runtime.unix_time()
     left_s = int(expiry[1]) - now_s
     return now_s + max(left_s - EXPIRY_MARGIN_S, min(left_s / 2, EXPIRY_RETRY_S), RETRY_S)
 

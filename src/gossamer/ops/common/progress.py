@@ -6,11 +6,11 @@ for each tenth of the work.
 """
 
 import io
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, TextIO
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.console import display_width, padded
 
 QUIET_S: Final = 0.7  # shorter work shows no bar
@@ -45,13 +45,13 @@ class Progress:
         self,
         stream: TextIO | None = None,
         show: bool | None = None,
-        now_s: Callable[[], float] = time.monotonic,
+        now_s: Callable[[], float] | None = None,
     ) -> None:
         self.stream = stream or io.StringIO()
         self.terminal = self.stream.isatty()
         self.enabled = self.terminal if show is None else show
         self.eager = show is True
-        self.now_s = now_s
+        self.now_s = now_s = now_s or runtime.monotonic
         self.drawn_characters = 0
         self.begin("", 0)
 

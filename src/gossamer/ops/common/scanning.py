@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import itertools
 import operator
-import time
 from collections.abc import Callable, Iterator
 from typing import Final, Protocol, TypeVar
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Word
 
 PASSES_MAX: Final = 4
@@ -62,4 +62,4 @@ def scan(
         if cursor == b"0":
             return
         if interval_s and rounds % pause_every == 0:
-            time.sleep(interval_s)
+            runtime.sleep(interval_s)

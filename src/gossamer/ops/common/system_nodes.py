@@ -6,11 +6,11 @@ finds the servers. Must not know what the tools do with them.
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.client import (
     Connection,
@@ -130,7 +130,7 @@ def address_named(wanted: Address, known: Sequence[Address]) -> Address | None:
 
 def resolved(host: str) -> set[str]:
     try:
-        return {str(entry[4][0]) for entry in socket.getaddrinfo(host, None)}
+        return set(runtime.resolve(host))
     except (OSError, UnicodeError):
         return set()
 

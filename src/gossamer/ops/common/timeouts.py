@@ -6,11 +6,11 @@ for servers that a tool can do without. One that it needs is always asked.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.channel import TIMED_OUT, Unreachable
 from gossamer.ops.common.targets import Access, Address
 
@@ -18,7 +18,7 @@ SKIP_S: Final = 100.0
 
 
 def has_timed_out(address: Address, access: Access) -> bool:
-    return address in access.timed_out and time.monotonic() < access.timed_out[address]
+    return address in access.timed_out and runtime.monotonic() < access.timed_out[address]
 
 
 @contextmanager
@@ -30,5 +30,5 @@ def unless_timed_out(address: Address, access: Access) -> Iterator[None]:
         yield
     except Unreachable as error:
         if error.reason == TIMED_OUT:
-            access.timed_out[address] = time.monotonic() + SKIP_S
+            access.timed_out[address] = runtime.monotonic() + SKIP_S
         raise

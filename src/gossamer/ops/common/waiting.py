@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
 from typing import Final, TypeVar
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused
 
 POLL_S: Final = 0.05
@@ -14,13 +14,13 @@ T = TypeVar("T")
 
 def attempts(timeout_s: float, pause_s: float = POLL_S, at_least: int = 1) -> Iterator[float]:
     """Yield the elapsed seconds at once, and again after each pause, until an attempt ends after the timeout."""
-    started_s = time.monotonic()
+    started_s = runtime.monotonic()
     yield 0.0
     count = 1
-    while count < at_least or time.monotonic() - started_s < timeout_s:
-        time.sleep(pause_s)
+    while count < at_least or runtime.monotonic() - started_s < timeout_s:
+        runtime.sleep(pause_s)
         count += 1
-        yield time.monotonic() - started_s
+        yield runtime.monotonic() - started_s
 
 
 def wait_for(condition: Callable[[], bool], timeout_s: float, each: Callable[[], None] | None = None) -> bool:

@@ -17,12 +17,11 @@ received them. So while another shard has keys of a slot, a deletion in that slo
 
 from __future__ import annotations
 
-import threading
-import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.targets import Address
@@ -106,9 +105,9 @@ class Applier:
         self.scope = scope
         self.is_from_cluster = source.is_cluster()
         self.is_mirror = scope.is_whole() and not self.is_from_cluster
-        self.lock = threading.RLock()
+        self.lock = runtime.new_rlock()
         # A shard's thread takes this first. Otherwise, over a slow link, they would keep `lock` among themselves.
-        self.stream_turn = threading.Lock()
+        self.stream_turn = runtime.new_lock()
         self.forwarder = Forwarder(
             scope.selection,
             scope.into_db,
@@ -119,7 +118,7 @@ class Applier:
         )
         self.stale, self.settling = self.forwarder.stale, self.forwarder.settling
         self.ahead = self.forwarder.ahead
-        self.forgotten_s = time.monotonic()
+        self.forgotten_s = runtime.monotonic()
         self.recorder = Recorder()
         self.watchers: list[set[Name]] = []  # each collects the keys that change
         self.change_logs: list[ChangeLog] = []
@@ -155,8 +154,8 @@ class Applier:
             expiry = self.forwarder.early_expiry
             fields = sorted(each for each in expiry.doubtful_fields if each[0] not in self.stale)
             expiry.doubtful_fields.clear()
-            if time.monotonic() - self.forgotten_s >= RECENT_WRITES_S:
-                self.forgotten_s = time.monotonic()
+            if runtime.monotonic() - self.forgotten_s >= RECENT_WRITES_S:
+                self.forgotten_s = runtime.monotonic()
                 expiry.forget_earlier()
             return fields
 

@@ -6,12 +6,12 @@ A live copy (live_copy.py) keeps a target equal to a running source.
 from __future__ import annotations
 
 import threading
-import time
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Target
@@ -77,15 +77,15 @@ class CopyJob:
                     on_failure.pop_all()
                     return comparison
             except (DataError, Unreachable) as error:
-                deadline_s = deadline_s or time.monotonic() + WAIT_LIMIT_S
+                deadline_s = deadline_s or runtime.monotonic() + WAIT_LIMIT_S
                 # A dropped request may be a DUMP that exceeded a client limit. From now on, read a snapshot by
                 # replication instead of SCAN and DUMP.
                 scans &= not isinstance(error, Interrupted)
                 waits_for_slots = isinstance(error, SlotsMoved) and not self.stop.is_set()
-                if is_forbidden(error) or (time.monotonic() > deadline_s and not waits_for_slots):
+                if is_forbidden(error) or (runtime.monotonic() > deadline_s and not waits_for_slots):
                     raise
                 self.print_line(f"the comparison starts over: {error}")
-                time.sleep(RETRY_S)
+                runtime.sleep(RETRY_S)
 
     def side(self, sides: ExitStack, router: SystemRouter, scope: Scope, scans: bool) -> Side:
         side = sides.enter_context(

@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import json
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.inquiries import SCAN_KEYS, databases_of
 from gossamer.ops.common.scanning import scan
@@ -55,7 +55,7 @@ class CopyMarker:
         scope = json.dumps([self.scope.db, [pattern.hex() for pattern in self.scope.patterns]]).encode()
         lines = [
             self.text,
-            b"%d" % time.time_ns(),
+            b"%d" % int(runtime.unix_time() * 1e9),
             self.record(),
             self.own_names,
             scope,
@@ -70,7 +70,7 @@ class CopyMarker:
         if not isinstance(found, bytes):
             return False
         for _ in range(MISSED_HEARTBEATS):
-            time.sleep(HEARTBEAT_S)
+            runtime.sleep(HEARTBEAT_S)
             if self.call("GET") != found:
                 raise DataError(f"{self.router.target}: another copy into it is running")
         if found.partition(b"\n")[0] != self.text:
@@ -134,8 +134,8 @@ class CopyMarker:
 
     @contextmanager
     def heartbeat(self) -> Iterator[None]:
-        stop = threading.Event()
-        thread = threading.Thread(target=self.send_heartbeats, args=(stop,), name="heartbeat")
+        stop = runtime.new_event()
+        thread = runtime.new_thread(target=self.send_heartbeats, args=(stop,), name="heartbeat")
         thread.start()
         try:
             yield

@@ -9,9 +9,6 @@ by replication ID, which survives a failover. After a restart of the tool, a thr
 from __future__ import annotations
 
 import heapq
-import secrets
-import threading
-import time
 from bisect import bisect_right
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
@@ -19,6 +16,7 @@ from typing import Final
 
 from gossamer.base.copies import CONTINUES, Copy, relation
 from gossamer.ops.backup.primaries import ShardFeed
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Shard, covered_slots
 from gossamer.ops.common.inquiries import databases_of, info_of
@@ -103,8 +101,8 @@ class ShardCopy:
         self.epoch = shard.primary.config_epoch
         self.feed = ShardFeed(job.source, shard)
         self.tally = KeyTally()
-        self.is_loaded = threading.Event()
-        self.stopping = threading.Event()
+        self.is_loaded = runtime.new_event()
+        self.stopping = runtime.new_event()
         self.problem: BaseException | None = None
         self.process = ""  # the run ID of the primary that last continued the stream
         self.matched_id = ""  # the replication ID that the stream had then
@@ -112,13 +110,13 @@ class ShardCopy:
         self.done_offset = -1
         self.written_offset = -1  # the offset after the last write; only PINGs follow it
         self.ends: list[int] = []  # the offset after each unit that was read last
-        self.origin = secrets.token_hex(4)  # names the stream, whatever its addresses and replication IDs
+        self.origin = runtime.token_hex(4)  # names the stream, whatever its addresses and replication IDs
         # The applier's lock guards the rest.
         self.applied: Position | None = None  # once the snapshot is loaded
         self.sent = Position("", -1)  # no key of the target has a later write
         self.doubt_offset = -1  # an interrupted copy may have applied the writes up to here
         self.read_keys: list[ReadKeys] = []  # a heap
-        self.thread = threading.Thread(target=self.run, name=f"copy of {self.name}")
+        self.thread = runtime.new_thread(target=self.run, name=f"copy of {self.name}")
 
     def continue_from(self, stream: Stream, shard: Shard, sent: Position) -> None:
         """Begin at a checkpoint. The slots are those of that time, until the stream has caught up."""
@@ -347,27 +345,27 @@ class SourceShards:
 
     def wait_for_offsets(self, discovers: bool) -> float:
         goals: dict[ShardCopy, tuple[Shard, int]] = {}
-        offsets, moved_s, asked_s = [-1], time.monotonic(), 0.0
+        offsets, moved_s, asked_s = [-1], runtime.monotonic(), 0.0
         while True:
             found = None if discovers or goals else self.unchanged_goals()
             if found is None:
                 found, discovers = self.start_shard_threads(), True
             goals = {copy: goals.get(copy, goal) for copy, goal in found.items()}
             asked_s = asked_s or self.asked_s
-            discovery_s = time.monotonic() + DISCOVERY_PERIOD_S
-            while time.monotonic() < discovery_s:
+            discovery_s = runtime.monotonic() + DISCOVERY_PERIOD_S
+            while runtime.monotonic() < discovery_s:
                 self.applier.recorder.check()
                 if all(copy.done_offset >= offset for copy, (_, offset) in goals.items()):
                     if discovers:
                         self.adopt_slots(goals)
                     self.restarts, self.is_following = 0, True
                     return asked_s
-                time.sleep(ITERATION_S / 10)
+                runtime.sleep(ITERATION_S / 10)
             behind = [copy.done_offset for copy, (_, offset) in goals.items() if copy.done_offset < offset]
             self.show_backlog(goals)
             if behind != offsets:
-                offsets, moved_s = behind, time.monotonic()
-            elif time.monotonic() - moved_s > WAIT_LIMIT_S:
+                offsets, moved_s = behind, runtime.monotonic()
+            elif runtime.monotonic() - moved_s > WAIT_LIMIT_S:
                 raise DataError(f"the writes of {self.reading.target} no longer arrive")
 
     def adopt_slots(self, goals: dict[ShardCopy, tuple[Shard, int]]) -> None:
@@ -423,7 +421,7 @@ class SourceShards:
         Returns all shards, and for each matched thread its shard and that primary's offset.
         """
         positions = {copy: copy.followed() for copy in self.shards}  # before the primaries are asked
-        asked_s = time.monotonic()
+        asked_s = runtime.monotonic()
         if refreshes:
             self.reading.refresh()
         infos = self.reading.on_primaries(confirmed_info)
@@ -495,7 +493,7 @@ class SourceShards:
             if not isinstance(problem, Gap | Unreachable | SnapshotRefused) or is_forbidden(problem):
                 raise problem
             self.job.print_line(f"{problem}; copying this shard again")
-            time.sleep(DISCOVERY_PERIOD_S)
+            runtime.sleep(DISCOVERY_PERIOD_S)
 
     def close(self) -> None:
         for copy in self.shards:

@@ -10,12 +10,12 @@ pause does not depend on the size of the data set.
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.targets import Address, Target
@@ -245,9 +245,9 @@ class LiveCopy(CopyJob):
         self.print_line(f"{self.target} follows {self.source}")
         due_s = 0.0
         while not switch.is_set() and not self.stop.wait(ITERATION_S):
-            if self.applier.stale or time.monotonic() > due_s:
+            if self.applier.stale or runtime.monotonic() > due_s:
                 self.mirror.synchronize()
-                due_s = time.monotonic() + DISCOVERY_PERIOD_S
+                due_s = runtime.monotonic() + DISCOVERY_PERIOD_S
         self.mirror.synchronize()
         if switch.is_set():
             return self.switch()

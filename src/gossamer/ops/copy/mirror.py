@@ -9,7 +9,6 @@ Each call of `synchronize` ends with a checkpoint (copy_checkpoint.py).
 
 from __future__ import annotations
 
-import time
 from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import closing
@@ -17,6 +16,7 @@ from itertools import islice
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
+from gossamer.ops.common import runtime
 from gossamer.ops.common.discovery import covered_slots
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.targets import Address
@@ -75,7 +75,7 @@ class Mirror:
         self.verified = Checkpoint()  # the last one; it counts while `shards.is_verified`
         self.complete_s = 0.0  # the target has every write from before this time; 0: unknown
         self.repairs = 0
-        self.imported_keys, self.imported_s = 0, time.monotonic()
+        self.imported_keys, self.imported_s = 0, runtime.monotonic()
 
     def synchronize(self, discovers: bool = True) -> None:
         """Bring every write that the source has made so far into the target. See `SourceShards.catch_up`."""
@@ -148,8 +148,8 @@ class Mirror:
     def observe_resharding(self) -> None:
         forwarder = self.applier.forwarder
         if forwarder.imported_keys != self.imported_keys:
-            self.imported_keys, self.imported_s = forwarder.imported_keys, time.monotonic()
-        elif time.monotonic() - self.imported_s > RESHARDING_S:
+            self.imported_keys, self.imported_s = forwarder.imported_keys, runtime.monotonic()
+        elif runtime.monotonic() - self.imported_s > RESHARDING_S:
             forwarder.is_resharding = False
 
     # -- checkpoints ----------------------------------------------------------------------------------------

@@ -12,13 +12,12 @@ from it, and is estimated from the keys that expire on both sides.
 from __future__ import annotations
 
 import statistics
-import threading
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Any, Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import KeyTally, Name, Scope, label, library_name
 from gossamer.ops.data.digest import Digest, digest_of
@@ -95,11 +94,11 @@ Prepare = Callable[[list[Entry]], list[Entry]]
 OnKey = Callable[[Name, str], None]  # gets each key that differs, and how
 
 
-class SideReader(threading.Thread):
-    """Reads one side into its table of digests. `read` does so in the calling thread, `start` in a new one."""
+class SideReader:
+    """Reads one side into its table of digests. `read` does so in the calling thread, `thread` in a new one."""
 
     def __init__(self, side: Side, scope: Scope, progress: Progress) -> None:
-        super().__init__(daemon=True)
+        self.thread = runtime.new_thread(self.run, daemon=True)
         self.parts, self.router = side.parts, side.router
         self.is_live = side.parts[0].is_live
         self.reader = DataReader(side.parts, scope, KeyTally(), progress)
@@ -142,8 +141,8 @@ class SideReader(threading.Thread):
 
     def close(self) -> None:
         self.is_stopped = True
-        if self.is_alive():
-            self.join(STOP_S)
+        if self.thread.is_alive():
+            self.thread.join(STOP_S)
         self.table.close()
 
 
@@ -202,7 +201,7 @@ class Comparison:
         """
         live = [each for each in self.sides if each.is_live]
         for each in live:
-            each.start()
+            each.thread.start()
         for each in self.sides:
             if not each.is_live and not each.is_read:
                 each.read(others=live)
@@ -214,7 +213,7 @@ class Comparison:
         done = sum(each.reader.tally.read for each in live)
         is_known = self.scope.is_whole() and -1 not in estimates
         with self.progress.showing("comparing", max(sum(estimates) - done, 0) if is_known else -1, "keys"):
-            while running := [each for each in live if each.is_alive()]:
+            while running := [each.thread for each in live if each.thread.is_alive()]:
                 running[0].join(POLL_S)
                 raise_failure(live)
                 before, done = done, sum(each.reader.tally.read for each in live)
@@ -295,7 +294,7 @@ class Comparison:
         for attempt in range(rounds if self.source.router or self.target.router else 0):
             if not left:
                 return
-            time.sleep(FIRST_PAUSE_S * min(2**attempt - 1, 10))
+            runtime.sleep(FIRST_PAUSE_S * min(2**attempt - 1, 10))
             left = self.sift(True)
 
     def suspect(self, names: Iterable[Name]) -> None:

@@ -7,12 +7,12 @@ part is read as an RDB stream, whether it comes from a file, a backup, replicati
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.key_names import name_text
 from gossamer.ops.common.readable import Readable
 
@@ -193,4 +193,4 @@ def library_name(code: bytes) -> bytes:
 
 
 def now_ms() -> int:
-    return int(time.time() * 1000)
+    return int(runtime.unix_time() * 1000)

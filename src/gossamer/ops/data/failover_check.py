@@ -10,13 +10,12 @@ A primary that has just crashed is still named as the primary everywhere, so it 
 from __future__ import annotations
 
 import math
-import threading
-import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Final, TypeVar
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import (
@@ -105,7 +104,7 @@ class FailoverCheck:
     def __init__(self, target: Target, system: System, connect: Connect) -> None:
         self.target = tracked(target, system=system)
         self.connect = connect
-        self.lock = threading.Lock()
+        self.lock = runtime.new_lock()
         self.sentinels: list[Address] = []
         self.sentinel_name = ""
         self.trusts_sentinels = True  # false if an application may have announced them
@@ -122,7 +121,7 @@ class FailoverCheck:
         self.members.update(system.seeds())
         if system.sentinels:
             self.sentinels, self.sentinel_name = system.sentinels, system.sentinel_name
-        until_s = time.monotonic() + DETACHED_S
+        until_s = runtime.monotonic() + DETACHED_S
         self.replicas = {address: min(each, until_s) for address, each in self.replicas.items()}
         self.replicas |= {node.address: math.inf for shard in system.shards for node in shard.replicas}
 
@@ -136,7 +135,7 @@ class FailoverCheck:
     def settle(self, waits: bool = True) -> dict[Address, Info]:
         """Like `primaries`, but leaves out the INFO of a cluster's nodes."""
         with self.lock:
-            started_s = time.monotonic()
+            started_s = runtime.monotonic()
             self.replicas = {address: each for address, each in self.replicas.items() if each > started_s}
             for _ in attempts(self.wait_limit_s if waits else 0.0, POLL_S):
                 with suppress(Unreachable, Refused):  # the tool's own requests will report the failure
@@ -175,16 +174,16 @@ class FailoverCheck:
             fields = info_or_hello(connection)
             if not self.sentinels and self.awaits_sentinel and ReplicationStatus(fields).has_lost_replicas:
                 self.awaits_sentinel = False
-                time.sleep(RESUBSCRIBE_S)
+                runtime.sleep(RESUBSCRIBE_S)
                 fields = info_of(connection)
             if not self.sentinels and "client_id" not in fields and fields.number("pubsub_channels") != 0:
                 self.find_sentinel(connection)
         return fields
 
     def find_sentinel(self, primary: Connection) -> None:
-        if time.monotonic() < self.listen_s:
+        if runtime.monotonic() < self.listen_s:
             return
-        self.listen_s = time.monotonic() + RETRY_S
+        self.listen_s = runtime.monotonic() + RETRY_S
         if not any(as_list(primary.call("PUBSUB", "NUMSUB", HELLO_CHANNEL))[1:]):
             self.listen_s = 0.0
         elif hello := next_hello(primary):
@@ -223,7 +222,7 @@ class FailoverCheck:
 
     def ask(self, address: Address, read: Callable[[Connection], T]) -> T | None:
         """None if the node does not answer. Sentinels list dead nodes forever, which must not delay every check."""
-        started_s = time.monotonic()
+        started_s = runtime.monotonic()
         if started_s < self.skipped.get(address, 0.0) or has_timed_out(address, self.target.access):
             return None
         is_trusted = self.trusts_sentinels or address in self.members
@@ -240,5 +239,5 @@ class FailoverCheck:
                     f"warning: {address} gets no password, because an application may have announced it. To notice "
                     "every failover, name your Sentinel in a sentinel:// target, or in --allowed-peers"
                 )
-            self.skipped[address] = started_s + (time.monotonic() - started_s) * BACKOFF_FACTOR
+            self.skipped[address] = started_s + (runtime.monotonic() - started_s) * BACKOFF_FACTOR
         return None

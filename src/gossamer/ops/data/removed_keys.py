@@ -7,13 +7,12 @@ would gain these keys. No tool deletes or overwrites it.
 from __future__ import annotations
 
 import os
-import secrets
 import tempfile
-import time
 from collections.abc import Callable
 from itertools import chain, islice
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.inquiries import info_of
@@ -51,7 +50,7 @@ def save_removed(directory: str, reason: str, write: Callable[[str], None], prin
             print_line(f"warning: {reason}, so they would be saved in {directory}")
             return
         os.makedirs(directory, 0o700, exist_ok=True)
-        name = f"removed-{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}-{secrets.token_hex(4)}.rdb"
+        name = f"removed-{runtime.utc_now():%Y%m%d-%H%M%S}-{runtime.token_hex(4)}.rdb"
         write(path := os.path.join(directory, name))
     except (OSError, DataError, Refused) as error:
         raise DataError(

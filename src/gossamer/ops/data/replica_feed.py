@@ -17,11 +17,11 @@ sets `stored_offset`, and nothing beyond it is acknowledged.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, DiscoveredNode
@@ -123,11 +123,11 @@ class ReplicaFeed:
         if self.snapshot is not None:
             assert self.snapshot.is_complete
             self.rest, self.snapshot = self.snapshot.rest, None
-            self.last_received_s = time.monotonic()
+            self.last_received_s = runtime.monotonic()
             self.has_started = False
             self.target_offset = -1
         if self.is_silent and self.connection is None:
-            time.sleep(timeout_s)
+            runtime.sleep(timeout_s)
             return b""
         data, self.rest = self.rest, b""
         try:
@@ -144,11 +144,11 @@ class ReplicaFeed:
             self.close()
         if data:
             self.offset += len(data)
-            self.last_received_s = time.monotonic()
-        elif time.monotonic() - self.last_received_s > SILENCE_S:
+            self.last_received_s = runtime.monotonic()
+        elif runtime.monotonic() - self.last_received_s > SILENCE_S:
             self.close()
         if self.connection is None and not data:
-            time.sleep(min(timeout_s, PAUSE_S))
+            runtime.sleep(min(timeout_s, PAUSE_S))
         return data
 
     def pause(self, duration_s: float) -> None:
@@ -158,7 +158,7 @@ class ReplicaFeed:
             self.acknowledge()
         except Unreachable:
             self.close()
-        time.sleep(duration_s)
+        runtime.sleep(duration_s)
 
     def is_live(self) -> bool:
         """Whether we have caught up with what the server had when we connected."""
@@ -186,7 +186,7 @@ class ReplicaFeed:
 
     def acknowledge(self, at_once: bool = False) -> None:
         """Send our offset, as replicas do each second: a server disconnects a silent replica."""
-        now_s = time.monotonic()
+        now_s = runtime.monotonic()
         pause_s = 0.0 if at_once else ACKNOWLEDGE_S if self.is_live() else EAGER_S
         offset = self.offset if self.stored_offset is None else self.stored_offset
         is_due = now_s - self.acknowledged_s >= pause_s or self.stored_offset not in (None, self.acknowledged)
@@ -224,7 +224,7 @@ class ReplicaFeed:
                 self.replication_id = (
                     words[1] if len(words) > 1 else status.replication_id or self.replication_id
                 )
-                self.last_received_s = time.monotonic()
+                self.last_received_s = runtime.monotonic()
                 self.acknowledged_s = 0.0
                 self.has_started = True
                 return

@@ -15,9 +15,9 @@ With `continues`, the connection stays open, also after `close`, and delivers th
 from __future__ import annotations
 
 import re
-import time
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Unreachable
 from gossamer.ops.common.refusals import is_denial
 
@@ -108,7 +108,7 @@ class ReplicaSnapshot:
                 raise ClosedOnRequest(lost.address, lost.reason) from None
             raise
         self.size_bytes = self.read_size()
-        self.read_s = time.monotonic()
+        self.read_s = runtime.monotonic()
         self.has_paused = False
 
     def read_line(self) -> bytes:
@@ -137,7 +137,7 @@ class ReplicaSnapshot:
     def read(self, size: int) -> bytes:
         if self.is_complete or size <= 0:
             return b""
-        self.has_paused |= time.monotonic() - self.read_s > PAUSE_S
+        self.has_paused |= runtime.monotonic() - self.read_s > PAUSE_S
         try:
             return self.read_marked(size) if self.mark else self.read_counted(size)
         except Unreachable as lost:
@@ -147,7 +147,7 @@ class ReplicaSnapshot:
                 ) from None
             raise
         finally:
-            self.read_s = time.monotonic()
+            self.read_s = runtime.monotonic()
 
     def read_counted(self, size: int) -> bytes:
         if not self.buffer and self.remaining > 0:

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, Self, TypeVar
 
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import (
     Connection,
     Refused,
@@ -264,7 +264,7 @@ class Router:
     def clock(self, address: Address) -> ServerClock:
         """A node's clock. While the node is unavailable, its last reading or another node's is used."""
         clock, until_s = self.clock_readings.get(address, (None, 0.0))
-        if clock is None or time.monotonic() > until_s:
+        if clock is None or runtime.monotonic() > until_s:
             try:
                 self.link(address).open()  # waiting for earlier replies would make the reading imprecise
                 clock = read_clock(self.link(address).call)
@@ -272,7 +272,7 @@ class Router:
                 # The caller's own requests wait for the node, or report the failure.
                 known = [clock] if clock else [each for each, _ in self.clock_readings.values()]
                 clock = min(known or self.on_primaries(lambda link: read_clock(link.call)).values())
-            self.clock_readings[address] = clock, time.monotonic() + CLOCK_VALID_S
+            self.clock_readings[address] = clock, runtime.monotonic() + CLOCK_VALID_S
         return clock
 
     def clocks(self) -> list[ServerClock]:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Reply, text_of, unless_denied
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.reports import NO_ADDRESS, Info
@@ -18,7 +18,7 @@ DIGITS_MAX: Final = 18
 
 
 def monotonic_ms() -> int:
-    return time.monotonic_ns() // 1_000_000
+    return int(runtime.monotonic() * 1000)
 
 
 @dataclass(frozen=True, order=True)
@@ -35,7 +35,7 @@ class ServerClock:
 
     @staticmethod
     def of_host() -> ServerClock:
-        return ServerClock(int(time.time() * 1000) - monotonic_ms(), is_assumed=True)
+        return ServerClock(int(runtime.unix_time() * 1000) - monotonic_ms(), is_assumed=True)
 
     def now_ms(self) -> int:
         return monotonic_ms() + self.offset_ms

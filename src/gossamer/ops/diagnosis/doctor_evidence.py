@@ -7,9 +7,7 @@ noted in `Evidence.unanswered`.
 from __future__ import annotations
 
 import hashlib
-import time
 from collections.abc import Callable, Mapping
-from concurrent.futures import wait
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -20,6 +18,7 @@ from gossamer.ops.admin.group_files import (
     member_files,
 )
 from gossamer.ops.admin.replication_login import StaleLogin, refused_by_shards, stale_logins
+from gossamer.ops.common import runtime
 from gossamer.ops.common.channel import TIMED_OUT, TUNNEL_TIMEOUT_S
 from gossamer.ops.common.client import Connection, Refused, Unreachable, encode, text_of
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, as_list, nodes_mentioning
@@ -119,7 +118,7 @@ def collect_evidence(
 
 
 def pause(seconds: float) -> None:
-    time.sleep(max(0.0, seconds))
+    runtime.sleep(max(0.0, seconds))
 
 
 def watch(monitor: Monitor, twins: TwinSearch, interval_s: float) -> Evidence:
@@ -127,13 +126,16 @@ def watch(monitor: Monitor, twins: TwinSearch, interval_s: float) -> Evidence:
     readings, first = Readings(), monitor.poll()
     reading = readings.add_sample(first)
     answered_at = min((node.at for node in first.nodes if node.fields), default=0.0)
-    began, step_s = time.monotonic() - max(0.0, time.time() - answered_at), interval_s / (PAUSES * LOOKS)
+    began, step_s = (
+        runtime.monotonic() - max(0.0, runtime.unix_time() - answered_at),
+        interval_s / (PAUSES * LOOKS),
+    )
     for number in range(PAUSES if answered_at else 0):
-        looks_until = time.monotonic() + STEP_S
+        looks_until = runtime.monotonic() + STEP_S
         for look in range(LOOKS):
-            if time.monotonic() < looks_until:
+            if runtime.monotonic() < looks_until:
                 twins.look()
-            pause(began + (number * LOOKS + look + 1) * step_s - time.monotonic())
+            pause(began + (number * LOOKS + look + 1) * step_s - runtime.monotonic())
         reading = readings.add_sample(monitor.poll())
     evidence = Evidence(reading)
     earlier = {node.address: node for node in first.nodes if node.fields}
@@ -156,7 +158,7 @@ def in_time(
     pool = GrowingPool(accesses)
     futures = {where: pool.submit(step) for where, step in steps.items()}
     limit_s = TUNNEL_TIMEOUT_S if any(access.via for access in accesses) else step_s or STEP_S
-    done, _ = wait(futures.values(), limit_s + STEP_S_PER_SERVER * len(monitor.links))
+    done = runtime.wait_for_futures(futures.values(), limit_s + STEP_S_PER_SERVER * len(monitor.links))
     pool.cancel_waiting()
     evidence.unanswered += [(where, what) for where, future in futures.items() if future not in done]
     return {where: future.result() for where, future in futures.items() if future in done}

@@ -7,6 +7,7 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.session import Session
 from gossamer.ops.diagnosis.doctor_gaps import Gap
 from gossamer.ops.diagnosis.finding import Finding
@@ -24,7 +25,7 @@ def print_findings(session: Session, findings: Sequence[Finding]) -> None:
 
 
 def since_text(finding: Finding) -> str:
-    ago_s = max(0, int(time.time() - finding.since))
+    ago_s = max(0, int(runtime.unix_time() - finding.since))
     moment = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(finding.since))
     ago = f"{duration(ago_s)} ago" if ago_s > 1 else "now"
     return f"{'at least since' if finding.is_lower_bound else 'since'} {moment} ({ago})"

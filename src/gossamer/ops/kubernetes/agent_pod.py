@@ -5,7 +5,6 @@ Invariant: the StatefulSet shrinks only while every pod that it would remove ans
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from typing import Final
 
@@ -13,6 +12,7 @@ from gossamer.ops.cluster.agent import ROUND_S, Agent, JoinOptions
 from gossamer.ops.cluster.dns_lookup import Lookup
 from gossamer.ops.cluster.placement import ordinal
 from gossamer.ops.cluster.view import Member
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.session import Session, SessionOptions, Stop
 from gossamer.ops.common.targets import Address
@@ -75,16 +75,16 @@ class AgentPod:
             except (Unreachable, Refused, Stop, ApiError, ReleaseError) as error:
                 self.status.unready = str(error).strip()
                 log_problem(self.status.unready)
-            time.sleep(ROUND_S if self.status.unready else self.agent.joining.interval_s)
+            runtime.sleep(ROUND_S if self.status.unready else self.agent.joining.interval_s)
 
     def round(self) -> str:
         """Run one round. Returns why the cluster is not as wanted; empty if it is."""
         self.credentials.own_passwords()
-        is_due = time.monotonic() - self.negotiated_s > NEGOTIATE_EVERY_S
+        is_due = runtime.monotonic() - self.negotiated_s > NEGOTIATE_EVERY_S
         if is_due and (not self.credentials.is_current() or self.status.unready):
             self.credentials.negotiate(sorted(self.agent.listed))
             self.options.access = self.credentials.access()
-            self.negotiated_s = time.monotonic()
+            self.negotiated_s = runtime.monotonic()
         if not self.statefulset:
             return "" if self.agent.round() else "the cluster is not complete"
         wanted, pods = self.agent.joining.wanted.nodes(), self.api.replicas(self.statefulset)

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import hashlib
 import re
-import time
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.targets import PASSWORD_VARIABLE, Access, Address
@@ -61,7 +61,7 @@ class Credentials:
 
     def own_passwords(self) -> list[str]:
         """The valid passwords of the release's own user, the newest first."""
-        now_s = time.monotonic()
+        now_s = runtime.monotonic()
         listed = [*self.passwords(PASSWORD_VARIABLE), self.outgoing]
         self.seen_s = {each: at_s for each, at_s in self.seen_s.items() if now_s - at_s < RETIRE_AFTER_S}
         self.seen_s.update(dict.fromkeys(listed, now_s))

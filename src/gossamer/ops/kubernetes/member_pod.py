@@ -7,11 +7,11 @@ server the list of members, and reports whether it can serve clients.
 from __future__ import annotations
 
 import json
-import time
 from typing import Final
 
 from gossamer.ops.admin.config import run_set
 from gossamer.ops.admin.group_members import GROUP_MEMBERS
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.replication import status_of
@@ -76,8 +76,8 @@ class MemberPod(ServerPod):
             return "loading"
         is_following = quorum.is_following and quorum.is_member and status.is_in_sync
         if quorum.is_serving or (is_following and not isinstance(self.call("PING"), ErrorReply)):
-            self.served_s = time.monotonic()
-        elif not self.has_joined or time.monotonic() - self.served_s > ELECTION_S:
+            self.served_s = runtime.monotonic()
+        elif not self.has_joined or runtime.monotonic() - self.served_s > ELECTION_S:
             return quorum.problem or "not in sync with a primary"
         if quorum.is_serving:
             self.remove_members()
@@ -100,9 +100,11 @@ class MemberPod(ServerPod):
         return other.host if is_unaware else ""
 
     def drain(self, end_s: float) -> None:
-        time.sleep(min(LINGER_S, self.pod.stop_within_s))  # until the Service sends no more connections here
+        runtime.sleep(
+            min(LINGER_S, self.pod.stop_within_s)
+        )  # until the Service sends no more connections here
         log_reason = StatusLog()
-        for _ in attempts(end_s - time.monotonic(), TICK_S):
+        for _ in attempts(end_s - runtime.monotonic(), TICK_S):
             if not should_delay_stop(self.me(), self.observer.servers(self.others())):
                 return
             log_reason("waiting for another member to be in sync, or the group would lose its majority")

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import io
 import threading
-import time
 from typing import Final
 
 from gossamer.ops.admin.failover import FailoverRequest, run_failover
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, SessionOptions, Stop
@@ -40,7 +40,7 @@ class MonitoredPod(ReplicatedPod):
         self.named_s = 0.0  # before the server starts: since when the Sentinels name it as the primary
         self.priority = 0
         self.is_monitored = False
-        self.unserved_s = time.monotonic()  # since when the primary does not serve
+        self.unserved_s = runtime.monotonic()  # since when the primary does not serve
         self.behind_s = 0.0  # since when the link is down while the primary serves
         self.fence = WriteFence(self)
         self.label = RoleLabel(self.observer, Api(), pod, self.local) if pod.role_label else None
@@ -53,7 +53,7 @@ class MonitoredPod(ReplicatedPod):
 
     def run(self) -> int:
         if self.label is not None:
-            threading.Thread(target=self.label.run, daemon=True).start()
+            runtime.new_thread(target=self.label.run, daemon=True).start()
         return super().run()
 
     def directives(self) -> list[Directive]:
@@ -68,11 +68,11 @@ class MonitoredPod(ReplicatedPod):
                     f"no majority of the {self.release.number('sentinels')} Sentinels names a primary"
                 )
             log(f"starting as a replica of {primary}")
-            self.unserved_s = time.monotonic()
+            self.unserved_s = runtime.monotonic()
             return [*own, ("replicaof", primary, self.local.port)]
-        self.named_s = self.named_s or time.monotonic()
+        self.named_s = self.named_s or runtime.monotonic()
         peers = self.observer.servers(self.replicas())
-        if reason := why_not_primary(self.status.has_files, peers, time.monotonic() - self.named_s):
+        if reason := why_not_primary(self.status.has_files, peers, runtime.monotonic() - self.named_s):
             raise NotReadyToStart(reason)
         if self.observer.primary_in(self.observer.sentinels()) != self.pod.name:
             raise NotReadyToStart("the Sentinels have changed the primary")
@@ -95,7 +95,7 @@ class MonitoredPod(ReplicatedPod):
         if me.role == "slave" and not me.is_in_sync:
             self.check_unlinked(me)
             return "not in sync with the primary"
-        self.unserved_s = time.monotonic()
+        self.unserved_s = runtime.monotonic()
         self.behind_s = 0.0
         self.set_priority(PRIORITY)
         if me.role == "master" and not me.is_serving:
@@ -117,7 +117,7 @@ class MonitoredPod(ReplicatedPod):
     def check_unlinked(self, me: Peer) -> None:
         address = self.primary()
         primary = self.observer.server(address)
-        now_s = time.monotonic()
+        now_s = runtime.monotonic()
         if primary is not None and primary.is_serving:
             self.unserved_s, self.behind_s = now_s, self.behind_s or now_s
             if now_s - self.behind_s > BEHIND_S:
@@ -135,7 +135,7 @@ class MonitoredPod(ReplicatedPod):
 
     def drain(self, end_s: float) -> None:
         if status_of(self).quorum.is_self_electing:  # the release has become a group, and has no Sentinels
-            time.sleep(LINGER_S)
+            runtime.sleep(LINGER_S)
         else:
             super().drain(end_s)
 
@@ -165,6 +165,6 @@ class MonitoredPod(ReplicatedPod):
 
     def stop_replica(self, end_s: float) -> None:
         self.set_priority(0)
-        time.sleep(LINGER_S)
+        runtime.sleep(LINGER_S)
         if self.me().role == "slave":
             self.linger(self.primary(), end_s)

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from gossamer.base.quoting import split_arguments
 from gossamer.base.text_files import plain_text
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import Access, Address, Tls
 from gossamer.ops.kubernetes.peer_sockets import PeerConnection
@@ -28,7 +29,9 @@ class ReleaseError(Exception):
 
 
 def log(text: str) -> None:
-    sys.stdout.write(f"{time.strftime('%d %b %Y %H:%M:%S')} pod: {text}\n")
+    sys.stdout.write(
+        f"{time.strftime('%d %b %Y %H:%M:%S', time.localtime(runtime.unix_time()))} pod: {text}\n"
+    )
     sys.stdout.flush()
 
 

@@ -8,9 +8,9 @@ from the other pods, since the old primary may be down or unable to reach the AP
 
 from __future__ import annotations
 
-import time
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.targets import Address
@@ -58,9 +58,9 @@ class RoleLabel:
                 self.error = ""
             except Exception as error:  # without this thread, the Services would not follow a failover
                 self.error = str(error) if isinstance(error, ApiError | ReleaseError) else repr(error)
-                time.sleep(RETRY_S)
+                runtime.sleep(RETRY_S)
             self.log_error(self.error)
-            time.sleep(POLL_S)
+            runtime.sleep(POLL_S)
 
     def call(self, *words: str) -> list[object]:
         """Send a command to the local server. Returns an empty list if it does not answer."""
@@ -74,7 +74,7 @@ class RoleLabel:
         return []
 
     def update(self) -> None:
-        now_s = time.monotonic()
+        now_s = runtime.monotonic()
         if self.value is None or now_s - self.read_s > VERIFY_EVERY_S:
             self.value, self.read_s = self.api.label(pod_name(self.name), self.key), now_s
         reply = self.call("ROLE")

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import itertools
-import secrets
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.cluster.host_loss import ELECTION_REMEDY, Place, announced_place, election_risks, risks
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import parse_nodes, read_cluster
 from gossamer.ops.common.quorum import QuorumStatus
@@ -39,7 +39,7 @@ class CheckedServer:
 
 def write_and_read(connection: Connection, slots: range | None = None) -> bool:
     """Returns False in a standby site, which can only be read."""
-    token = secrets.token_hex(8).encode()
+    token = runtime.token_hex(8).encode()
     names = (b"gossamer:test:%b:%d" % (token, number) for number in itertools.count())
     key = next(name for name in names if slots is None or key_slot(name) in slots)
     try:
@@ -62,7 +62,7 @@ def check_rules(connection: Connection, name: str, rules: str) -> None:
         fields = pairs(connection.call("ACL", "GETUSER", user) or [])
         return [value for field, value in fields.items() if field not in ("flags", "passwords")]
 
-    model = f"gossamer.test.{secrets.token_hex(4)}"
+    model = f"gossamer.test.{runtime.token_hex(4)}"
     try:
         connection.call("ACL", "SETUSER", model, "reset", *rule_words(rules), "off")
     except Refused as error:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import threading
-import time
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.kubernetes.config_files import Directive, sentinel_file, sentinel_state
@@ -33,7 +33,7 @@ class SentinelPod(Supervisor):
         super().__init__(release, pod, release.sentinels, stop)
         self.path = pod.data_directory / "sentinel.conf"
         self.status.has_files = bool(self.previous_file())
-        self.started_s = time.monotonic()
+        self.started_s = runtime.monotonic()
         self.has_joined = False
         self.pruned_s = 0.0
 
@@ -76,7 +76,7 @@ class SentinelPod(Supervisor):
             [(view.epoch, view.primary) for view in self.observer.sentinels()],
             self.observer.servers(self.release.server_addresses()),
             self.observer.pods(others),
-            time.monotonic() - self.started_s,
+            runtime.monotonic() - self.started_s,
         )
         if found is None:
             raise NotReadyToStart("this volume is empty, and another Sentinel may know the primary")
@@ -98,13 +98,13 @@ class SentinelPod(Supervisor):
             if others < self.release.number("sentinels") // 2:
                 return "not connected to a majority of the Sentinels yet"
             self.has_joined = True
-        if self.is_own_slot() and time.monotonic() - self.pruned_s > SLOT_S:
-            self.pruned_s = time.monotonic()
+        if self.is_own_slot() and runtime.monotonic() - self.pruned_s > SLOT_S:
+            self.pruned_s = runtime.monotonic()
             self.prune()
         return ""
 
     def is_own_slot(self) -> bool:
-        slot, into_s = divmod(time.time(), SLOT_S)
+        slot, into_s = divmod(runtime.unix_time(), SLOT_S)
         count = max(self.release.number("sentinels"), 1)
         return slot % count == self.pods.ordinal(self.pod.name) and into_s < SLOT_S / 3
 
@@ -133,9 +133,9 @@ class SentinelPod(Supervisor):
             self.spawn()
 
     def drain(self, end_s: float) -> None:
-        time.sleep(LINGER_S)
+        runtime.sleep(LINGER_S)
         if (view := self.view()) is not None:
             self.linger(Address(view.primary), end_s)
-        for _ in attempts(end_s - time.monotonic(), TICK_S / 2):
+        for _ in attempts(end_s - runtime.monotonic(), TICK_S / 2):
             if (view := self.view()) is None or not view.is_failing_over():
                 return

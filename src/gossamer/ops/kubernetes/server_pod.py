@@ -6,12 +6,12 @@
 from __future__ import annotations
 
 import threading
-import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from gossamer.ops.cluster.host_loss import NODE_NAME, node_name_for
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import DiscoveredNode, parse_nodes
 from gossamer.ops.common.parallel import in_parallel
@@ -158,14 +158,14 @@ class ReplicatedPod(ServerPod):
 
     def drain(self, end_s: float) -> None:
         log_problem = StatusLog()
-        started_s = time.monotonic()
-        while time.monotonic() < end_s:
+        started_s = runtime.monotonic()
+        while runtime.monotonic() < end_s:
             if self.me().role != "master":
                 self.stop_replica(end_s)
                 if self.me().role != "master":
                     return
                 continue  # it was promoted meanwhile
-            time.sleep(max(started_s + LINGER_S / 2 - time.monotonic(), TICK_S / 2))
+            runtime.sleep(max(started_s + LINGER_S / 2 - runtime.monotonic(), TICK_S / 2))
             replicas = self.replicas()
             found = zip(replicas, in_parallel(self.observer.server, replicas), strict=True)
             staying = {address: peer for address, peer in found if peer and peer.phase != STOPPING}
@@ -259,7 +259,7 @@ class ClusterPod(ReplicatedPod):
     def stop_replica(self, end_s: float) -> None:
         if not self.me().role:
             return
-        time.sleep(LINGER_S)  # clients that wrote here are redirected meanwhile
+        runtime.sleep(LINGER_S)  # clients that wrote here are redirected meanwhile
         me, known = self.nodes()
         for node in known:
             if node.node_id == me.primary and node.address.port:

@@ -8,12 +8,11 @@ from __future__ import annotations
 import json
 import socket
 import socketserver
-import threading
-import time
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.kubernetes.decisions import RUNNING, WAITING
 
 SILENT_S: Final = 15.0  # a server that has not answered for this long is not ready
@@ -31,10 +30,10 @@ class Status:
     is_config_rejected: bool = False  # the child has the last configuration that worked instead
     phase: str = WAITING
     unready: str = "starting"  # why the pod is not ready
-    answered_s: float = field(default_factory=time.monotonic)
+    answered_s: float = field(default_factory=lambda: runtime.monotonic())
 
     def reply(self, path: str) -> tuple[int, str]:
-        silent_s = time.monotonic() - self.answered_s if self.phase == RUNNING else 0.0
+        silent_s = runtime.monotonic() - self.answered_s if self.phase == RUNNING else 0.0
         silence = f"the server has not answered for {silent_s:.0f} s"
         if path == "/ready":
             reason = silence if silent_s > SILENT_S else self.unready
@@ -71,4 +70,4 @@ def serve_status(status: Status, host: str, port: int) -> None:
         def handle_error(self, request: object, client_address: object) -> None:
             """Ignore errors, such as a client that has disconnected."""
 
-    threading.Thread(target=Server((host, port), Handler).serve_forever, daemon=True).start()
+    runtime.new_thread(target=Server((host, port), Handler).serve_forever, daemon=True).start()

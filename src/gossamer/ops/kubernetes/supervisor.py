@@ -9,13 +9,13 @@ from __future__ import annotations
 import subprocess
 import sys
 import threading
-import time
 import traceback
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.parallel import in_parallel
@@ -81,7 +81,7 @@ class Supervisor:
         self.template = ""  # the directives from the ConfigMap, as the child has them
         self.working_config = pod.data_directory / f".{release.topology}-{self.config_name}"
         self.files_read_s = 0.0
-        self.negotiated_s = time.monotonic()
+        self.negotiated_s = runtime.monotonic()
         self.log_problem = StatusLog()
         self.child: subprocess.Popen[bytes]
 
@@ -134,7 +134,7 @@ class Supervisor:
         log_readiness = StatusLog()
         while self.child.poll() is None and not self.stop.wait(TICK_S):
             try:
-                if time.monotonic() - self.files_read_s > FILES_EVERY_S:
+                if runtime.monotonic() - self.files_read_s > FILES_EVERY_S:
                     self.follow_files()
                 self.status.unready = self.check() or self.rollout_problem()
             except (Unreachable, Refused, ReleaseError) as error:
@@ -146,7 +146,7 @@ class Supervisor:
         if self.child.poll() is None:
             self.status.phase = STOPPING
             try:
-                self.drain(time.monotonic() + self.pod.stop_within_s)
+                self.drain(runtime.monotonic() + self.pod.stop_within_s)
             except (Unreachable, Refused, ReleaseError) as error:
                 log(f"stopping without a handover: {error}")
             except Exception:
@@ -185,7 +185,7 @@ class Supervisor:
         self.template = self.release.config_text(self.config_name) if earlier is None else earlier
         self.child = subprocess.Popen([sys.executable, "-m", "gossamer", *self.prepare()])
         self.users |= kept  # so that what has changed since is applied by commands too
-        self.status.answered_s = time.monotonic()
+        self.status.answered_s = runtime.monotonic()
         self.status.phase = RUNNING
 
     def read_working_config(self) -> str | None:
@@ -237,14 +237,14 @@ class Supervisor:
         """Apply changes of the Secrets and of the users. If they are not usable, the child keeps what it has."""
         reply = self.call("PING")
         self.has_started |= not (isinstance(reply, ErrorReply) and reply.code() == b"LOADING")
-        self.files_read_s = time.monotonic()
+        self.files_read_s = runtime.monotonic()
         assert self.connection is not None
         try:
             problem = apply_users(self.connection, self.users, self.wanted_users())
-            is_due = self.status.unready and time.monotonic() - self.negotiated_s > NEGOTIATE_EVERY_S
+            is_due = self.status.unready and runtime.monotonic() - self.negotiated_s > NEGOTIATE_EVERY_S
             if is_due or not self.credentials.is_current():
                 problem = self.credentials.negotiate(self.peers()) or problem
-                self.negotiated_s = time.monotonic()
+                self.negotiated_s = runtime.monotonic()
             if self.password != self.credentials.outgoing:
                 self.use_password(self.credentials.outgoing)
                 self.password = self.credentials.outgoing
@@ -275,14 +275,14 @@ class Supervisor:
             if was_connected:
                 return self.call(*words)
             raise
-        self.status.answered_s = time.monotonic()
+        self.status.answered_s = runtime.monotonic()
         if isinstance(reply, ErrorReply) and words[0] != "PING":
             raise Refused(self.local, reply)
         return reply
 
     def linger(self, primary: Address, end_s: float) -> None:
         """Wait while the primary is stopping too: it needs its replicas and Sentinels until its last write."""
-        for _ in attempts(end_s - time.monotonic(), TICK_S / 2):
+        for _ in attempts(end_s - runtime.monotonic(), TICK_S / 2):
             peer = self.observer.pod(primary)
             if peer is None or peer.phase != STOPPING or peer.name == self.pod.name:
                 return

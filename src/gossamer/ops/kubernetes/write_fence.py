@@ -5,9 +5,9 @@ Without this, a primary that is cut off acknowledges writes until the partition 
 
 from __future__ import annotations
 
-import time
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import text_of
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import settings_in
@@ -54,8 +54,8 @@ class WriteFence:
         """Why a replica may be taking over; empty if none can be."""
         server, release = self.server, self.server.release
         if not status.is_primary:
-            self.replica_s = time.monotonic()
-        if status.quorum.state or time.monotonic() - self.replica_s < PROMOTION_S:
+            self.replica_s = runtime.monotonic()
+        if status.quorum.state or runtime.monotonic() - self.replica_s < PROMOTION_S:
             return ""
         replicas = {address.host for address in release.server_addresses()} - {server.pod.name}
         if all(status.replica_lags_s.get(name, SILENT_S) < SILENT_S for name in replicas):

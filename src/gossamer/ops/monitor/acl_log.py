@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Reply, pairs, text_of
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.monitor.client_list import client_fields, label_of
@@ -57,7 +57,7 @@ def digest(replies: Sequence[Reply]) -> list[Denial]:
         first_ms, last_ms = (
             number_of(entry.get(f"timestamp-{name}")) for name in ("created", "last-updated")
         )
-        last_at = time.time() - age_s
+        last_at = runtime.unix_time() - age_s
         first_at = last_at - (last_ms - first_ms) / 1000 if first_ms and last_ms else 0
         client = client_fields(entry.get("client-info", ""))
         if reason == "auth":

@@ -6,11 +6,11 @@ the less often the more it has.
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Reply, text_of
 from gossamer.ops.monitor.probes import RESULT, Probe, Question, Request, is_inspection
 from gossamer.ops.monitor.samples import NodeSample
@@ -182,7 +182,7 @@ def digest(replies: Sequence[Reply]) -> Clients:
             waiting.append(client)
     clients = sorted((client for _, client in listed), key=lambda each: -each.output_bytes - each.input_bytes)
     return Clients(
-        int(time.time()),
+        int(runtime.unix_time()),
         sources_of(listed),
         senders,
         dict(sorted(youngest_s.items(), key=lambda item: item[1])[:KEPT_NAMES]),

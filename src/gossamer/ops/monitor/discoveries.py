@@ -6,10 +6,11 @@ As long as the seeds answer promptly, they are asked one by one: most may belong
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future, wait
+from concurrent.futures import Future
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode, SeveralPrimaries, Shard, System
 from gossamer.ops.common.membership import NotAMember
@@ -46,7 +47,7 @@ class Discoveries:
         unknown_name: SeveralPrimaries | None = None
         for seed in target.seeds:
             search = self.search(position, seed)
-            if not wait([search], PATIENCE_S).done:
+            if not runtime.wait_for_futures([search], PATIENCE_S):
                 for later in range(position, len(self.targets)):
                     for other in self.targets[later].seeds:
                         self.search(later, other)

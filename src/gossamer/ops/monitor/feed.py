@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import math
 import threading
-import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -18,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.monitor.history import History
 from gossamer.ops.monitor.key_samples import KeySampler
@@ -79,7 +79,7 @@ class Feed:
     def __init__(self, options: StatOptions) -> None:
         """Raises the original error if no system can be reached. Call `close` at the end."""
         self.options = options
-        self.stopped = threading.Event()
+        self.stopped = runtime.new_event()
         self.latest: Reading | None = None
         self.number = 0  # the number of `latest`
         self.history: deque[Point] = deque(maxlen=HISTORY)
@@ -87,7 +87,7 @@ class Feed:
         self.timeline = Timeline()
         self.events: list[Event] = []  # those of `latest`
         self.slow_log = SlowGroups()
-        self.news = threading.Condition()  # guards all of the above; notified for each new reading
+        self.news = runtime.new_condition()  # guards all of the above; notified for each new reading
         self.monitor: Monitor | None = None  # None in a replay
         with ExitStack() as stack:
             if options.replay is not None:
@@ -108,7 +108,7 @@ class Feed:
         if self.monitor is not None and self.options.keys_per_second:
             sampler = KeySampler(self.monitor, self.options.keys_per_second)
             arguments = (lambda: self.latest, self.stopped)
-            threading.Thread(target=sampler.run, args=arguments, name="keys", daemon=True).start()
+            runtime.new_thread(target=sampler.run, args=arguments, name="keys", daemon=True).start()
         for sample in self.samples:
             reading = readings.add_sample(sample)
             reading.keys = sampler.findings if sampler else None
@@ -143,14 +143,14 @@ def live(
     monitor: Monitor, interval_s: float, stopped: threading.Event, recorder: Recorder | None
 ) -> Iterator[Sample]:
     """Take a sample every `interval_s`, at a steady pace."""
-    due = time.monotonic()
+    due = runtime.monotonic()
     while not stopped.is_set():
         sample = monitor.poll()
         if recorder is not None:
             recorder.write(sample)
         yield sample
-        due = max(due + interval_s, time.monotonic())
-        stopped.wait(due - time.monotonic())
+        due = max(due + interval_s, runtime.monotonic())
+        stopped.wait(due - runtime.monotonic())
 
 
 def replayed(path: Path, start: str, speed: float, stopped: threading.Event) -> Iterator[Sample]:

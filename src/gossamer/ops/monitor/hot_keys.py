@@ -8,9 +8,9 @@ if this process is killed, and is reset once it has been read.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from time import sleep, time
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, pairs
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.discovery import as_list
@@ -123,7 +123,9 @@ def results_in(reply: Reply) -> dict[str, Reply]:
 
 def foreign_note(results: dict[str, Reply]) -> str:
     begin_ms = results.get(BEGIN)
-    since = clock_text(begin_ms / 1000, time()) if isinstance(begin_ms, int) else "an unknown time"
+    since = (
+        clock_text(begin_ms / 1000, runtime.unix_time()) if isinstance(begin_ms, int) else "an unknown time"
+    )
     if results.get("tracking-active"):
         return f"Someone else is tracking hot keys since {since}. These are the results so far."
     return (
@@ -138,7 +140,7 @@ def measure(monitor: Monitor, sample: Sample) -> HotKeys:
     try:
         in_parallel(Tracking.start, servers, access)
         if any(server.own_begin is not None for server in servers):
-            sleep(DURATION_S)
+            runtime.sleep(DURATION_S)
     finally:
         in_parallel(Tracking.finish, servers, access)
     notes: dict[str, list[str]] = {}

@@ -13,13 +13,12 @@ from __future__ import annotations
 
 import math
 import selectors
-import threading
-import time
 from collections import Counter
 from collections.abc import Sequence
-from concurrent.futures import Future, wait
+from concurrent.futures import Future
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.client import (
     LOGIN_REFUSED,
@@ -115,7 +114,7 @@ class MonitorLink:
             self.close()
             self.connection = connection
             if self.problem.startswith(LOGIN_REFUSED):
-                self.refused_until = str(int(time.time()) + 1)
+                self.refused_until = str(int(runtime.unix_time()) + 1)
             self.problem = ""
         except (Unreachable, LoginRefused) as error:
             self.fail(error.reason, now)
@@ -136,7 +135,7 @@ class MonitorLink:
     def send(self, requests: list[tuple[Word, ...]], probes: Sequence[Probe], question: Question) -> None:
         """Begin a round, with those probes that are due. Raises Unreachable."""
         assert self.connection is not None
-        self.asked_probes, now = [], time.monotonic()
+        self.asked_probes, now = [], runtime.monotonic()
         for probe in probes:
             if now - self.probed_at.get(probe.name, -math.inf) < probe.pause_s(question):
                 continue
@@ -149,7 +148,7 @@ class MonitorLink:
                 self.asked_probes.append((probe, len(more)))
                 requests = requests + more
         self.connection.send_bytes(b"".join(map(encode, requests)))
-        self.requests, self.replies, self.sent_at = requests, [], time.monotonic()
+        self.requests, self.replies, self.sent_at = requests, [], runtime.monotonic()
 
     def receive(self) -> Answer | None:
         """Read what has arrived. Returns the answer once it is complete. Raises Unreachable."""
@@ -165,7 +164,7 @@ class MonitorLink:
             return None
         own = dict(self.own)  # INFO comes first, so it has not counted this round's requests yet
         self.count_own_requests()
-        answer = Answer(at=time.time(), answer_ms=(time.monotonic() - self.sent_at) * 1000)
+        answer = Answer(at=runtime.unix_time(), answer_ms=(runtime.monotonic() - self.sent_at) * 1000)
         self.take_probe_replies()
         for words, reply in zip(self.requests, self.replies, strict=False):
             if isinstance(reply, ErrorReply):
@@ -245,7 +244,7 @@ class Monitor:
         self.undiscovered: dict[str, Exception] = {}  # by the system's name; only its seeds are asked
         self.probes = (*server_rules.PROBES, *system_rules.PROBES)
         self.collects_slow_log = False
-        self.request_lock = threading.Lock()  # keeps a poll from running inside a batch of key sampling
+        self.request_lock = runtime.new_lock()  # keeps a poll from running inside a batch of key sampling
         self.links: dict[Address, MonitorLink] = {}
         self.pool = GrowingPool(target.access for target in targets)
         self.searches: dict[str, Future[System]] = {}
@@ -315,7 +314,7 @@ class Monitor:
 
     def poll(self) -> Sample:
         """Ask every server once, and return the sample."""
-        began = time.time()
+        began = runtime.unix_time()
         self.renew_links()
         self.count_denied_readings()
         has_lock = self.request_lock.acquire(timeout=self.timeout_s)
@@ -330,7 +329,7 @@ class Monitor:
         for system in self.systems:
             members = {address: answers[address] for address in system.addresses() if address in answers}
             self.search_again(system, members)
-            system.learn(members, time.monotonic())
+            system.learn(members, runtime.monotonic())
             sample.systems.append(system.system_sample())
             sample.nodes += (nodes := system.node_samples(members))
             if site := self.sites.get(system.name):
@@ -350,9 +349,9 @@ class Monitor:
             return {}
         for link in closed:
             link.attempt = link.attempt or self.pool.submit(link.connect)
-        wait([link.attempt for link in closed if link.attempt], self.timeout_s)
+        runtime.wait_for_futures([link.attempt for link in closed if link.attempt], self.timeout_s)
         for link in closed:
-            link.collect_connection(time.monotonic())
+            link.collect_connection(runtime.monotonic())
         return self.ask({link.address: link for link in closed})
 
     def search_again(self, system: FollowedSystem, answers: dict[Address, Answer]) -> None:
@@ -372,7 +371,7 @@ class Monitor:
         wanted = {address: each.target.access for each in self.systems for address in each.addresses()}
         for address in [address for address in self.links if address not in wanted]:
             self.links.pop(address).close()
-        now = time.monotonic()
+        now = runtime.monotonic()
         fresh = []
         for address, access in wanted.items():
             if (link := self.links.get(address)) is None:
@@ -383,9 +382,9 @@ class Monitor:
                 if not link.problem:
                     fresh.append(link.attempt)
         if fresh:
-            wait(fresh, self.timeout_s)
+            runtime.wait_for_futures(fresh, self.timeout_s)
             for link in self.links.values():
-                link.collect_connection(time.monotonic())
+                link.collect_connection(runtime.monotonic())
                 # No later round may learn why, for example that its login hangs.
                 if self.is_thorough and link.connection is None and link.attempt in fresh:
                     link.problem = TIMED_OUT
@@ -414,7 +413,7 @@ class Monitor:
         answers: dict[Address, Answer] = {}
         in_clusters = self.cluster_addresses()
         names = {address: each.primary_name for each in self.systems for address in each.sentinels}
-        with selectors.DefaultSelector() as selector:
+        with runtime.new_selector() as selector:
             for address, link in links.items():
                 try:
                     if link.connection is not None:
@@ -426,9 +425,9 @@ class Monitor:
                         selector.register(link.connection.socket, selectors.EVENT_READ, address)
                 except Unreachable as error:
                     link.fail(error.reason, 0.0)
-            deadline, left = time.monotonic() + self.timeout_s, self.timeout_s
+            deadline, left = runtime.monotonic() + self.timeout_s, self.timeout_s
             while selector.get_map() and left > 0:
-                left = max(deadline - time.monotonic(), 0)
+                left = max(deadline - runtime.monotonic(), 0)
                 for key, _ in selector.select(left):
                     try:
                         if (answer := self.links[key.data].receive()) is None:
@@ -438,7 +437,7 @@ class Monitor:
                         self.links[key.data].fail(error.reason, 0.0)
                     selector.unregister(key.fileobj)
             for key in selector.get_map().values():
-                self.links[key.data].fail("no answer in time", time.monotonic())
+                self.links[key.data].fail("no answer in time", runtime.monotonic())
         return {
             address: answers.get(address) or Answer(problem=link.problem or NOT_CONNECTED)
             for address, link in links.items()

@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.admin.failover import FailoverRequest, run_failover
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.discovery import SeveralPrimaries, as_list
@@ -136,7 +137,7 @@ def backups(location: str) -> Table:
         {
             "system": printable(each.backup.system),
             "age": duration_text(
-                max(0.0, time.time() - max(each.backup.begun_ms / 1000, *newest_times_s([each])))
+                max(0.0, runtime.unix_time() - max(each.backup.begun_ms / 1000, *newest_times_s([each])))
             ),
             "keys": f"{each.backup.key_count():,}",
             "state": "damaged" if each.damage else "complete",

@@ -11,11 +11,11 @@ from __future__ import annotations
 
 import json
 import math
-import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future, wait
+from concurrent.futures import Future
 from typing import Final, Protocol
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries
@@ -92,7 +92,7 @@ class SiteWatch:
         except FAILURES as error:  # if it is no site, other alerts report a server that fails
             self.report(unknown_status(str(error)))
             if isinstance(error, Refused) and error.is_denial():
-                self.denied_until_s = time.monotonic() + DENIED_PAUSE_S
+                self.denied_until_s = runtime.monotonic() + DENIED_PAUSE_S
                 self.denied_by += [error.address] * (error.code() == "NOPERM")
                 self.fields = self.fields or {REFUSAL + STANDBY.name: error.text}
             self.source.close()
@@ -104,7 +104,7 @@ class SiteWatch:
 
     def update(self, system: FollowedSystem, nodes: Sequence[NodeSample], pool: GrowingPool) -> None:
         """Begin a reading if one is due, and store the last result in the sample."""
-        now, is_first = time.monotonic(), self.began_s == -math.inf
+        now, is_first = runtime.monotonic(), self.began_s == -math.inf
         if self.attempt is not None and self.attempt.done():
             attempt, self.attempt = self.attempt, None
             attempt.result()
@@ -117,7 +117,7 @@ class SiteWatch:
                 if primary := first_primary(system, nodes):
                     self.attempt, self.began_s = pool.submit(self.read, primary), now
         if is_first and self.is_expected and self.attempt is not None:
-            wait([self.attempt], FIRST_WAIT_S)  # there may be only one sample
+            runtime.wait_for_futures([self.attempt], FIRST_WAIT_S)  # there may be only one sample
         store(nodes, self.fields)
 
     def close(self) -> None:

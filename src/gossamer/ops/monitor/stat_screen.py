@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import subprocess
 import textwrap
-import threading
 import time
 from collections.abc import Callable
 from dataclasses import replace
@@ -26,6 +25,7 @@ from textual.coordinate import Coordinate
 from textual.screen import ModalScreen
 from textual.widgets import DataTable, Footer, Input, Label, OptionList, Static
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import display_width
 from gossamer.ops.common.discovery import SeveralPrimaries
@@ -261,7 +261,7 @@ class StatScreen(App[None]):
         self.shell = shell
         self.reading: Reading | None = None
         self.order = 0
-        self.is_unpaused = threading.Event()  # cleared while the display is paused
+        self.is_unpaused = runtime.new_event()  # cleared while the display is paused
         self.is_unpaused.set()
         self.shown: list[list[str]] = []
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import heapq
-import time
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Word, text_of
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.refusals import is_denial
@@ -127,7 +127,7 @@ def key_statistics(
             cursor = following
             requests += 1
             if interval_s and requests % PAUSE_EVERY == 0:
-                time.sleep(interval_s)
+                runtime.sleep(interval_s)
     except KeyboardInterrupt:
         statistics.report()
         print_line(f"\nThe scan was interrupted. To continue it, pass --cursor {printable(text_of(cursor))}")

@@ -7,13 +7,12 @@ marks the end. Replies are counted, and errors are printed; texts and exit codes
 from __future__ import annotations
 
 import os
-import secrets
 import sys
-import time
 from collections.abc import Iterator
 from typing import Final
 
 from gossamer.base.text_files import UTF8_MARK
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import REPLY_LIMIT_BYTES, Connection, encode, reason_of
 from gossamer.ops.shell.reply_text import ERROR
 from gossamer.resp.reply_reader import KindReply, ReplyReader
@@ -74,14 +73,14 @@ def load(connection: Connection, timeout_s: float) -> int:
     It is an error if no reply comes for `timeout_s` after the end of the input; 0: wait for ever.
     """
     connection.check_write("the input of --pipe")  # the input bypasses the connection's own read-only check
-    mark = secrets.token_hex(10).encode()
+    mark = runtime.token_hex(10).encode()
     counter = Counter(mark)
     sock = connection.socket
     sock.setblocking(False)
     chunks = chunks_of(sys.stdin.fileno())
     pending = memoryview(b"")
     at_end = False
-    last_reply_s = time.monotonic()
+    last_reply_s = runtime.monotonic()
     while not counter.is_complete:
         if not pending and not at_end:
             data = next(chunks, b"")
@@ -89,7 +88,7 @@ def load(connection: Connection, timeout_s: float) -> int:
                 at_end = True
                 data = b"\r\n" + encode(["ECHO", mark])
                 print("All data transferred. Waiting for the last reply...", flush=True)
-                last_reply_s = time.monotonic()
+                last_reply_s = runtime.monotonic()
             pending = memoryview(data)
         is_ready(sock, 1.0, writes=bool(pending))
         try:
@@ -104,12 +103,12 @@ def load(connection: Connection, timeout_s: float) -> int:
             if not data:
                 raise OSError("Server closed the connection")
             counter.feed(data)
-            last_reply_s = time.monotonic()
+            last_reply_s = runtime.monotonic()
         except OSError as error:
             if type(error).__name__ not in NOT_READY:
                 print(f"Error reading from the server: {reason_of(error)}", file=sys.stderr)
                 return 1
-        if at_end and timeout_s and time.monotonic() - last_reply_s > timeout_s:
+        if at_end and timeout_s and runtime.monotonic() - last_reply_s > timeout_s:
             print(f"No replies for {timeout_s:g} seconds: exiting.", file=sys.stderr)
             counter.errors += 1
             break

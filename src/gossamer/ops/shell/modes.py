@@ -8,13 +8,13 @@ from __future__ import annotations
 import contextlib
 import itertools
 import sys
-import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
 from gossamer.base.quoting import quote
 from gossamer.base.text_files import plain_text
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.inquiries import with_key_counts
 from gossamer.ops.common.reports import NO_INFO, Info
@@ -60,17 +60,17 @@ def sample_latency(connection: Connection, form: str, interval_s: float, with_hi
     """Measure PING repeatedly. The STANDARD form shows live numbers; the others print a line after `interval_s`."""
     limit_s = interval_s or (HISTORY_S if with_history else 1.0)
     while True:
-        begin = time.monotonic()
+        begin = runtime.monotonic()
         least = most = total = count = 0
         while True:
-            start = time.monotonic_ns()
+            start = runtime.monotonic()
             connection.call("PING")
-            elapsed_ms = (time.monotonic_ns() - start) // 1_000_000
+            elapsed_ms = int((runtime.monotonic() - start) * 1000)
             count += 1
             least = elapsed_ms if count == 1 else min(least, elapsed_ms)
             most = max(most, elapsed_ms)
             total += elapsed_ms
-            is_over = time.monotonic() - begin > limit_s
+            is_over = runtime.monotonic() - begin > limit_s
             average = total / count
             if form == STANDARD:
                 print(
@@ -82,11 +82,11 @@ def sample_latency(connection: Connection, form: str, interval_s: float, with_hi
                 separator = "," if form == CSV else " "
                 print(least, most, f"{average:.2f}", count, sep=separator, flush=True)
             if is_over and with_history:
-                print(f" -- {time.monotonic() - begin:.2f} seconds range", flush=True)
+                print(f" -- {runtime.monotonic() - begin:.2f} seconds range", flush=True)
                 break
             if is_over and form != STANDARD:
                 return 0
-            time.sleep(SAMPLE_EVERY_S)
+            runtime.sleep(SAMPLE_EVERY_S)
 
 
 def human(size: int) -> str:
@@ -102,7 +102,7 @@ def roll_statistics(connection: Connection, interval_s: float, repeat: int) -> i
     before = NO_INFO
     for line in itertools.count() if repeat < 0 else range(repeat):
         if line:
-            time.sleep(interval_s or 1.0)
+            runtime.sleep(interval_s or 1.0)
         fields = with_key_counts(connection, Info.parse(connection.call("INFO"), connection.address))
         if line % STAT_HEADER_EVERY == 0:
             print(STAT_HEADER)

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import itertools
 import sys
-import time
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.channel import Unreachable, reason_of
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.guard import DryRunStop, ReadOnlyError
@@ -194,7 +194,7 @@ class Shell:
             if status:
                 return status
             if self.options.interval_s:
-                time.sleep(self.options.interval_s)
+                runtime.sleep(self.options.interval_s)
         return 0
 
     def run_once(self, words: Sequence[bytes]) -> int:
@@ -370,9 +370,9 @@ class Shell:
 
             self.write(help_text([topic.decode("utf-8", "replace") for topic in words[1:]]).encode())
         else:
-            start = time.monotonic()
+            start = runtime.monotonic()
             self.run(words, repeat)
-            elapsed_s = time.monotonic() - start
+            elapsed_s = runtime.monotonic() - start
             if elapsed_s >= SLOW_S and self.options.form == STANDARD:
                 self.write(b"(%.2fs)\n" % elapsed_s)
         return True

@@ -8,13 +8,12 @@ until `protect` has restricted that user again.
 
 from __future__ import annotations
 
-import threading
-import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import chain, islice
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Reply, Word, pairs, text_of
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.waiting import retry_refused
@@ -137,7 +136,7 @@ class CommandTables:
     """Nodes of the same build, with as many commands, share a table: the reply to COMMAND is large."""
 
     def __init__(self) -> None:
-        self.lock = threading.Lock()
+        self.lock = runtime.new_lock()
         self.known: dict[object, CommandTable] = {}
 
     def of(self, connection: Connection, build: tuple[str | None, ...]) -> CommandTable:
@@ -241,7 +240,7 @@ class AclProtection:
             return NodeProtection(False, NO_PASSWORD)
         edits = writer_edits(self.table(), reading.users, [self.login])
         edits += protecting_edits(self.table(), reading.users, reading.spared())
-        is_save_due = UNSAVED in reading.users and time.monotonic() >= self.next_save_s
+        is_save_due = UNSAVED in reading.users and runtime.monotonic() >= self.next_save_s
         # Another client, such as a Sentinel, may have saved the restriction of `default`.
         is_save_due |= reading.save_count() != self.save_count
         if not (edits or is_save_due) and self.is_settled:
@@ -325,7 +324,7 @@ class AclProtection:
             raise lock_failure
         if failure is not None:
             self.save_warning = f"{NOT_SAVED} ({' '.join(reading.save_command())}: {failure.text})"
-            self.next_save_s = time.monotonic() + SAVE_AGAIN_S
+            self.next_save_s = runtime.monotonic() + SAVE_AGAIN_S
             if is_protecting:
                 self.connection.call("ACL", "SETUSER", UNSAVED)
         return checked(self.connection, clients[0]) if is_protecting else None

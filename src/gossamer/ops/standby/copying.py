@@ -6,7 +6,6 @@ Owns the start from the standby's records, and the heartbeat. After any error, a
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
@@ -14,6 +13,7 @@ from typing import Final
 
 from gossamer.base.copies import Copy
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, Shard
 from gossamer.ops.common.progress import Progress
@@ -102,7 +102,7 @@ class StandbyCopy(CopyJob):
     def __init__(self, pair: Pair, options: BackupRestoreOptions, findings: Findings) -> None:
         super().__init__(pair.active.target, pair.standby.target, Progress(), findings.print_line, options)
         self.pair, self.findings = pair, findings
-        self.stop = threading.Event()
+        self.stop = runtime.new_event()
         self.resources = ExitStack()
         self.threads: list[threading.Thread] = []
         self.is_switching = False
@@ -177,24 +177,24 @@ class StandbyCopy(CopyJob):
     def advance(self) -> None:
         """Reach the next checkpoint."""
         self.check()
-        discovers = time.monotonic() >= self.discovery_s
+        discovers = runtime.monotonic() >= self.discovery_s
         self.mirror.synchronize(discovers)
         if discovers:
-            self.discovery_s = time.monotonic() + DISCOVERY_PERIOD_S
+            self.discovery_s = runtime.monotonic() + DISCOVERY_PERIOD_S
 
     def wait_for_checkpoint(self) -> None:
         """For other threads: wait until the standby has every write that was made before now."""
-        now_s = time.monotonic()
+        now_s = runtime.monotonic()
         while self.mirror.complete_s < now_s:
             self.check()
-            time.sleep(ROUND_S / 4)
+            runtime.sleep(ROUND_S / 4)
 
     def on_target_failover(self) -> None:
         raise StandbyChanged(f"{self.target} has failed over or restarted")
 
     def report(self, tally: KeyTally) -> None:
         for kind, line in zip(sorted(tally.losses.counts), loss_lines(tally.losses), strict=True):
-            self.findings.loss_s = time.monotonic()
+            self.findings.loss_s = runtime.monotonic()
             self.findings.losses.setdefault(
                 kind_of(kind, tally.losses.examples[kind]), f"the standby lacks data: {line}"
             )
@@ -226,7 +226,7 @@ class StandbyCopy(CopyJob):
             except Exception as error:
                 self.fail(error)
 
-        self.threads.append(threading.Thread(target=repeat, name=action.__name__, daemon=True))
+        self.threads.append(runtime.new_thread(target=repeat, name=action.__name__, daemon=True))
         self.threads[-1].start()
 
     def beat(self) -> None:
@@ -239,7 +239,7 @@ class StandbyCopy(CopyJob):
         if self.recorder is None:
             return
         self.recorder.clock = clock
-        is_due = time.monotonic() - self.recorder.recorded_s >= HEARTBEAT_S
+        is_due = runtime.monotonic() - self.recorder.recorded_s >= HEARTBEAT_S
         if is_due and self.applier.lock.acquire(timeout=HEARTBEAT_S):
             try:
                 if self.recorder.failure is None:
@@ -270,7 +270,7 @@ class StandbyCopy(CopyJob):
 
     def close(self) -> None:
         self.fail(Ended())
-        deadline_s = time.monotonic() + ENDING_S
+        deadline_s = runtime.monotonic() + ENDING_S
         for thread in self.threads:
-            thread.join(max(deadline_s - time.monotonic(), 0))
+            thread.join(max(deadline_s - runtime.monotonic(), 0))
         self.resources.close()

@@ -6,9 +6,9 @@ snapshots must have the records too. If both fail, writes to a restarted standby
 
 from __future__ import annotations
 
-import time
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.inquiries import info_of
@@ -72,7 +72,7 @@ def wait_for_child(connection: Connection) -> Info:
         info = info_of(connection, "persistence")
         if "1" not in (info.get("rdb_bgsave_in_progress"), info.get("aof_rewrite_in_progress")):
             return info
-        time.sleep(POLL_S)
+        runtime.sleep(POLL_S)
 
 
 def may_have_been_promoted(site: Site) -> bool:

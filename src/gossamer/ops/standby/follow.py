@@ -6,13 +6,13 @@ It keeps no state of its own. Whatever interrupts a copy, it reads both sites ag
 from __future__ import annotations
 
 import threading
-import time
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.backup.follow import FAILURES
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.parallel import in_parallel
@@ -67,7 +67,7 @@ class Follower:
         # Data that the standby cannot hold makes it unhealthy, but the rest is still worth copying.
         self.options, self.print_line = replace(options, allows_loss=True), print_line
         self.findings = Findings(print_line, accepts_losses=options.allows_loss)
-        self.stop = threading.Event()
+        self.stop = runtime.new_event()
         self.is_paired = False  # the sites were seen to be a pair, so an error is not one of the command line
         self.backoff_s = RETRY_S
         self.error: BaseException | None = None
@@ -75,7 +75,7 @@ class Follower:
     def run(self, stop: threading.Event) -> None:
         """Return soon after `stop`, even if a site does not answer: ending the process at any moment is safe."""
         self.stop = stop
-        thread = threading.Thread(target=self.run_or_fail, name="standby", daemon=True)
+        thread = runtime.new_thread(target=self.run_or_fail, name="standby", daemon=True)
         thread.start()
         while thread.is_alive() and not stop.wait(POLL_S):
             pass
@@ -113,8 +113,8 @@ class Follower:
 
     def watch(self, sites: list[Site], error: Exception, duration_s: float) -> None:
         """Wait before a costly attempt, unless a site's state changes, as by a promotion."""
-        states, end_s = [site.state for site in sites], time.monotonic() + duration_s
-        while time.monotonic() < end_s and not self.stop.wait(RETRY_S):
+        states, end_s = [site.state for site in sites], runtime.monotonic() + duration_s
+        while runtime.monotonic() < end_s and not self.stop.wait(RETRY_S):
             for site in sites:
                 site.refresh()
             self.report_interruption(sites, error)
@@ -211,17 +211,17 @@ class Follower:
                 copy.start()
                 self.findings.set_problems("copy", [])
                 Upkeep(copy).start()
-                threading.Thread(target=self.pass_on_stop, args=(copy,), daemon=True).start()
+                runtime.new_thread(target=self.pass_on_stop, args=(copy,), daemon=True).start()
                 copy.advance()
                 self.options = replace(self.options, allows_shrink=False)  # a later loss is another decision
                 self.print_line(f"{pair.standby} follows {pair.active}")
                 if not self.has_followed:
                     self.has_followed = True
                     self.print_line(COUNTS_AS_REPLICA)
-                began_s = time.monotonic()
+                began_s = runtime.monotonic()
                 while not self.stop.wait(ROUND_S):
                     copy.advance()
-                    if time.monotonic() - began_s > RETRY_MAX_S:
+                    if runtime.monotonic() - began_s > RETRY_MAX_S:
                         self.backoff_s = RETRY_S
                 copy.advance()
                 copy.finish()

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import threading
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.data.compare import MISSING, OTHER_BOOKKEEPING
 from gossamer.ops.data.dataset import PrintLine
@@ -185,7 +185,7 @@ def rejoin(old: Site, active: Site, directory: str, print_line: PrintLine) -> Re
 def save_own_keys(pair: Pair, directory: str, print_line: PrintLine) -> Rejoined:
     result = Rejoined(str(pair.standby), str(pair.active))
     job = comparing_job(pair, print_line)
-    job.stop = threading.Event()
+    job.stop = runtime.new_event()
     with job.reading, job.writing, closing(job.compare()) as comparison, closing(KeyLog()) as keys:
         for batch in in_batches((name, what, True) for name, what in comparison.differing_keys()):
             log_names(keys, [name for name, what, _ in batch if what not in (MISSING, OTHER_BOOKKEEPING)])

@@ -5,11 +5,11 @@ Owns the connections to the nodes. `server_protection.py` chooses each node's me
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.client import Connection, Refused, Unreachable, unless_denied
 from gossamer.ops.common.discovery import Connect
@@ -50,7 +50,7 @@ class WriteProtection:
         self.connect = connect
         self.nodes: dict[Address, ServerProtection] = {}
         self.readings: dict[Address, Reading] = {}  # from before the last step
-        self.lock = threading.Lock()
+        self.lock = runtime.new_lock()
         # Decides by a node's role mark whether a step may run there.
         self.accepts_mark: Callable[[Address, str], bool] = lambda address, mark: True
 

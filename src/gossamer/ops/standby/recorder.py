@@ -7,12 +7,12 @@ one connection to one process: after any other event, the copy starts again from
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Word, encode, text_of
 from gossamer.ops.common.discovery import Connect, as_list
 from gossamer.ops.common.inquiries import info_of
@@ -120,7 +120,7 @@ class StandbyRecorder(Recorder):
     def record(self) -> None:
         with self.writing():
             if (layout := layout_of(self.mirror.writing.system)) != self.layout:
-                self.layout, self.resharded_s = layout, time.monotonic()
+                self.layout, self.resharded_s = layout, runtime.monotonic()
                 self.applier.refresh_target()
             self.was_complete |= self.mirror.complete_s > 0
             saved = Saved(
@@ -132,17 +132,17 @@ class StandbyRecorder(Recorder):
                 rejecting=self.rejecting,
                 evicted=eviction_counts(self.mirror),
                 is_exact=self.is_exact(),
-                is_resharded=time.monotonic() - self.resharded_s < RESHARDED_S,
+                is_resharded=runtime.monotonic() - self.resharded_s < RESHARDED_S,
             )
             sent = self.sent(saved.is_exact)
-            if (saved, sent) != self.recorded or time.monotonic() - self.recorded_s >= IDLE_PERIOD_S:
+            if (saved, sent) != self.recorded or runtime.monotonic() - self.recorded_s >= IDLE_PERIOD_S:
                 self.store(saved, sent)
 
     def store(self, saved: Saved, sent: Sent) -> None:
         sent_text = self.numbered(sent)
         saved_text = replace(saved, serial=self.serial, complete_ms=self.complete_ms()).encode()
         self.write_fields("saved", saved_text, "sent", sent_text)
-        self.recorded, self.recorded_s = (saved, sent), time.monotonic()
+        self.recorded, self.recorded_s = (saved, sent), runtime.monotonic()
 
     def write_fields(self, *words: Word) -> None:
         """The role goes with them, because the record may be new, or may have been evicted."""
@@ -182,7 +182,7 @@ class StandbyRecorder(Recorder):
         with self.writing():
             words: list[Word] = ["sent", self.numbered(self.sent(False))]
             if placement(self.slots, self.router) != self.slots:  # a new record needs a checkpoint too
-                self.resharded_s = time.monotonic()
+                self.resharded_s = runtime.monotonic()
                 moved = replace(self.mirror.checkpoint(), target=[]).encode().decode()
                 saved = Saved(self.serial, self.state.generation, moved, self.shards.record().decode())
                 saved.complete_ms, saved.was_complete = self.complete_ms(), self.was_complete

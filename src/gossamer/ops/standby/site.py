@@ -9,14 +9,12 @@ If the records are lost, a role mark of a later generation stops it.
 
 from __future__ import annotations
 
-import secrets
-import threading
-import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, text_of
 from gossamer.ops.common.discovery import System
 from gossamer.ops.common.parallel import in_parallel
@@ -58,7 +56,7 @@ class StandbyChanged(Exception):
 
 
 def new_token() -> str:
-    return secrets.token_hex(8)
+    return runtime.token_hex(8)
 
 
 def clients_in(reply: object) -> list[dict[str, str]]:
@@ -76,7 +74,7 @@ class Site:
     def __init__(self, router: SystemRouter) -> None:
         self.router = router
         self.target = router.target
-        self.lock = threading.RLock()
+        self.lock = runtime.new_rlock()
         self.token = new_token()  # of this process
         self.state: SiteState | None = None
         self.marked: SiteState | None = None  # the latest role mark of any node
@@ -125,7 +123,7 @@ class Site:
 
     def read_ms(self) -> int:
         """The site's time at the last `read`."""
-        return self.now_ms() - int((time.monotonic() - self.read_s) * 1000)
+        return self.now_ms() - int((runtime.monotonic() - self.read_s) * 1000)
 
     def key_count(self) -> int:
         """Without the records of the last `read`."""
@@ -149,7 +147,7 @@ class Site:
         with self.lock:
             asked = set(self.slots) if self.state else {ANCHOR}
             records = self.fetch(asked)
-            self.read_s = time.monotonic()
+            self.read_s = runtime.monotonic()
             if not records and self.router.is_cluster():  # the anchor's shard may have lost its data
                 asked = {last for node in self.router.system.nodes() for _, last in node.slots}
                 records = self.fetch(asked)
@@ -234,11 +232,11 @@ class Site:
 
     def check_owner(self) -> None:
         """Raises Superseded. A flush may have removed the state, which changes no owner."""
-        called_s = time.monotonic()
+        called_s = runtime.monotonic()
         with self.lock:
             if self.checked_s > called_s:  # threads that waited here together need only one request
                 return
-            began_s = time.monotonic()
+            began_s = runtime.monotonic()
             states = [state for record in self.fetch([ANCHOR]).values() for state in record.states()]
             if states and max(states, key=lambda state: state.version).owner != self.expected_owner:
                 raise Superseded(self)

@@ -12,14 +12,13 @@ Writes stop from step 2 to step 6. Those steps read no more keys than changed in
 
 from __future__ import annotations
 
-import time
-from concurrent.futures import wait
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
 from gossamer.ops.backup.follow import FAILURES
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.guard import check_change
@@ -107,7 +106,7 @@ def switch_over(
         except Superseded:  # `run` is doing the same
             if not attempts_left:
                 raise
-            time.sleep(RETRY_S)
+            runtime.sleep(RETRY_S)
             first.read_marks()
             second.read_marks()
             pair = checked_roles(first, second)[0]
@@ -158,7 +157,7 @@ class Switchover:
             self.print_line(f"stopping the writes of {self.old}")
             self.old.write(replace(self.old.known_state, is_closing=True))
             self.copy.mirror.synchronize()
-            began_s = time.monotonic()
+            began_s = runtime.monotonic()
             self.drain()
             self.reverse()
         except Superseded:
@@ -176,7 +175,7 @@ class Switchover:
     def compare(self) -> int:
         self.print_line(f"comparing {self.old} with {self.new}")
         auditing = GrowingPool().submit(audit, self.copy)
-        while not wait([auditing], ROUND_S).done:
+        while not runtime.wait_for_futures([auditing], ROUND_S):
             self.copy.advance()
         count, differences = auditing.result()
         self.print_line(f"compared {count:,} keys: {f'repaired {differences}' if differences else 'equal'}")
@@ -316,7 +315,7 @@ class Switchover:
                 f"{self.old} is the standby now, but {self.new} is not open yet: {error}. Repeat this command, or "
                 "`gossamer standby run` finishes it"
             ) from None
-        pause_s = time.monotonic() - began_s
+        pause_s = runtime.monotonic() - began_s
         for line in self.restart_warnings:
             self.print_line(f"warning: {line}")
         return pause_s

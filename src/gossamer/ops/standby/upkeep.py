@@ -5,10 +5,10 @@ Each site has a thread, so that a site which does not answer delays nothing in t
 
 from __future__ import annotations
 
-import time
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable, unless_denied
 from gossamer.ops.common.progress import duration_text, size_text
 from gossamer.ops.common.replication import ReplicationStatus
@@ -48,7 +48,7 @@ def protect_standby(site: Site, findings: Findings) -> None:
     findings.set_warnings("protection", lines + restart_warnings(nodes))
     primaries = [node for address, node in nodes.items() if address in site.router.addresses]
     if any(node.was_changed or node.is_protected is False for node in primaries):
-        findings.needs_audit, findings.writable_s = True, time.monotonic()
+        findings.needs_audit, findings.writable_s = True, runtime.monotonic()
 
 
 def surplus_warnings(source: Router, target: Router) -> list[str]:
@@ -69,7 +69,7 @@ class WriteRates:
     """Estimates how long an outage the active site's backlog covers."""
 
     def __init__(self, infos: dict[Address, Info]) -> None:
-        self.infos, self.at_s = infos, time.monotonic()
+        self.infos, self.at_s = infos, runtime.monotonic()
 
     def shortest(self, infos: dict[Address, Info]) -> tuple[int, float | None] | None:
         """The backlog of the shard that covers the least, and its seconds; None for those if the site is idle."""
@@ -77,7 +77,7 @@ class WriteRates:
         for address, info in infos.items():
             if (size_bytes := backlog_bytes(info)) is not None:
                 written = int(info.history().offset - self.infos.get(address, info).history().offset)
-                rate = written / max(time.monotonic() - self.at_s, PERIOD_S)
+                rate = written / max(runtime.monotonic() - self.at_s, PERIOD_S)
                 found.append((size_bytes / rate if rate > 1000 else float("inf"), size_bytes))
         if not found:
             return None
@@ -108,12 +108,12 @@ class Upkeep:
         protect_standby(self.standby, self.findings)
         self.standby.renew_marks()
         complete_s = self.copy.mirror.complete_s
-        is_late = self.copy.shards.is_verified and 0 < complete_s < time.monotonic() - MAX_LAG_S
+        is_late = self.copy.shards.is_verified and 0 < complete_s < runtime.monotonic() - MAX_LAG_S
         line = f"the standby is more than {MAX_LAG_S:.0f} s behind; {self.active} may not answer"
         self.findings.set_warnings("lag", [line] if is_late else [])
 
     def keep_equal(self) -> None:
-        began_s = time.monotonic()
+        began_s = runtime.monotonic()
         if self.findings.foreign_write_s and began_s - self.findings.foreign_write_s > FOREIGN_WRITES_S:
             self.findings.set_problems("foreign writes", [])
         was_writable = self.findings.needs_audit
@@ -131,10 +131,10 @@ class Upkeep:
                 for kind in self.findings.key_losses():
                     self.findings.losses.pop(kind, None)
             if differences and was_writable and not self.findings.key_losses():
-                self.findings.foreign_write_s = time.monotonic()
+                self.findings.foreign_write_s = runtime.monotonic()
                 line = f"another client has written to the standby, which was repaired: {differences}"
                 self.findings.set_problems("foreign writes", [line])
-        self.audit_s = time.monotonic() + (time.monotonic() - began_s) * AUDIT_PAUSE_FACTOR
+        self.audit_s = runtime.monotonic() + (runtime.monotonic() - began_s) * AUDIT_PAUSE_FACTOR
 
     def keep_definitions(self) -> None:
         def catch_up() -> None:
@@ -165,8 +165,8 @@ class Upkeep:
             self.active.protection.unprotect(self.active.live_nodes())
             self.active.renew_marks()
             self.check_backlog()
-            if time.monotonic() >= self.settings_s:
-                self.settings_s = time.monotonic() + SETTINGS_PERIOD_S
+            if runtime.monotonic() >= self.settings_s:
+                self.settings_s = runtime.monotonic() + SETTINGS_PERIOD_S
                 self.compare_settings()
             self.report()
             self.findings.set_warnings("active", [])
@@ -203,7 +203,7 @@ class Upkeep:
             self.rates = WriteRates(infos)
             return
         is_described = str(self.active) in self.findings.described
-        if is_described and time.monotonic() - self.rates.at_s < SETTINGS_PERIOD_S:
+        if is_described and runtime.monotonic() - self.rates.at_s < SETTINGS_PERIOD_S:
             return
         shortest, self.rates = self.rates.shortest(infos), WriteRates(infos)
         if shortest is None:
@@ -247,12 +247,12 @@ class Upkeep:
         client_id = router.call(0, key, "CLIENT", "ID")
         report = replace(self.findings.report(), needs_audit=False, losses={})
         written = [each.written_offset for each in self.copy.shards.shards]
-        is_due = time.monotonic() - self.stored_s >= STORED_PERIOD_S
+        is_due = runtime.monotonic() - self.stored_s >= STORED_PERIOD_S
         is_outdated = (
             self.stored is None or self.stored[0] != report or (is_due and self.stored[1] != written)
         )
         if client_id != self.reporter or is_outdated:
             text = replace(report, complete_ms=complete_ms).encode()
             router.call(0, key, "HSET", key, "reporter", str(client_id), "report", text)
-            self.reporter, self.stored_s = client_id, time.monotonic()
+            self.reporter, self.stored_s = client_id, runtime.monotonic()
             self.stored = (report, written) if complete_ms else (report, [])

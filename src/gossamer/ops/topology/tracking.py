@@ -8,12 +8,12 @@ evidence. Changes nothing.
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, discover
@@ -49,7 +49,7 @@ def tracked(target: Target, find: Find = discover, system: System | None = None)
         return target
     tracker = TrackedSystem(target, find)
     if system is not None:
-        tracker.adopt(system, time.monotonic())
+        tracker.adopt(system, runtime.monotonic())
     return replace(target, access=replace(target.access, tracker=tracker))
 
 
@@ -64,7 +64,7 @@ class TrackedSystem:
     def __init__(self, target: Target, find: Find) -> None:
         self.target = target  # as the user gave it; its connections are not checked
         self.find = find
-        self.lock = threading.Lock()
+        self.lock = runtime.new_lock()
         self.identity: Identity | None = None
         self.discovered_s = 0.0  # when the discovery of `identity` began
         self.changed_s = 0.0  # when a change of its members or primaries was last seen
@@ -89,7 +89,7 @@ class TrackedSystem:
 
     def discover(self, connect: Connect, *further_seeds: Address) -> System:
         """The system as it is now. Raises Unreachable or Refused if no known address leads to it."""
-        began_s, known = time.monotonic(), self.identity
+        began_s, known = runtime.monotonic(), self.identity
         if known is None:
             system = self.find(self.target, connect)
             self.adopt(system, began_s)
@@ -135,7 +135,7 @@ class TrackedSystem:
         if any(each.match for each in found):
             return found
         if found:
-            self.changed_s = time.monotonic()
+            self.changed_s = runtime.monotonic()
         answers = [each for each in problems if isinstance(each, Refused | OtherSystem)]
         raise (answers or problems[-1:] or [OtherSystem(found[0].seed)])[0]
 
@@ -170,11 +170,11 @@ class TrackedSystem:
                 return
             old, new = self.identity, Identity.of(system, self.identity)
             if old is None or (old.members, old.primaries) != (new.members, new.primaries):
-                self.changed_s = time.monotonic()
+                self.changed_s = runtime.monotonic()
             self.identity, self.discovered_s = new, began_s
 
     def record_departures(self, best: Candidate, candidates: list[Candidate]) -> None:
-        now_s, members = time.monotonic(), set(best.system.seeds())
+        now_s, members = runtime.monotonic(), set(best.system.seeds())
         with self.lock:
             self.departed = {
                 seed: times
@@ -193,7 +193,7 @@ class TrackedSystem:
     # -- connections ----------------------------------------------------------------------------------------
 
     def is_due(self, connection: Connection) -> bool:
-        return connection.checked_s < max(self.changed_s, time.monotonic() - CHECK_VALID_S)
+        return connection.checked_s < max(self.changed_s, runtime.monotonic() - CHECK_VALID_S)
 
     def check(self, connection: Connection) -> None:
         """Raise Unreachable if the server is not part of the system. No reply may be pending."""
@@ -208,7 +208,7 @@ class TrackedSystem:
                 raise OtherSystem(connection.address) from None
             if not error.is_denial():  # the caller's own request meets the same error, such as LOADING
                 return
-        connection.checked_s = time.monotonic()
+        connection.checked_s = runtime.monotonic()
 
     def refreshed(self, *further_seeds: Address) -> Identity:
         with unreachable_if_refused():

@@ -212,11 +212,15 @@ class DataInstance(Instance):
 
     server: Server
 
-    def __init__(self, runtime: Runtime, directives: bytes, compat: Compat, directory: Directory) -> None:
-        """Raises FileError for invalid directives, LoadingFailed for damaged files."""
+    def __init__(
+        self, runtime: Runtime, directives: bytes, compat: Compat, directory: Directory, file: str = "-"
+    ) -> None:
+        """`file` replaces the directives. Raises FileError for invalid ones, LoadingFailed for damaged files."""
         super().__init__(runtime, directory)
         try:
-            config = read_configuration([b"-"], InProcessConfigBackend(directory, directives), compat)
+            config = read_configuration(
+                [file.encode()], InProcessConfigBackend(directory, directives), compat
+            )
         except FileError as error:
             error.args = (error.explained().strip(),)
             raise

@@ -7,7 +7,6 @@ of the key and its fields.
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from decimal import Decimal, InvalidOperation
@@ -20,6 +19,7 @@ from gossamer.ops.browse.editing.versions import UNREAD, element_version, key_ve
 from gossamer.ops.browse.source import Key, checked
 from gossamer.ops.browse.text import BrowseError, NeedsConfirmation, clipped, escape, size_of
 from gossamer.ops.browse.values import EXPIRY_WORDS, JSON_TYPE, read_command
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Word
 
 QUOTED_BYTES: Final = 200
@@ -190,7 +190,7 @@ def remove(key: Key, shown: Shown, name: bytes) -> None:
         check_element(key, shown, name)
         if kind != "list":
             return [(commands[kind], key.name, name)]
-        marker = f"removed-{secrets.token_hex(16)}"  # a list has no command that removes by index
+        marker = f"removed-{runtime.token_hex(16)}"  # a list has no command that removes by index
         is_near_end = int(name) * 2 > key.call("LLEN")
         return [("LSET", key.name, name, marker), ("LREM", key.name, -1 if is_near_end else 1, marker)]
 

@@ -8,7 +8,6 @@ condition, so its check is one round trip earlier.
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -20,6 +19,7 @@ from gossamer.ops.browse.elements import PAGE_ELEMENTS
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.text import BrowseError, Document
 from gossamer.ops.browse.values import flat_text, records
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Word
 
 ROUNDING_MS: Final = 20  # a server's cached clock lags a little
@@ -28,7 +28,7 @@ VERSION: Final = re.compile(r"(\d{1,20}-\d{1,20}) (\w+) (\d{1,20}) (\d{1,20}) (\
 
 
 def monotonic_ms() -> int:
-    return int(time.monotonic() * 1000)
+    return int(runtime.monotonic() * 1000)
 
 
 @dataclass(frozen=True)

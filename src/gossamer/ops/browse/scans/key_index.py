@@ -10,13 +10,13 @@ of large folders are kept up to date in memory; those of small ones are summed w
 from __future__ import annotations
 
 import heapq
-import threading
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from gossamer.base.crc16 import key_slot
+from gossamer.ops.common import runtime
 from gossamer.ops.data.key_table import TemporaryDatabase
 
 CACHE_KIB: Final = 48 << 10
@@ -61,7 +61,7 @@ class KeyIndex:
 
     def __init__(self, separator: bytes) -> None:
         self.separator = separator
-        self.lock = threading.RLock()
+        self.lock = runtime.new_rlock()
         self.database = TemporaryDatabase(
             f"CREATE TABLE keys (depth, {COLUMNS}, PRIMARY KEY (depth, key, db)) WITHOUT ROWID", CACHE_KIB
         )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from itertools import groupby
 from typing import Any, Final
@@ -14,6 +13,7 @@ from gossamer.ops.browse.scans.memory import LARGEST, MemoryReport, ttl_group
 from gossamer.ops.browse.scans.walk import KeyWalk
 from gossamer.ops.browse.source import DataSource, SourceRouter
 from gossamer.ops.browse.text import Document, escape
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import attempts
@@ -145,9 +145,9 @@ class KeyScan(Job):
         """The replies to each command for each key: from `address` in one pipeline, or else with redirections."""
         if address is not None and keys:
             data, count = key_requests(commands, keys), len(keys) * len(commands)
-            started_s = time.monotonic()
+            started_s = runtime.monotonic()
             replies: list[Any] | None = router.send(address, db_index, data, count).wait()
-            self.walk.busy_s += time.monotonic() - started_s
+            self.walk.busy_s += runtime.monotonic() - started_s
             if replies and all(each.code() == b"NOPERM" for each in replies if isinstance(each, ErrorReply)):
                 return replies
         requests = [Request(db_index, key, [(*each.split(), key) for each in commands]) for key in keys]
@@ -158,7 +158,7 @@ class KeyScan(Job):
         """Whether a page that opens now should get a new scan. The cheaper a scan is, the sooner it is repeated."""
         if not self.ended.is_set() or self.state != "complete":
             return self.ended.is_set()
-        age_s, duration_s = time.monotonic() - self.ended_s, self.ended_s - self.started_s
+        age_s, duration_s = runtime.monotonic() - self.ended_s, self.ended_s - self.started_s
         return self.source.kind == "live" and age_s > RENEWAL_FACTOR * duration_s
 
     def wait_for_rows(self) -> None:

@@ -6,7 +6,6 @@ in the process that issued it, so a shard starts again when its primary changes.
 
 from __future__ import annotations
 
-import time
 import weakref
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -15,6 +14,7 @@ from typing import Final
 from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.source import SourceRouter, databases_if_allowed, info_if_allowed
 from gossamer.ops.browse.text import BrowseError, Document
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, unless_denied
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.scanning import SlotsKeepMoving, passes
@@ -96,10 +96,10 @@ class KeyWalk:
             if not waiting:
                 return
             for shard in waiting:
-                started_s, self.busy_s = time.monotonic(), 0.0
+                started_s, self.busy_s = runtime.monotonic(), 0.0
                 if step := self.try_step(shard):
                     yield shard.address, *step
-                idle_s = started_s + self.busy_s / SERVER_SHARE - time.monotonic()
+                idle_s = started_s + self.busy_s / SERVER_SHARE - runtime.monotonic()
                 (self.job.wait if shard.problem else self.job.pause)(max(idle_s, 0))
             if all(shard.problem for shard in waiting):
                 self.job.wait(RETRY_S)
@@ -141,9 +141,9 @@ class KeyWalk:
             self.note(f"Not scanned: {error}")
             del shard.databases[0]
             return None
-        started_s = time.monotonic()
+        started_s = runtime.monotonic()
         shard.cursor, keys = connection.scan(shard.cursor, *self.options, "COUNT", count)
-        self.busy_s += time.monotonic() - started_s
+        self.busy_s += runtime.monotonic() - started_s
         shard.examined += max(count, len(keys))
         if shard.cursor == b"0":
             del shard.databases[0]

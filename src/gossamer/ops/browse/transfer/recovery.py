@@ -7,7 +7,6 @@ deletes a key, and replaces one only if that was asked for and it still has the 
 
 from __future__ import annotations
 
-import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -31,6 +30,7 @@ from gossamer.ops.browse.source import (
 from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
 from gossamer.ops.browse.transfer.differences import NotComparable, differences
 from gossamer.ops.browse.transfer.problems import problem_lines
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.data.dataset import TIME_MAX_MS, KeyTally, Name, label
@@ -71,7 +71,7 @@ class Comparison(Job):
         self.backup, self.live = SourceRouter(backup), SourceRouter(live)
         self.search, self.db_index = search, db_index
         self.walks = [KeyWalk(router, self, search.pattern, db_index) for router in (self.backup, self.live)]
-        self.lock = threading.Lock()
+        self.lock = runtime.new_lock()
         self.database = TemporaryDatabase(
             "CREATE TABLE keys (key, db, verdict, type, version, PRIMARY KEY (key, db)) WITHOUT ROWID;"
             f"CREATE INDEX differing ON keys (verdict, key, db) WHERE verdict != '{SAME}'",

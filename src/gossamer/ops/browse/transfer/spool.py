@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import tempfile
-import threading
 import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from gossamer.ops.common import runtime
 from gossamer.ops.data.dataset import temporary_file_error
 
 
@@ -26,7 +26,7 @@ class Spool:
         with using_file():
             self.file = tempfile.TemporaryFile(buffering=0)
         weakref.finalize(self, self.file.close)
-        self.lock = threading.RLock()
+        self.lock = runtime.new_rlock()
         self.size_bytes = 0
 
     def write(self, data: bytes) -> None:
