@@ -1,0 +1,58 @@
+"""A sample of the tools' sweep. `make campaign NAME=sim-tools` runs all of it."""
+
+import random
+
+import pytest
+
+from gossamer.cli.subcommand import Writes
+from gossamer.cli.tools import all_subcommands
+from sim.tools.histories import check, play, scenarios, single_faults, two_faults, without_faults
+from sim.tools.mutants import mutants
+
+WITHOUT_SCENARIO = {
+    "cli": "sends only what the user types",
+    "stat": "its actions run other subcommands, or send one request that the user has chosen",
+    "browse": "a web server; each edit is one transaction",
+    "cluster up": "starts processes, and then runs `cluster create`",
+    "cluster down": "stops processes",
+}
+
+
+def test_every_subcommand_that_changes_a_server_has_a_scenario():
+    changing = {name for name, each in all_subcommands().items() if Writes.SERVERS in each.writes}
+    covered = {name for each in scenarios().values() for name in each.subcommands}
+    assert changing - covered == set(WITHOUT_SCENARIO)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", scenarios())
+def test_a_scenario_survives_a_sample_of_its_faults(name, all_cases):
+    commands = without_faults(name).commands
+    for subcommand in scenarios()[name].subcommands:
+        assert any(command.startswith(f"{subcommand} ") for command in commands)
+    for case in random.sample(single_faults(name), 5 if all_cases else 1):
+        check(name, *case.faults)
+
+
+@pytest.mark.slow
+@pytest.mark.sample(6)
+@pytest.mark.parametrize("name", scenarios())
+def test_a_seeded_history_with_two_faults_replays_exactly(name):
+    case = two_faults(name, 1)
+    first, second = play(case), play(case)
+    assert not first.violations, f"{first.transcript}\n{case}"
+    assert (first.digest, first.steps) == (second.digest, second.steps)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "mutant",
+    [
+        pytest.param(each, id=each.name, marks=[pytest.mark.interpreted] if each.is_in_server else [])
+        for each in mutants()
+        if not each.case.peer
+    ],
+)
+def test_the_sweep_detects_a_removed_fix(mutant):
+    check(mutant.case.scenario, *mutant.case.faults, seed=mutant.case.seed)
+    assert mutant.is_detected()

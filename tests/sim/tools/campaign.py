@@ -1,0 +1,163 @@
+"""Every fault at every step of every tool that changes a server, and 5,000 seeded histories with two faults.
+
+    list [PATTERN...]            the scenarios, with their numbers of steps and single faults
+    single [PATTERN...]          every single fault, or --count of each scenario
+    double [PATTERN...]          --count histories with two faults, from --seed on
+    mutants [PATTERN...]         remove each fix, and expect a violation
+    one SCENARIO [FAULT...]      one history, with its transcript
+
+With --peer, the servers are processes with their default settings. They mostly wait, so use many --jobs.
+"""
+
+import argparse
+import gc
+import multiprocessing
+import os
+import random
+import re
+import signal
+import sys
+from collections import Counter, defaultdict
+from fnmatch import fnmatch
+
+from gossamer.base import build
+from sim.tools.histories import Case, play, scenarios, single_faults, two_faults, without_faults
+from sim.tools.mutants import mutants
+
+CPU_LIMIT_S = 60  # of one history
+DOUBLE_COUNT = 5000
+
+
+def prepare_worker(jobs, counter):
+    """Give it a share of the ports, and a handler for the CPU limit."""
+
+    def stop(*_):
+        raise RuntimeError(f"the history has used {CPU_LIMIT_S} s of CPU time")
+
+    with counter.get_lock():
+        counter.value += 1
+        os.environ.update(GOSSAMER_TEST_WORKER=str(counter.value), GOSSAMER_TEST_WORKERS=str(jobs))
+    signal.signal(signal.SIGVTALRM, stop)
+
+
+def play_limited(case):
+    signal.setitimer(signal.ITIMER_VIRTUAL, CPU_LIMIT_S, 5)
+    return play(case)
+
+
+class Sweep:
+    def __init__(self, options):
+        self.options = options
+        self.failures = defaultdict(list)  # by scenario and kind of violation
+        self.counts = defaultdict(Counter)
+
+    def run(self, cases):
+        """Returns how many had all their faults."""
+        gc.collect()
+        gc.freeze()
+        context, jobs, complete = multiprocessing.get_context("fork"), self.options.jobs, 0
+        lifetime = None if self.options.peer else 100
+        with context.Pool(jobs, prepare_worker, (jobs, context.Value("i")), lifetime) as pool:
+            for result in pool.imap_unordered(play_limited, cases):
+                complete += result.is_complete
+                self.record(result)
+        return complete
+
+    def record(self, result):
+        case = result.case
+        self.counts[case.scenario].update(
+            histories=1,
+            incomplete=not result.is_complete,
+            reported_losses=" ADMITTED " in result.transcript,
+            failed=bool(result.violations),
+            cpu_s=result.cpu_s,
+        )
+        if result.violations:
+            kind = re.sub(r"\b[0-9a-f]{40}\b|\d+", "N", " | ".join(text[:110] for text in result.violations))
+            self.failures[case.scenario, kind].append(case)
+            if len(self.failures[case.scenario, kind]) == 1:
+                print(f"FAILED {case}: {result.violations[0][:160]}", flush=True)
+                if case.peer:  # a replay may differ
+                    print(result.transcript, flush=True)
+
+    def single(self, names):
+        options, cases = self.options, []
+        for name in names:
+            own = [case for case in single_faults(name, options.peer) if re.search(options.only, str(case))]
+            cases += random.Random(options.seed).sample(own, min(options.count or len(own), len(own)))
+        self.run(cases)
+
+    def double(self, names):
+        seed, missing = self.options.seed + 1, self.options.count or DOUBLE_COUNT
+        while missing > 0:
+            seeds, seed = range(seed, seed + missing), seed + missing
+            missing -= self.run([two_faults(names[n % len(names)], n, self.options.peer) for n in seeds])
+
+    def report(self):
+        for (name, kind), cases in sorted(self.failures.items()):
+            print(f"\n{len(cases)} in {name}: {kind}", *cases[:4], sep="\n    ")
+        for name, counts in [*sorted(self.counts.items()), ("all", sum(self.counts.values(), Counter()))]:
+            print(f"{name:28}", "  ".join(f"{what} {number:.0f}" for what, number in counts.items()))
+        return bool(self.failures)
+
+
+def run_mutants(is_wanted):
+    missed = 0
+    for mutant in mutants():
+        if not is_wanted(mutant.name):
+            continue
+        if mutant.is_in_server and build.compiled():
+            print(f"{'needs the sources':18} {mutant.name}")
+            continue
+        is_detected = mutant.is_detected()
+        missed += not is_detected
+        print(f"{mutant.rule if is_detected else 'NOT DETECTED':18} {mutant.name}", flush=True)
+    return missed > 0
+
+
+def main():
+    if os.environ.get("PYTHONHASHSEED") != "0":
+        os.execve(sys.executable, sys.orig_argv, {**os.environ, "PYTHONHASHSEED": "0"})
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("mode", nargs="?", choices=["list", "single", "double", "mutants", "one"])
+    parser.add_argument("words", nargs="*")
+    parser.add_argument("--peer", default="", help="such as redis-server-8.8 or valkey-server-9")
+    parser.add_argument("--seed", type=int, default=0)
+    parser.add_argument("--count", type=int, default=0)
+    parser.add_argument("--only", default="", help="a regular expression that a single fault must match")
+    parser.add_argument("--jobs", type=int, default=os.cpu_count())
+    parser.add_argument("--logs", nargs="*", default=[], help="with `one`: print the logs of these servers")
+    options = parser.parse_args()
+
+    def is_wanted(name):
+        return any(fnmatch(name, pattern) for pattern in options.words or ["*"])
+
+    if options.mode == "mutants":
+        return run_mutants(is_wanted)
+    names = [
+        n for n, kind in scenarios().items() if is_wanted(n) and (kind.runs_on_peers or not options.peer)
+    ]
+    if not names:
+        parser.error(f"no such scenario: {' '.join(options.words)}")
+    if options.mode == "one":
+        result = play(Case(names[0], tuple(options.words[1:]), options.seed, options.peer), options.logs)
+        print(result.transcript, *([] if result.case.faults else result.steps), sep="\n")
+        print(
+            f"digest {result.digest}, {result.cpu_s:.2f} s of CPU time, every fault reached: {result.is_complete}"
+        )
+        return bool(result.violations)
+    if options.mode == "list":
+        for name in names:
+            steps, faults = without_faults(name, options.peer).steps, single_faults(name, options.peer)
+            print(f"{name:28}{len(steps):5} steps{len(faults):6} faults")
+        return 0
+    sweep = Sweep(options)
+    if options.mode != "double":
+        sweep.single(names)
+    if options.mode != "single":
+        sweep.double(names)
+    return sweep.report()
+
+
+if __name__ == "__main__":
+    sys.exit(main())

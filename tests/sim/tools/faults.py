@@ -1,0 +1,183 @@
+"""The steps of a history, and the faults that can happen at each.
+
+A step has a name that outlasts most changes of the tools:
+
+    a0 CLUSTER SETSLOT NODE#2           before the second such request that a tool sends to the server a0
+    a0 after CLUSTER SETSLOT NODE#2     after the iteration of a0 that has read it
+    a0 logs Failover election won#1     after an iteration in which a0 has logged that
+    request#5, iteration#300            counted from the previous fault, on all servers
+
+A fault is written `KIND@STEP` or `KIND:SERVER@STEP`.
+"""
+
+import re
+from collections import Counter
+from typing import NamedTuple
+
+from gossamer.ops.common.read_commands import command_name, is_read, requests_in
+from sim.tools.model import REPLICATED, SAVED
+
+TOOL_FAULTS = ("kill-tool", "kill-tool-after", "freeze-tool", "lose-reply", "cut-tool")
+SERVER_FAULTS = ("crash", "kill", "freeze", "isolate", "failover")
+ITERATION_FAULTS = ("crash", "kill", "freeze")
+RESTART_S = 0.2
+
+
+class Fault(NamedTuple):
+    kind: str
+    victim: str
+    step: str
+
+    def __str__(self):
+        return f"{self.kind}:{self.victim}@{self.step}" if self.victim else f"{self.kind}@{self.step}"
+
+    @classmethod
+    def parse(cls, text):
+        head, _, step = text.partition("@")
+        return cls(*head.partition(":")[::2], step)
+
+
+def is_request(step):
+    return step.split()[1] not in ("after", "logs")
+
+
+def change_in(data):
+    """The name of the first request in the data that changes a server, or that begins a replication stream."""
+    try:
+        words = next((each for each in requests_in(data) if not is_read(each) or each[0] == b"PSYNC"), None)
+    except ValueError:  # a piece of a large request
+        return "DATA"
+    if words is None:
+        return ""
+    name = command_name(words)
+    details = {"CLUSTER SETSLOT": words[3:4], "CONFIG SET": words[2:3], "REPLCONF": words[1:2]}.get(name, [])
+    return " ".join([name, *map(bytes.decode, details)])
+
+
+class Injector:
+    """Records the steps, and causes the faults in their order. A scenario's own kind K is its method `fault_K`."""
+
+    def __init__(self, scenario, faults):
+        self.scenario, self.world = scenario, scenario.world
+        self.pending = list(faults)
+        self.steps = []
+        self.seen = Counter()
+        self.delivered = {}  # the last change, by the server that has not read it yet
+        self.down = []  # until the scenario brings them back
+        self.crashed = []
+        self.over_at_s = 0.0
+        self.outage_s = 3 * self.world.failure_s
+        self.is_armed = True
+        self.world.before_request.append(self.before_request)
+        self.world.after_request.append(self.after_request)
+        self.world.after_iteration.append(self.after_iteration)
+
+    def before_request(self, sock, data):
+        sock.change = change_in(data)
+        if sock.change and self.is_armed:
+            self.reach("request", sock)
+            self.record(sock.server, sock.change, sock)
+
+    def after_request(self, sock, data):
+        if sock.change:
+            self.delivered[sock.server] = sock.change
+
+    def after_iteration(self, server, lines):
+        change = self.delivered.pop(server, "")
+        if self.is_armed:
+            if self.pending and self.pending[0].step.startswith("iteration#"):
+                self.reach("iteration")
+            if change:
+                self.record(server, f"after {change}")
+            elif lines:
+                words = re.findall(r"\b[A-Za-z]+\b", lines[0].split(" ", 6)[-1].partition("/")[0])
+                self.record(server, " ".join(["logs", *words[:6]]))
+
+    def record(self, server, what, sock=None):
+        name = f"{server.name} {what}"
+        if self.seen[name] < self.scenario.repeats:
+            self.steps.append(f"{name}#{self.seen[name] + 1}")
+            if sock:
+                self.world.note(f"  > {self.steps[-1]}")
+                for model in self.scenario.models:
+                    model.is_prompted = True
+        self.reach(name, sock)
+
+    def reach(self, name, sock=None):
+        self.seen[name] += 1
+        if self.pending and self.pending[0].step == f"{name}#{self.seen[name]}":
+            fault = self.pending.pop(0)
+            self.seen["request"] = self.seen["iteration"] = 0
+            self.world.note(f"!! {fault}")
+            method = "fault_" + fault.kind.replace("-", "_")
+            cause = getattr(self.scenario, method, None) or getattr(self, method)
+            if not fault.victim:
+                cause(sock)
+            elif (victim := self.world.servers[fault.victim]).is_running:
+                if sock or fault.kind in ITERATION_FAULTS:
+                    cause(victim)
+                else:  # it may wait, which a server's thread must not
+                    self.last_for(0, lambda: cause(victim))
+
+    def last_for(self, seconds, end=lambda: None):
+        self.over_at_s = max(self.over_at_s, self.world.now() + seconds + 0.01)
+        self.world.later(seconds, end)
+
+    def wait_until_over(self):
+        while (left_s := self.over_at_s - self.world.now()) > 0:
+            self.world.sleep(left_s)
+
+    def endanger(self, server, level):
+        for model in self.scenario.models:
+            if server in model.system.servers:
+                model.allow_loss(level, self.world.now() + self.outage_s + 0.5)
+
+    def lose_memory(self, server, is_back_at_once):
+        """Redis makes its replicas copy the snapshot that it has restarted from. Gossamer yields to them."""
+        self.crashed.append(server)
+        overwrites_replicas = is_back_at_once and server.kind != "gossamer"
+        keeps_copy = self.scenario.keeps_a_copy(self.crashed) and not overwrites_replicas
+        self.endanger(server, REPLICATED if keeps_copy else SAVED)
+        server.kill()
+
+    def fault_kill_tool(self, sock):
+        sock.process.kill()
+
+    def fault_kill_tool_after(self, sock):
+        sock.after_send = sock.process.kill
+
+    def fault_freeze_tool(self, sock):
+        sock.process.is_frozen = True
+        self.last_for(self.scenario.tool_freeze_s, lambda: setattr(sock.process, "is_frozen", False))
+
+    def fault_lose_reply(self, sock):
+        sock.loses_reply = True
+
+    def fault_cut_tool(self, sock):
+        sock.server.cut_from_tools()
+        self.last_for(self.scenario.tool_freeze_s, lambda: sock.server.cut_from_tools(False))
+
+    def fault_crash(self, server):
+        self.lose_memory(server, True)
+        self.last_for(RESTART_S, server.start)
+
+    def fault_kill(self, server):
+        self.lose_memory(server, False)
+        self.down.append(server)
+        self.last_for(self.outage_s + 0.5)
+
+    def fault_freeze(self, server):
+        self.endanger(server, REPLICATED)
+        server.freeze()
+        self.last_for(self.outage_s, lambda: server.freeze(False))
+
+    def fault_isolate(self, server):
+        self.endanger(server, REPLICATED)
+        server.isolate()
+        self.last_for(self.outage_s, lambda: server.isolate(False))
+
+    def fault_failover(self, server):
+        """Someone else's planned failover. The request that the tool is about to send arrives after it."""
+        for system in self.scenario.systems:
+            if server in system.servers and (primary := system.fail_over(server)):
+                self.world.until(lambda primary=primary: primary.info().get("role") != "master", 6, 0.05)

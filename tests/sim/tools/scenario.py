@@ -1,0 +1,164 @@
+"""A scenario: the systems, one task of an operator, and the rules that must hold afterwards, whatever the faults."""
+
+import re
+import shlex
+
+from sim.tools.faults import ITERATION_FAULTS, SERVER_FAULTS, TOOL_FAULTS, Fault, change_in, is_request
+from sim.tools.model import Model
+from sim.tools.systems import Replicated
+
+ROUNDS_OF_ADVICE = 3
+
+
+class Scenario:
+    """A subclass in scenarios/ that has its own `name` is part of the sweep."""
+
+    name = ""
+    subcommands = ()  # those that it runs under faults
+    victims = ()  # the names of the servers that may fail
+    repeats = 2  # how many steps of one name get faults
+    tool_freeze_s = 12  # also the length of a cut link; more than the tools' timeout for a reply
+    tool_faults, server_faults = TOOL_FAULTS, SERVER_FAULTS
+    compat = "redis:7.2"  # of the kit's servers
+    runs_on_peers = True
+    admits = ()  # pairs of a kind of difference, and the pattern with which a failing tool reports it
+
+    def __init__(self, world):
+        self.world = world
+        self.systems, self.models, self.bystanders = [], [], []
+        self.injector = None  # set after `build`
+        self.last = None  # the latest run of `command`
+
+    @classmethod
+    def faults_at(cls, step):
+        if is_request(step):
+            faults = [Fault(kind, "", step) for kind in cls.tool_faults]
+            return faults + [Fault(kind, name, step) for name in cls.victims for kind in cls.server_faults]
+        name = step.split()[0]
+        kinds = [kind for kind in cls.server_faults if kind in ITERATION_FAULTS and name in cls.victims]
+        return [Fault(kind, name, step) for kind in kinds]
+
+    # -- what a subclass defines ----------------------------------------------------------------------------
+
+    def build(self):
+        """Start the systems, and pass each to `watch`."""
+        raise NotImplementedError
+
+    def command(self):
+        """The command line, without `gossamer`."""
+        raise NotImplementedError
+
+    def unmet_goal(self):
+        """What the task has not achieved, or an empty text."""
+        raise NotImplementedError
+
+    def placeholders(self):
+        """What the operator types for the capitalized words of an advised command."""
+        return dict.fromkeys(("HOST:PORT", "TARGET"), str(self.systems[0]))
+
+    def keeps_a_copy(self, crashed):
+        """Whether some server still has every replicated write after these have lost their memory."""
+        shards = [shard for system in self.systems for shard in getattr(system, "shards", [system.servers])]
+        return not any(crashed[-1] in shard and set(shard) <= set(crashed) for shard in shards)
+
+    # -- the operator ---------------------------------------------------------------------------------------
+
+    def watch(self, system, keys=()):
+        """The system must end healthy. With keys, it is filled with them, and gets clients."""
+        self.systems.append(system)
+        if keys:
+            self.models.append(Model(system, keys))
+        return system
+
+    def add_bystander(self, system):
+        """No tool may change it."""
+
+        def guard(sock, data):
+            if sock.server in system.servers and (change := change_in(data)):
+                self.world.violate("bystander", f"{sock.server.name} got {change}")
+
+        self.bystanders.append(Model(system, [f"bystander:{number}" for number in range(4)]))
+        self.world.before_request.append(guard)
+        return system
+
+    def set_up(self):
+        self.build()
+        self.add_bystander(Replicated(self.world, 0, "bystander", hz=1))
+
+    def operate(self):
+        """The task. The steps of a run without faults are where the sweep puts them."""
+        self.last = self.world.run(self.command())
+
+    def advice_in(self, run):
+        """The commands in backticks that a run has printed."""
+        lines = dict.fromkeys(re.findall(r"`gossamer ([^`]+)`", run.text))
+        known = self.placeholders() if lines else {}
+        return [[known.get(word, word) for word in shlex.split(line)] for line in lines]
+
+    def follow_advice(self, run):
+        for words in self.advice_in(run):
+            self.world.run(words, "yes\n" * 9)
+
+    def recover(self):
+        """After a failure, do what the messages advise, and repeat the task."""
+        for _ in range(1 if self.injector.down else ROUNDS_OF_ADVICE):
+            if self.last.status != 0:
+                self.follow_advice(self.last)
+                self.operate()
+                self.injector.wait_until_over()
+                if self.last.status != 0:
+                    self.world.sleep(self.world.failure_s)
+
+    def play(self):
+        """Returns the steps of the task."""
+        injector = self.injector
+        for model in self.models:
+            model.start()
+        self.operate()
+        steps = list(injector.steps)
+        injector.wait_until_over()
+        self.recover()
+        while injector.down:
+            injector.wait_until_over()
+            for model in self.models:  # so that the dead servers have outdated keys
+                model.stop()
+                model.write(len(model.changing))
+                model.start()
+            while injector.down:
+                self.world.note(f"!! {injector.down[-1].name} returns")
+                injector.down.pop().start()
+            self.world.sleep(1.5 * self.world.failure_s)
+            injector.wait_until_over()
+            self.recover()
+        injector.is_armed = False
+        injector.wait_until_over()
+        self.check()
+        return steps
+
+    # -- the rules ------------------------------------------------------------------------------------------
+
+    def check(self):
+        for system in self.systems:
+            if problem := system.settle():
+                self.world.violate("unhealthy", problem)
+        for model in self.models:
+            model.stop()
+        if self.last.status != 0:
+            self.world.violate("dead end", self.last.text.strip().rpartition("\n")[2])
+        elif unmet := self.unmet_goal():
+            self.world.violate("goal", unmet)
+        for model in [*self.models, *self.bystanders]:
+            self.check_keys(model)
+
+    def check_keys(self, model):
+        if not model.differences():
+            return
+        self.world.until(lambda: "unserved" not in model.differences(), 5 * self.world.failure_s, 1)
+        failures = "\n".join(run.text for run in self.world.runs if run.status)
+        for kind, keys in model.differences().items():
+            if model in self.models and any(
+                kind == k and re.search(said, failures) for k, said in self.admits
+            ):
+                self.world.note(f"ADMITTED {kind}: {len(keys)} keys")
+            else:
+                self.world.violate(kind, f"{len(keys)} keys, such as {keys[0]}")
