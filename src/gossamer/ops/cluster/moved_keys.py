@@ -8,13 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 
 from gossamer.ops.cluster.plan import Move
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
 from gossamer.ops.common.client import Refused
+from gossamer.ops.common.saving import NO_PERSISTENCE, has_aof, save_keys
 from gossamer.ops.common.session import Session
-from gossamer.ops.common.waiting import retry_refused, wait_for
 
 
 @dataclass
@@ -75,32 +74,14 @@ def report_losses(session: Session, view: ClusterView, baseline: Baseline, moves
     return has_lost
 
 
-def has_aof(member: Member) -> bool:
-    return member.info("persistence").get("aof_enabled") == "1"
-
-
 def save_targets(session: Session, targets: Iterable[Member], timeout_s: float) -> None:
     """Save the targets that rely on snapshots; one at a time, since they may share a machine. Warns if that fails."""
     for target in targets:
         try:
-            problem = (
-                save(target, timeout_s) if not has_aof(target) and target.settings("save")["save"] else ""
-            )
+            problem = save_keys(target, timeout_s)
         except Refused as error:
             problem = error.text
-        if problem:
+        if problem not in ("", NO_PERSISTENCE):
             session.print_error(
                 f"*** A crash of {target} can lose the moved keys until it is saved: {problem}"
             )
-
-
-def save(target: Member, timeout_s: float) -> str:
-    """Why no new snapshot was written; empty if one was. A save that is already running may lack the keys."""
-    retry_refused(partial(target.call, "BGSAVE"), is_busy, timeout_s)
-    if not wait_for(lambda: target.info("persistence")["rdb_bgsave_in_progress"] == "0", timeout_s):
-        return "BGSAVE is still running"
-    return "" if target.info("persistence")["rdb_last_bgsave_status"] == "ok" else "BGSAVE has failed"
-
-
-def is_busy(error: Refused) -> bool:
-    return "in progress" in error.text or "child process" in error.text

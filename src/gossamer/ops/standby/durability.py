@@ -8,12 +8,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from gossamer.ops.common import runtime
-from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs
+from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.guard import check_change
-from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.parallel import in_parallel
-from gossamer.ops.common.reports import Info
+from gossamer.ops.common.saving import save_keys
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import PrintLine
 from gossamer.ops.data.surplus import delete_keys
@@ -22,7 +20,7 @@ from gossamer.ops.standby.records import STANDBY, record_key
 from gossamer.ops.standby.server_protection import MARK_FIELD
 from gossamer.ops.standby.site import Site
 
-POLL_S: Final = 0.05
+SNAPSHOT_TIMEOUT_S: Final = 600.0
 
 
 def make_durable(site: Site, print_line: PrintLine) -> list[str]:
@@ -38,7 +36,11 @@ def make_durable(site: Site, print_line: PrintLine) -> list[str]:
             return ""
         try:
             with Connection(address, site.target.access) as connection:
-                unsaved = save_records(connection, print_line)
+                unsaved = save_keys(
+                    connection,
+                    SNAPSHOT_TIMEOUT_S,
+                    lambda: print_line(f"waiting for a snapshot of {address} that has its role"),
+                )
         except (Unreachable, Refused) as error:
             unsaved = f"it made no snapshot ({error})"
         if unmarked and unsaved:
@@ -49,30 +51,6 @@ def make_durable(site: Site, print_line: PrintLine) -> list[str]:
     for line in warnings:
         print_line(f"warning: {line}")
     return warnings
-
-
-def save_records(connection: Connection, print_line: PrintLine) -> str:
-    """Returns why the node's files lack its present keys; empty if they have them."""
-    if info_of(connection, "persistence").get("aof_enabled") == "1":
-        return ""
-    if not pairs(connection.call("CONFIG", "GET", "save")).get("save"):
-        return "it has no persistence"
-    print_line(f"waiting for a snapshot of {connection.address} that has its role")
-    wait_for_child(connection)  # its snapshot may have begun earlier
-    try:
-        connection.call("BGSAVE")
-    except Refused as error:
-        if "already in progress" not in error.text:
-            raise
-    return "" if wait_for_child(connection).get("rdb_last_bgsave_status") == "ok" else "its snapshot failed"
-
-
-def wait_for_child(connection: Connection) -> Info:
-    while True:
-        info = info_of(connection, "persistence")
-        if "1" not in (info.get("rdb_bgsave_in_progress"), info.get("aof_rewrite_in_progress")):
-            return info
-        runtime.sleep(POLL_S)
 
 
 def may_have_been_promoted(site: Site) -> bool:

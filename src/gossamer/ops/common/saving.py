@@ -1,0 +1,48 @@
+"""Makes a server write its present keys to its own files, so that they survive a crash."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from gossamer.ops.common.client import Refused, pairs
+from gossamer.ops.common.inquiries import ServerInfo, info_of
+from gossamer.ops.common.waiting import attempts
+
+NO_PERSISTENCE: Final = "it has no persistence"
+
+
+def has_aof(server: ServerInfo) -> bool:
+    return info_of(server, "persistence").get("aof_enabled") == "1"
+
+
+def save_keys(server: ServerInfo, timeout_s: float, on_snapshot: Callable[[], object] = lambda: None) -> str:
+    """Why the server's files lack its present keys; empty if they have them. Raises Refused and Unreachable.
+
+    Only a server that relies on snapshots needs a new one. `on_snapshot` is called before the wait for it.
+    """
+    if has_aof(server):
+        return ""
+    if not pairs(server.call("CONFIG", "GET", "save")).get("save"):
+        return NO_PERSISTENCE
+    on_snapshot()
+    has_begun = False
+    for _ in attempts(timeout_s):
+        has_begun = has_begun or begin_snapshot(server)
+        if has_begun and (info := info_of(server, "persistence"))["rdb_bgsave_in_progress"] == "0":
+            return "" if info["rdb_last_bgsave_status"] == "ok" else "its snapshot failed"
+    return f"its snapshot is not complete after {timeout_s:g} s"
+
+
+def begin_snapshot(server: ServerInfo) -> bool:
+    """False while another snapshot or a rewrite runs, which may lack the latest keys."""
+    info = info_of(server, "persistence")
+    if "1" in (info.get("rdb_bgsave_in_progress"), info.get("aof_rewrite_in_progress")):
+        return False
+    try:
+        server.call("BGSAVE")
+    except Refused as error:
+        if "in progress" not in error.text and "child process" not in error.text:
+            raise
+        return False
+    return True
