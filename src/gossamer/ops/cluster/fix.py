@@ -18,12 +18,20 @@ from gossamer.ops.cluster.known_owners import tell_owner, unknown_owners
 from gossamer.ops.cluster.move_checks import product_of, warn_of_hidden_keys
 from gossamer.ops.cluster.plan import MigrationOptions, Move
 from gossamer.ops.cluster.quorum_checks import quorum_of
-from gossamer.ops.cluster.replaced_targets import reason_to_stay_open, shard_ids
+from gossamer.ops.cluster.replaced_targets import reason_to_stay_open
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.takeover import refuse_diverged
 from gossamer.ops.cluster.tied_epochs import raise_epoch, tied_primaries
-from gossamer.ops.cluster.view import ClusterView, Member, ranges_of, ranges_text, settled_view, slots_of
+from gossamer.ops.cluster.view import (
+    ClusterView,
+    Member,
+    ranges_of,
+    ranges_text,
+    settled_view,
+    shard_ids,
+    slots_of,
+)
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.replication import best_replica, status_of

@@ -6,25 +6,8 @@ a new config epoch. It then outranks the replica that replaced it, and the whole
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from gossamer.ops.cluster.move_checks import product_of
-from gossamer.ops.cluster.view import ClusterView, Member
-from gossamer.ops.common.client import Refused, pairs, text_of
-from gossamer.ops.common.discovery import as_list
-
-
-def shard_ids(asked: Member, node_id: str) -> set[str]:
-    """The nodes in the shard of this one. From Redis 7.2 on, a primary stays in its shard when it is replaced.
-
-    Empty if the asked node does not tell.
-    """
-    with suppress(Refused):  # Redis 6, or a user without the right
-        for shard in as_list(asked.cluster("SHARDS")):
-            ids = {text_of(pairs(each).get("id")) for each in as_list(pairs(shard).get("nodes"))}
-            if node_id in ids:
-                return ids
-    return set()
+from gossamer.ops.cluster.view import ClusterView, Member, shard_ids
 
 
 def reason_to_stay_open(view: ClusterView, target: Member) -> str:

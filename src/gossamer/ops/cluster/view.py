@@ -8,19 +8,22 @@ change a cluster need the view of every node.
 from __future__ import annotations
 
 import ipaddress
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Final
 
 from gossamer.ops.cluster.host_loss import announced_place
 from gossamer.ops.common import runtime
 from gossamer.ops.common.channel import OUT_OF_FILES
-from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, text_of
+from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, pairs, text_of
 from gossamer.ops.common.discovery import (
     OTHER_SERVER,
     DiscoveredNode,
+    as_list,
     check_cluster_node,
     parse_nodes,
     unowned_slots,
@@ -68,17 +71,20 @@ def ip_of(address: Address) -> str:
 
 
 def slots_of(node: DiscoveredNode) -> list[int]:
-    return [slot for first, last in node.slots for slot in range(first, last + 1)]
+    return list(chain.from_iterable(range(first, last + 1) for first, last in node.slots))
 
 
 def ranges_of(slots: Iterable[int]) -> list[tuple[int, int]]:
     """The ranges of sorted slots, each as its first and last slot."""
     ranges: list[tuple[int, int]] = []
-    for slot in sorted(slots):
-        if ranges and ranges[-1][1] == slot - 1:
-            ranges[-1] = (ranges[-1][0], slot)
-        else:
-            ranges.append((slot, slot))
+    ordered, start = sorted(set(slots)), 0
+    while start < len(ordered):
+        # Within a range, each slot exceeds its index by the same amount.
+        end = bisect_right(
+            range(len(ordered)), ordered[start] - start, start, key=lambda at: ordered[at] - at
+        )
+        ranges.append((ordered[start], ordered[end - 1]))
+        start = end
     return ranges
 
 
@@ -245,6 +251,24 @@ def replicas_of(node_id: str, members: Iterable[Member]) -> list[Member]:
     return [member for member in members if not member.is_primary and member.me.primary == node_id]
 
 
+def has_replaced(new: DiscoveredNode, old: DiscoveredNode) -> bool:
+    """Whether `old` has not yet heard of a failover."""
+    return bool(old.slots) and new.slots == old.slots and new.config_epoch > old.config_epoch
+
+
+def shard_ids(asked: Member, node_id: str) -> set[str]:
+    """The nodes in the shard of this one. From Redis 7.2 on, a primary stays in its shard when it is replaced.
+
+    Empty if the asked node does not tell.
+    """
+    with suppress(Refused):  # Redis 6, or a user without the right
+        for shard in as_list(asked.cluster("SHARDS")):
+            ids = {text_of(pairs(each).get("id")) for each in as_list(pairs(shard).get("nodes"))}
+            if node_id in ids:
+                return ids
+    return set()
+
+
 def join_member(session: Session, address: Address) -> Member:
     """Connect to a node. Raises Unreachable, Refused, NoCluster and Stop."""
     try:
@@ -360,12 +384,49 @@ class ClusterView:
             found = [member for member in self.members if member.node_id.startswith(name.lower())]
         return found[0] if len(found) == 1 else None
 
+    def current_primary(self, node_id: str, shard: Iterable[str] = ()) -> Member | None:
+        """The primary of this node's shard, also if the node is dead or was replaced. None if no such primary answers.
+
+        `shard` has its former nodes, from a journal. Only they lead to the successor of a forgotten node,
+        and of a dead one before Redis 7.2.
+        """
+        top = self.top_of(node_id)
+        if (member := self.find(top)) is not None:
+            rivals = [each for each in serving(self.members) if has_replaced(each.me, member.me)]
+            return rivals[0] if rivals else member if member.is_primary else None
+        others = (shard_ids(self.members[0], top) - {top}) or set(shard)
+        tops = {self.top_of(other) for other in others}
+        # A node that was reset stays in its shard as an empty primary, while the replicas still follow the dead one.
+        is_followed = bool(self.replicas_of(top))
+        found = [m for m in self.primaries() if m.node_id in tops and (m.me.slots or not is_followed)]
+        best = max(found, key=lambda each: (bool(each.me.slots), each.me.config_epoch), default=None)
+        dead = self.entry_of(top)
+        return None if best and dead and dead.slots and not has_replaced(best.me, dead) else best
+
+    def entry_of(self, node_id: str) -> DiscoveredNode | None:
+        """What a node says of itself, or else what the first member that knows it says."""
+        entries = chain((each.me for each in self.members), *(each.known for each in self.members))
+        return next((node for node in entries if node.node_id == node_id), None)
+
+    def top_of(self, node_id: str) -> str:
+        """The node itself, or its primary. During a failover, a replica may follow another replica."""
+        seen = set()
+        while node_id not in seen and (node := self.entry_of(node_id)) and node.primary:
+            seen.add(node_id)
+            node_id = node.primary
+        return node_id
+
+    def shard_of(self, primary_id: str) -> list[str]:
+        """The IDs to record for `current_primary`."""
+        return [primary_id, *(replica.node_id for replica in self.replicas_of(primary_id))]
+
     def owners(self) -> dict[int, list[Member]]:
-        """For each slot that has an owner, all primaries that claim it."""
+        """For each slot that has an owner, all primaries that claim it. Slots share these lists."""
         owners: dict[int, list[Member]] = {}
         for member in self.primaries():
-            for slot in slots_of(member.me):
-                owners.setdefault(slot, []).append(member)
+            claimed = dict.fromkeys(slots_of(member.me), [member])
+            claimed.update({slot: [*owners[slot], member] for slot in owners.keys() & claimed.keys()})
+            owners.update(claimed)
         return owners
 
     def uncovered(self) -> list[int]:
