@@ -131,11 +131,11 @@ def follow_cluster(count, rounds, view_of):
     system, samples, asked = FollowedSystem(parse_target("h:1")), [], []
     system.found(System("cluster", shards_of(parse_nodes(view_of(1), Address("h", 1)))))
     for second in range(rounds):
-        asked.append(len(system.viewers))
+        asked.append(len(system.view_sources))
         answers = {
             each: Answer(
                 {"role": "master", "cluster_state": "ok"},
-                view_of(each.port) if each in system.viewers else "",
+                view_of(each.port) if each in system.view_sources else "",
                 second,
             )
             for each in system.addresses()

@@ -8,12 +8,12 @@ import pytest
 from gossamer.ops.backup.restore import ServerRestore
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.common.client import Connection
-from gossamer.ops.common.discovery import read_cluster
+from gossamer.ops.common.discovery import discover, read_cluster
 from gossamer.ops.common.session import Session
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.copy import copy_job
-from gossamer.ops.data.failover_check import FailoverCheck
 from gossamer.ops.data.router import SystemRouter
+from gossamer.ops.topology.failover_check import FailoverCheck
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.tools.archiving import archived_until, bring, following, now_ms
@@ -269,7 +269,7 @@ def browse(scene, *_):
         with source.key(0, b"theirs") as key:
             key.call("GET")
         scene.change()
-        source.rediscover()
+        discover(source.target)
         with source.key(0, b"theirs") as key:
             key.call("SET", 2)
     assert do(scene.primary, "GET theirs") == b"2"

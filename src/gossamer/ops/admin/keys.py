@@ -25,11 +25,11 @@ from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, find_system, open_system
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import STANDBY_PREFIX, is_standby_record
-from gossamer.ops.data.failover_check import FailoverCheck, FailoverInProgress
 from gossamer.ops.data.replica_target import replica_refusal
 from gossamer.ops.data.shards import Layout
 from gossamer.ops.shell.key_sampling import key_text
 from gossamer.ops.standby.ending import FoundMarks
+from gossamer.ops.topology.failover_check import FailoverCheck, FailoverInProgress
 from gossamer.ops.topology.tracking import tracked
 from gossamer.resp.reply_reader import ErrorReply
 

@@ -21,10 +21,10 @@ from gossamer.ops.common.inquiries import databases_of, info_of
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import DataError, now_ms
-from gossamer.ops.data.failover_check import FailoverCheck, FailoverInProgress
 from gossamer.ops.data.live_source import named_replica
 from gossamer.ops.data.replica_target import replica_refusal
 from gossamer.ops.data.router import Request, Router, SystemRouter
+from gossamer.ops.topology.failover_check import FailoverCheck, FailoverInProgress
 from gossamer.ops.topology.tracking import tracked, tracker_of
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -63,7 +63,6 @@ class DataSource:
     """A live system, or the temporary server of a snapshot. Any number of threads may use it."""
 
     target: Target
-    system: System
     failover_check: FailoverCheck
 
     def __init__(self, name: str, kind: str, scan_rate: int) -> None:
@@ -88,7 +87,7 @@ class DataSource:
     def attach(self, target: Target) -> None:
         """Find the servers. Raises Unreachable and Refused."""
         self.target = target = tracked(target, system_of)
-        self.system = discover(target)
+        discover(target)
         if self.system.kind == "replication" and named_replica(target, self.system):
             self.notes.append(f"{target} is a replica; the keys shown are those of its primary.")
             self.destination = f"the primary of {self.name}"
@@ -111,9 +110,9 @@ class DataSource:
             runtime.new_thread(target=keep_current, name="discovery", daemon=True).start()
         self.is_ready = True
 
-    def rediscover(self) -> System:
-        self.system = discover(self.target)
-        return self.system
+    @property
+    def system(self) -> System:
+        return tracker_of(self.target).system
 
     def check_ready(self) -> None:
         if not self.is_ready:
@@ -138,7 +137,6 @@ class DataSource:
             before = self.failover_check.primaries(waits=False)
         except FailoverInProgress as error:
             raise BrowseError(f"Nothing was written, because {error}. Try again.") from None
-        self.system = self.failover_check.system
         yield
         if reason := self.failover_check.failover_since(before):
             raise BrowseError(f"The change may have been lost, because {reason}. Check the data.")
@@ -230,18 +228,10 @@ class SourceRouter(SystemRouter):
             return connection
 
         access = replace(source.target.access, read_only=False) if trusted else source.target.access
-        Router.__init__(self, source.target.seeds[0], access, connect_without_touch)
+        Router.__init__(self, source.target.seeds[0], access)
+        self.connect_link = connect_without_touch
         self.source, self.target, self.failover_check = source, source.target, source.failover_check
         self.adopt(source.system)
-
-    def adopt_latest(self) -> None:
-        with suppress(DataError):  # in the middle of a failover the old map stays
-            self.adopt(self.source.system)
-
-    def refresh(self) -> None:
-        with suppress(Unreachable, Refused):
-            self.source.rediscover()
-        self.adopt_latest()
 
 
 class Key:

@@ -28,7 +28,6 @@ from gossamer.ops.data.dataset import DataError, KeyTally, Name, Part, Scope, ke
 from gossamer.ops.data.destination import Destination, load_libraries
 from gossamer.ops.data.digest import digest_of
 from gossamer.ops.data.expiry import write_with_ttls
-from gossamer.ops.data.failover_check import FailoverCheck
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.reader import DataReader
@@ -38,6 +37,7 @@ from gossamer.ops.data.series_rules import RULES, recover_rules
 from gossamer.ops.data.server_info import search_indexes_of
 from gossamer.ops.data.standby_site import TargetSite
 from gossamer.ops.data.writer import KeyWriter, TrialWriter
+from gossamer.ops.topology.failover_check import FailoverCheck
 
 BATCH_KEYS: Final = 100
 ATTEMPTS: Final = 20

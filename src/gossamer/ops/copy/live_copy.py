@@ -31,7 +31,6 @@ from gossamer.ops.copy.source_guard import SourceGuard, SourceLostData, record_o
 from gossamer.ops.data.compare import EXTRA, Comparison
 from gossamer.ops.data.dataset import MARKER, DataError, KeyTally, Name, Scope, label, loss_lines
 from gossamer.ops.data.destination import InfoSnapshot, check_databases
-from gossamer.ops.data.failover_check import FailoverInProgress
 from gossamer.ops.data.live_source import check_followable
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.replica_target import refusal_text, unnamed_primary
@@ -39,6 +38,7 @@ from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.data.server_clock import warn_of_clocks
 from gossamer.ops.data.sides import live_side
 from gossamer.ops.data.standby_site import TargetSite
+from gossamer.ops.topology.failover_check import FailoverInProgress
 from gossamer.rdb.transfer.conversion import Losses
 
 PAUSE_MS: Final = 60_000

@@ -13,6 +13,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.errors import DataError as DataError
 from gossamer.ops.common.key_names import name_text
 from gossamer.ops.common.readable import Readable
 
@@ -33,10 +34,6 @@ TIME_MAX_MS: Final = (1 << 63) - 1
 Name = tuple[int, bytes]  # database and key
 Slots = Sequence[Sequence[int]]
 PrintLine = Callable[[str], None]
-
-
-class DataError(Exception):
-    """A job cannot continue; the message names the cause."""
 
 
 def temporary_file_error(verb: str, error: Exception) -> DataError:

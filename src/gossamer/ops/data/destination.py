@@ -20,12 +20,12 @@ from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.conflicts import absent_keys
 from gossamer.ops.data.dataset import DataError, KeyTally, Scope, key_text, label, library_name, loss_lines
-from gossamer.ops.data.failover_check import FailoverInProgress, is_replaced
 from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.router import NoDatabase, Router, RouterLink, SystemRouter, is_transient
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS
 from gossamer.ops.data.server_info import libraries_of
 from gossamer.ops.data.writer import KeyWriter, decoding
+from gossamer.ops.topology.failover_check import FailoverInProgress, is_replaced
 from gossamer.rdb.transfer.conversion import Losses
 from gossamer.rdb.transfer.entries import Entry
 from gossamer.rdb.transfer.entry_batches import memory_needed

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from gossamer.ops.common.membership import status_at
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.data.failover_check import FailoverCheck
+from gossamer.ops.topology.failover_check import FailoverCheck
 
 
 def unnamed_primary(check: FailoverCheck) -> Address | None:

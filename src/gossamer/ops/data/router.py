@@ -33,10 +33,10 @@ from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError, key_text
-from gossamer.ops.data.failover_check import FAILOVER_WAIT_S, FailoverCheck
 from gossamer.ops.data.server_clock import ServerClock, read_clock
 from gossamer.ops.data.shards import check_coverage, data_shards, own_entry
-from gossamer.ops.topology.tracking import tracked
+from gossamer.ops.topology.failover_check import FAILOVER_WAIT_S, FailoverCheck
+from gossamer.ops.topology.tracking import tracked, tracker_of
 from gossamer.rdb.transfer.entries import Entry
 from gossamer.rdb.transfer.entry_batches import entries_by_node, keys_by_node
 from gossamer.resp.reply_reader import ErrorReply
@@ -429,17 +429,19 @@ class SystemRouter(Router):
             for first, last in node.slots:
                 self.owners[first : last + 1] = [node.address] * (last + 1 - first)
 
-    def refresh(self) -> None:
+    def adopt_latest(self) -> None:
         # In the middle of a failover the old map stays; the caller has a deadline, and reports its own error.
-        with contextlib.suppress(Unreachable, Refused, DataError):
-            self.adopt(discover(self.target, self.connect))
-            self.failover_check.observe(self.system)
+        with contextlib.suppress(DataError):
+            self.adopt(tracker_of(self.target).system)
+
+    def refresh(self) -> None:
+        tracker_of(self.target).refresh(self.connect)
+        self.adopt_latest()
 
     def settle(self, waits: bool = True) -> None:
         """Refresh once no failover is in progress. Raises FailoverInProgress."""
         self.failover_check.settle(waits)
-        with contextlib.suppress(DataError):
-            self.adopt(self.failover_check.system)
+        self.adopt_latest()
 
     def redirect(self, request: Request, error: ErrorReply, origin: Address) -> bool:
         if error.code() not in (b"MOVED", b"ASK") or not self.is_cluster():

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 from gossamer.base.copies import Copy
@@ -177,7 +178,9 @@ class Layout:
     def __init__(self, target: Target, connect: Connect = Connection, needs_all_slots: bool = True) -> None:
         self.target = target = tracked(target)
         self.connect = connect
-        self.system = discover_source(target, connect)
+        system = discover_source(target, connect)
+        shards = [replace(each, primary=replace(each.primary)) for each in system.shards]
+        self.system = replace(system, shards=shards)  # a copy, because `ask` changes it
         self.shards = data_shards(self.system)
         self.imported = 0  # keys that the nodes with open slots have ever received by MIGRATE
         if self.system.kind == "cluster":

@@ -31,7 +31,7 @@ class Peer:
 
 @dataclass(frozen=True)
 class ClusterView:
-    """Nodes are named by their addresses. Differences are those from the witness's view (`followed.py`)."""
+    """Nodes are named by their addresses. Differences are those from the reference view (`followed.py`)."""
 
     bus_port: int = 0
     refuses_failover: bool = False
@@ -39,7 +39,7 @@ class ClusterView:
     open_slots: list[int] = field(default_factory=list)
     peers: dict[str, Peer] = field(default_factory=dict)
     unknown: dict[str, int] = field(default_factory=dict)  # the members that it lacks, with their bus ports
-    # The first and the last slot, their owner in this view, and in the witness's. An owner may be empty.
+    # The first and the last slot, their owner in this view, and in the reference. An owner may be empty.
     disputed: list[tuple[int, int, str, str]] = field(default_factory=list)
 
     def is_unusual(self) -> bool:

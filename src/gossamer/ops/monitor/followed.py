@@ -3,7 +3,7 @@
 Owns the members, their shards and the shard numbers. Must not know connections: `monitor.py` asks the
 servers, and passes their answers on. At the beginning, `discovery.py` finds the members. After that, changes
 are found in the replies to INFO, in what the Sentinels report or, in a cluster, in CLUSTER NODES. That reply grows with
-the cluster, so only a few nodes (the viewers) are asked in a round. The one with the most credible view is the witness.
+the cluster, so only a few nodes are asked for their view in a round. The most credible one is the reference.
 
 Invariant: a shard keeps its number through failovers, for as long as its primary is one of its members.
 """
@@ -31,12 +31,13 @@ from gossamer.ops.monitor import cluster_views
 from gossamer.ops.monitor.cluster_views import best_viewer, is_present, summarize
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, SystemSample, number_of
 from gossamer.ops.monitor.sentinel_views import sentinel_view
+from gossamer.ops.topology.identity import Identity, Match
 
 FORGET_S: Final = 600.0  # a server is forgotten once no server has reported it for this long
-FIRST_ROUNDS: Final = 4  # in these, and in trouble, there are as many viewers as VIEW_LINES allows
+FIRST_ROUNDS: Final = 4  # in these, and in trouble, as many views are read as VIEW_LINES allows
 VIEW_LINES: Final = 2500  # of CLUSTER NODES in one round: all views of 50 nodes
-VIEWERS_MIN: Final = 3
-VERDICT: Final = (
+VIEWS_MIN: Final = 3
+STATE_FIELDS: Final = (
     "cluster_state",
     "cluster_known_nodes",
     "cluster_slots_assigned",
@@ -68,11 +69,13 @@ class FollowedSystem:
         self.shards: list[Shard] = []
         self.sentinels: list[Address] = []
         self.primary_name = target.sentinel_name
-        self.witness: Address | None = None
-        self.viewers: set[Address] = set()
+        self.reference: Address | None = None
+        self.view_sources: set[Address] = set()
         self.rounds = 0
         self.answered_errors: dict[Address, object] = {}  # the counts of ASK and TRYAGAIN
-        self.detours: list[Address] = []  # seeds that are no member's address, while a member does not answer
+        self.extra_seeds: list[
+            Address
+        ] = []  # seeds that are no member's address, while a member does not answer
         self.reached_at: dict[str, str] = {}
         self.numbers: dict[str, int] = {}  # node -> its shard number
         self.aliases: dict[Address, Address] = {}  # second address of a server -> its first one
@@ -92,8 +95,8 @@ class FollowedSystem:
         self.primary_name = system.sentinel_name
         if system.kind == "cluster":
             self.shards = present_shards(system.nodes())
-            self.witness = self.shards[0].primary.address if self.shards else None
-            self.choose_viewers([])
+            self.reference = self.shards[0].primary.address if self.shards else None
+            self.choose_view_sources([])
         self.number_shards()
 
     def given(self, seeds: tuple[Address, ...]) -> None:
@@ -114,7 +117,7 @@ class FollowedSystem:
         return [node for shard in self.shards for node in shard.nodes()]
 
     def addresses(self) -> list[Address]:
-        return [*(node.address for node in self.nodes()), *self.sentinels, *self.detours]
+        return [*(node.address for node in self.nodes()), *self.sentinels, *self.extra_seeds]
 
     # -- following ----------------------------------------------------------------------------------------
 
@@ -127,20 +130,20 @@ class FollowedSystem:
 
     def learn_cluster(self, answers: dict[Address, Answer]) -> None:
         views: dict[Address, list[DiscoveredNode]] = {}
-        for address in sorted(answers, key=lambda each: each != self.witness):
+        for address in sorted(answers, key=lambda each: each != self.reference):
             if answers[address].cluster_nodes and answers[address].fields:
                 with contextlib.suppress(Unreachable):  # ignore an answer that makes no sense
                     views[address] = parse_nodes(answers[address].cluster_nodes, address)
         silent = {address for address, answer in answers.items() if not answer.fields}
-        self.learn_detours(views, silent)
-        answers = {address: answer for address, answer in answers.items() if address not in self.detours}
+        self.learn_extra_seeds(views, silent)
+        answers = {address: answer for address, answer in answers.items() if address not in self.extra_seeds}
         healthy = [
             address for address, answer in answers.items() if answer.fields.get("cluster_state") == "ok"
         ]
-        unusual = dissenters(answers)
+        unusual = disagreeing_nodes(answers)
         if views:
-            self.witness = best_viewer(views, healthy)
-            members = [node for node in views[self.witness] if is_present(node)]
+            self.reference = best_viewer(self.of_this_cluster(views) or views, healthy)
+            members = [node for node in views[self.reference] if is_present(node)]
             self.shards = shards_of(members)
             self.number_shards()
             for address, nodes in views.items():
@@ -148,40 +151,53 @@ class FollowedSystem:
                     now_us = number_of(answer.fields.get("server_time_usec")) or answer.at * 1e6
                     view = summarize(nodes, members, silent, now_us / 1000)
                     answer.fields[cluster_views.FIELD] = view.encoded()
-                    unusual[:0] = [address] * view.is_unusual()
-        if self.witness not in healthy and (healthy or self.witness not in views):
-            others = [address for address in answers if address not in silent and address != self.witness]
-            self.witness = next(iter(healthy or others), self.witness)
+                    if view.is_unusual():
+                        unusual.insert(0, address)
+        if self.reference not in healthy and (healthy or self.reference not in views):
+            others = [address for address in answers if address not in silent and address != self.reference]
+            self.reference = next(iter(healthy or others), self.reference)
         for address, answer in answers.items():
             errors = answer.fields.get("errorstat_ASK"), answer.fields.get("errorstat_TRYAGAIN")
-            unusual += [address] * (self.answered_errors.get(address, (None, None)) != errors)
+            if self.answered_errors.get(address, (None, None)) != errors:
+                unusual.append(address)
             self.answered_errors[address] = errors
         self.rounds += 1
-        self.choose_viewers(unusual, silent)
+        self.choose_view_sources(unusual, silent)
 
-    def learn_detours(self, views: dict[Address, list[DiscoveredNode]], silent: set[Address]) -> None:
+    def of_this_cluster(
+        self, views: dict[Address, list[DiscoveredNode]]
+    ) -> dict[Address, list[DiscoveredNode]]:
+        """Leave out the view of a node that has joined another cluster."""
+        known = Identity.of(System("cluster", self.shards))
+        return {
+            address: nodes
+            for address, nodes in views.items()
+            if known.match_cluster(System("cluster", shards_of(nodes))) >= Match.RELATED
+        }
+
+    def learn_extra_seeds(self, views: dict[Address, list[DiscoveredNode]], silent: set[Address]) -> None:
         """Find the nodes that answer only at a seed. The views of these seeds are removed."""
         members = {node.node_id: node.address for node in self.nodes()}
         self.reached_at = {
             str(members[node.node_id]): str(seed)
-            for seed in self.detours
+            for seed in self.extra_seeds
             for node in views.get(seed, ())
             if "myself" in node.flags and members.get(node.node_id) in silent
         }
-        for seed in self.detours:
+        for seed in self.extra_seeds:
             views.pop(seed, None)
         is_needed = not silent.isdisjoint(members.values())
-        self.detours = [seed for seed in self.target.seeds if is_needed and seed not in members.values()]
+        self.extra_seeds = [seed for seed in self.target.seeds if is_needed and seed not in members.values()]
 
-    def choose_viewers(self, unusual: list[Address], silent: Collection[Address] = ()) -> None:
-        """The witness, the nodes that are unusual, and others in turn."""
+    def choose_view_sources(self, unusual: list[Address], silent: Collection[Address] = ()) -> None:
+        """The reference, the nodes that are unusual, and others in turn."""
         nodes = sorted(self.nodes(), key=lambda node: not node.slots)
         others = [node.address for node in nodes if node.address not in silent]
-        limit = max(VIEWERS_MIN, VIEW_LINES // max(1, len(nodes)))
+        limit = max(VIEWS_MIN, VIEW_LINES // max(1, len(nodes)))
         is_calm = self.rounds >= FIRST_ROUNDS and not unusual and not silent
         turn = self.rounds % max(1, len(others)) if self.rounds >= FIRST_ROUNDS else 0
-        ranked = dict.fromkeys(filter(None, [self.witness, *unusual, *others[turn:], *others[:turn]]))
-        self.viewers = {*list(ranked)[: 2 if is_calm else limit], *self.detours}
+        ranked = dict.fromkeys(filter(None, [self.reference, *unusual, *others[turn:], *others[:turn]]))
+        self.view_sources = {*list(ranked)[: 2 if is_calm else limit], *self.extra_seeds}
 
     def learn_sentinels(self, answers: dict[Address, Answer]) -> list[DiscoveredNode]:
         """The Sentinels are those that answer, and those that the first knows. Returns the primaries that they name."""
@@ -223,7 +239,7 @@ class FollowedSystem:
                 del nodes[address]
                 continue
             status = statuses.get(address) or ReplicationStatus(NO_INFO)
-            for other in [address] * bool(fields) + related(status):
+            for other in [address, *related(status)] if fields else []:
                 role = PRIMARY if other == status.primary else REPLICA
                 if role == PRIMARY and other not in nodes and (address, status.replication_id) in served:
                     continue  # another address of a primary that we know, which may not work from here
@@ -303,14 +319,14 @@ def present_shards(nodes: list[DiscoveredNode]) -> list[Shard]:
     return shards_of(filter(is_present, nodes))
 
 
-def dissenters(answers: dict[Address, Answer]) -> list[Address]:
+def disagreeing_nodes(answers: dict[Address, Answer]) -> list[Address]:
     """The nodes whose CLUSTER INFO differs from that of most others."""
-    verdicts = {
-        address: tuple(map(each.fields.get, VERDICT)) for address, each in answers.items() if each.fields
+    states = {
+        address: tuple(map(each.fields.get, STATE_FIELDS)) for address, each in answers.items() if each.fields
     }
-    counts = Counter(verdicts.values())
+    counts = Counter(states.values())
     most = max(counts.values(), default=0)
-    return [address for address, verdict in verdicts.items() if counts[verdict] < most]
+    return [address for address, state in states.items() if counts[state] < most]
 
 
 def key_of(node: DiscoveredNode) -> str:

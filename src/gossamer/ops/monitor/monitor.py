@@ -398,7 +398,7 @@ class Monitor:
             words.append(SLOWLOG_LEN)
         if address in in_clusters:
             words.append(("CLUSTER", "INFO"))
-            if any(address in system.viewers for system in self.systems):
+            if any(address in system.view_sources for system in self.systems):
                 words.append(CLUSTER_NODES)
         return words
 

@@ -7,6 +7,7 @@ evidence. Changes nothing.
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -44,13 +45,12 @@ class Candidate:
 
 
 def tracked(target: Target, find: Find = discover, system: System | None = None) -> Target:
-    """The target, bound to `system` or else to what its next discovery finds. A tracked one is returned as it is."""
-    if target.access.tracker is not None:
-        return target
-    tracker = TrackedSystem(target, find)
-    if system is not None:
-        tracker.adopt(system, runtime.monotonic())
-    return replace(target, access=replace(target.access, tracker=tracker))
+    """The target, bound to `system` or else to what its next discovery finds. One that is bound stays so."""
+    if target.access.tracker is None:
+        target = replace(target, access=replace(target.access, tracker=TrackedSystem(target, find)))
+    if system is not None and tracker_of(target).identity is None:
+        tracker_of(target).adopt(system, runtime.monotonic())
+    return target
 
 
 def tracker_of(target: Target) -> TrackedSystem:
@@ -59,7 +59,9 @@ def tracker_of(target: Target) -> TrackedSystem:
 
 
 class TrackedSystem:
-    """Any thread may use it. No lock is held during a request."""
+    """The current topology of one system. Any thread may use it. No lock is held during a request."""
+
+    system: System  # of the last discovery; nobody changes it
 
     def __init__(self, target: Target, find: Find) -> None:
         self.target = target  # as the user gave it; its connections are not checked
@@ -70,11 +72,17 @@ class TrackedSystem:
         self.changed_s = 0.0  # when a change of its members or primaries was last seen
         # The seeds that led elsewhere while the system answered, with the first and the last such time.
         self.departed: dict[Address, tuple[float, float]] = {}
+        self.addresses = set(target.seeds)  # all that the user or the system has ever named
+        self.replicas_until_s: dict[Address, float] = {}  # until when the promotion of each is a failover
         self.holds_other_data: Callable[[Connection], bool] | None = None
         self.monitored_history: str | None = None  # of the Sentinels' primary; they do not report it
 
     def seeds(self) -> tuple[Address, ...]:
         return tuple(dict.fromkeys([*self.target.seeds, *(self.identity.seeds if self.identity else ())]))
+
+    def recent_replicas(self) -> set[Address]:
+        now_s = runtime.monotonic()
+        return {address for address, until_s in self.replicas_until_s.items() if until_s > now_s}
 
     @contextmanager
     def recognizing_data(self, holds_other_data: Callable[[Connection], bool]) -> Iterator[None]:
@@ -106,6 +114,12 @@ class TrackedSystem:
         if best.match >= Match.RELATED:
             self.record_departures(best, candidates)
         return best.system
+
+    def refresh(self, connect: Connect = Connection) -> System:
+        """Like `discover`, but a failure leaves the last result: the tool's own requests will report it."""
+        with suppress(Unreachable, Refused):
+            return self.discover(connect)
+        return self.system
 
     def candidates(self, known: Identity, connect: Connect, further: tuple[Address, ...]) -> list[Candidate]:
         """What the seeds lead to, until one is certain. At least one matches."""
@@ -171,7 +185,12 @@ class TrackedSystem:
             old, new = self.identity, Identity.of(system, self.identity)
             if old is None or (old.members, old.primaries) != (new.members, new.primaries):
                 self.changed_s = runtime.monotonic()
-            self.identity, self.discovered_s = new, began_s
+            self.system, self.identity, self.discovered_s = system, new, began_s
+            self.addresses.update(system.seeds())
+            until_s = runtime.monotonic() + DETACHED_S
+            earlier = {each: min(self.replicas_until_s[each], until_s) for each in self.recent_replicas()}
+            current = {node.address: math.inf for shard in system.shards for node in shard.replicas}
+            self.replicas_until_s = earlier | current
 
     def record_departures(self, best: Candidate, candidates: list[Candidate]) -> None:
         now_s, members = runtime.monotonic(), set(best.system.seeds())
@@ -261,8 +280,7 @@ class TrackedSystem:
     def keep_current(self, stop: threading.Event, period_s: float) -> None:
         """For a tool that may be idle while all nodes are replaced."""
         while not stop.wait(period_s):
-            with suppress(Unreachable, Refused):  # the tool's next request reports it
-                self.discover(Connection)
+            self.refresh()
 
 
 def holds_keys(connection: Connection) -> bool:

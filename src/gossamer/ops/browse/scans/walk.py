@@ -16,6 +16,7 @@ from gossamer.ops.browse.source import SourceRouter, databases_if_allowed, info_
 from gossamer.ops.browse.text import BrowseError, Document
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, unless_denied
+from gossamer.ops.common.discovery import discover
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.scanning import SlotsKeepMoving, passes
 from gossamer.ops.common.targets import Address
@@ -79,7 +80,7 @@ class KeyWalk:
                 return Layout(source.target, Connection).fingerprint()
             except Refused as error:
                 if error.is_denial():
-                    nodes = source.rediscover().nodes()
+                    nodes = discover(source.target).nodes()
                     return sorted(node.slots for node in nodes if node.slots)
             except (Unreachable, DataError) as error:
                 self.shards = [ShardCursor(source.target.seeds[0], problem=str(error))]

@@ -15,8 +15,8 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.copy.live_copy import LiveCopy
 from gossamer.ops.data.dataset import MARKER, DataError
-from gossamer.ops.data.failover_check import FailoverCheck
 from gossamer.ops.data.writer import KeyWriter
+from gossamer.ops.topology.failover_check import FailoverCheck
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.systems.sentinels import NAME, SentinelGroup

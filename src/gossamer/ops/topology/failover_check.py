@@ -9,7 +9,6 @@ A primary that has just crashed is still named as the primary everywhere, so it 
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -25,18 +24,17 @@ from gossamer.ops.common.discovery import (
     SeveralPrimaries,
     System,
     as_list,
-    discover,
     next_hello,
     read_sentinel,
 )
+from gossamer.ops.common.errors import DataError
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.common.timeouts import has_timed_out
 from gossamer.ops.common.waiting import attempts
-from gossamer.ops.data.dataset import DataError
-from gossamer.ops.topology.tracking import DETACHED_S, tracked
+from gossamer.ops.topology.tracking import tracked, tracker_of
 
 FAILOVER_WAIT_S: Final = 45.0  # longer than a failover with the default settings of Cluster and Sentinel
 POLL_S: Final = 0.2
@@ -103,27 +101,19 @@ class FailoverCheck:
 
     def __init__(self, target: Target, system: System, connect: Connect) -> None:
         self.target = tracked(target, system=system)
+        self.tracker = tracker_of(self.target)
         self.connect = connect
         self.lock = runtime.new_lock()
-        self.sentinels: list[Address] = []
-        self.sentinel_name = ""
+        self.sentinels, self.sentinel_name = system.sentinels, system.sentinel_name
         self.trusts_sentinels = True  # false if an application may have announced them
-        self.members = set(target.seeds)  # the addresses that the user or the system has named
-        self.replicas: dict[Address, float] = {}  # until when the promotion of each counts as a failover
+        self.announced_primaries: set[Address] = set()
         self.skipped: dict[Address, float] = {}  # until when each is not asked
         self.listen_s = 0.0  # when to look for Sentinels again
         self.awaits_sentinel = True  # wait only once for a Sentinel to reconnect: most primaries have none
-        self.observe(system)
 
-    def observe(self, system: System) -> None:
-        """Record a newly discovered topology."""
-        self.system = system
-        self.members.update(system.seeds())
-        if system.sentinels:
-            self.sentinels, self.sentinel_name = system.sentinels, system.sentinel_name
-        until_s = runtime.monotonic() + DETACHED_S
-        self.replicas = {address: min(each, until_s) for address, each in self.replicas.items()}
-        self.replicas |= {node.address: math.inf for shard in system.shards for node in shard.replicas}
+    @property
+    def system(self) -> System:
+        return self.tracker.system
 
     def primaries(self, waits: bool = True) -> dict[Address, Info]:
         """The current primaries, each with its `info_or_hello` if it answers. Raises FailoverInProgress."""
@@ -135,16 +125,13 @@ class FailoverCheck:
     def settle(self, waits: bool = True) -> dict[Address, Info]:
         """Like `primaries`, but leaves out the INFO of a cluster's nodes."""
         with self.lock:
-            started_s = runtime.monotonic()
-            self.replicas = {address: each for address, each in self.replicas.items() if each > started_s}
             for _ in attempts(self.wait_limit_s if waits else 0.0, POLL_S):
-                with suppress(Unreachable, Refused):  # the tool's own requests will report the failure
-                    self.observe(discover(self.target, self.connect))
-                if self.system.kind == "cluster":
-                    return {
-                        shard.primary.address: NO_INFO for shard in self.system.shards if shard.primary.slots
-                    }
-                primary = self.system.shards[0].primary
+                system = self.tracker.refresh(self.connect)
+                if system.kind == "cluster":
+                    return {shard.primary.address: NO_INFO for shard in system.shards if shard.primary.slots}
+                if system.sentinels:
+                    self.sentinels, self.sentinel_name = system.sentinels, system.sentinel_name
+                primary = system.shards[0].primary
                 fields = self.inspect(primary.address)
                 if not (reason := self.failover_of(primary, fields)):
                     return {primary.address: fields}
@@ -189,7 +176,7 @@ class FailoverCheck:
         elif hello := next_hello(primary):
             self.sentinels, self.sentinel_name = [hello.sentinel], hello.name
             self.trusts_sentinels = hello.is_trusted
-            self.replicas.setdefault(hello.primary, math.inf)  # in case the Sentinel refuses our login
+            self.announced_primaries = {hello.primary}  # in case the Sentinel refuses our login
 
     def failover_of(self, primary: DiscoveredNode, fields: Info) -> str:
         """What is replacing the primary that has this INFO; empty if nothing is."""
@@ -200,7 +187,8 @@ class FailoverCheck:
             return failover_by_sentinels(views, primary, fields.run_id)
         if not ours.replication_id or ours.quorum.is_serving:
             return ""
-        for address in sorted({*self.replicas, *self.target.seeds} - {primary.address}):
+        others = {*self.tracker.recent_replicas(), *self.announced_primaries, *self.target.seeds}
+        for address in sorted(others - {primary.address}):
             theirs = ReplicationStatus(
                 self.ask(address, lambda node: info_of(node, "replication")) or NO_INFO
             )
@@ -225,7 +213,7 @@ class FailoverCheck:
         started_s = runtime.monotonic()
         if started_s < self.skipped.get(address, 0.0) or has_timed_out(address, self.target.access):
             return None
-        is_trusted = self.trusts_sentinels or address in self.members
+        is_trusted = self.trusts_sentinels or address in self.tracker.addresses
         access = self.target.access.untracked() if is_trusted else self.target.access.without_login()
         try:
             with self.connect(address, access) as connection:
