@@ -123,7 +123,7 @@ class Applier:
         self.watchers: list[set[Name]] = []  # each collects the keys that change
         self.change_logs: list[ChangeLog] = []
         self.is_skipping = False  # the writes being applied may be in the target already
-        self.needs_repair = False  # keys may differ, and only a full comparison can find them
+        self.repair_reasons: list[str] = []
         self.has_new_libraries = False
         self.definitions = CopiedDefinitions(target, scope)
         self.are_definitions_shared = False  # by the shards of the source
@@ -131,6 +131,21 @@ class Applier:
         self.addresses: list[Address] = []  # the target's nodes, indexed by the forwarder's node numbers
         self.in_flight: list[tuple[NodeBatch, Pipeline]] = []
         self.adopt_owners()
+
+    def request_repair(self, reason: str) -> None:
+        """Keys may differ, and only a full comparison can find them. It deletes those that the source lacks."""
+        with self.lock:
+            if reason not in self.repair_reasons:
+                self.repair_reasons.append(reason)
+
+    @property
+    def needs_repair(self) -> bool:
+        return bool(self.repair_reasons)
+
+    def pop_repair_reasons(self) -> str:
+        with self.lock:
+            reasons, self.repair_reasons = self.repair_reasons, []
+            return "; ".join(reasons)
 
     def mark_stale(self, names: Iterable[Name]) -> None:
         with self.lock:
@@ -283,7 +298,7 @@ class Applier:
         elif name == b"FUNCTION":
             self.has_new_libraries = True
         elif name in SWEEPING or (name == b"CLUSTER" and argv[1].upper() == b"FLUSHSLOT"):
-            self.needs_repair = True
+            self.request_repair(f"the source has run {key_text(b' '.join(argv[:3]))}")
             if self.is_mirror and name in (b"FLUSHALL", b"FLUSHDB") and not self.is_skipping:
                 self.stale.update(self.settling, self.ahead)
                 with suppress(Refused):  # only a short cut: the repair deletes the keys one by one
@@ -321,6 +336,7 @@ class Applier:
         self.target.on_primaries(lambda link: link.select(db_index).call(*argv))
 
     def prepare_broadcast(self) -> None:
-        self.needs_repair |= self.is_skipping  # a repeated command may delete keys that were written since
+        if self.is_skipping:  # it may delete keys that were written since
+            self.request_repair("a command without keys may have been applied twice")
         self.flush()
         self.recorder.announce_to_all()

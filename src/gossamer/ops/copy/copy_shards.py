@@ -47,6 +47,7 @@ DISCOVERY_PERIOD_S: Final = 1.0
 PROMOTION_WAIT_S: Final = 12.0  # redis-sentinel demotes the old primary after about ten seconds
 RESTARTS_MAX: Final = 10
 CATCHING_UP: Final = "catching up"
+STREAM_ENDED: Final = "a replication stream of the source has ended"
 SHOWN_BACKLOG_BYTES: Final = 1 << 20
 READS_AT_ONCE: Final = 8
 BEHIND_BYTES: Final = 1 << 14  # after a read of this size, more has probably arrived
@@ -317,8 +318,10 @@ class SourceShards:
                     left.remove(stream)
                     break
             else:
-                self.applier.needs_repair |= bool(ranges_of(shard))
-        self.applier.needs_repair |= bool(left)
+                if ranges_of(shard):
+                    self.applier.request_repair(f"{shard.primary.address} does not continue the checkpoint")
+        if left:
+            self.applier.request_repair(STREAM_ENDED)
         self.applier.are_definitions_shared = has_shared_definitions(self.reading)
 
     def start_resumed(self) -> None:
@@ -373,7 +376,7 @@ class SourceShards:
         with self.applier.lock:
             moved = [copy.update(shard) for copy, (shard, _) in goals.items()]
             if self.restarts and any(moved):  # a moved slot may be in two snapshots, or none
-                self.applier.needs_repair = True
+                self.applier.request_repair("slots of the source have moved during a snapshot")
             importers = self.applier.forwarder.importers
             for slot, origins in list(importers.items()):
                 origins &= {copy.origin for copy in goals if slot not in (copy.owned or ())}
@@ -400,7 +403,8 @@ class SourceShards:
             for copy in [copy for copy in self.shards if copy in failed or copy not in continued]:
                 self.drop(copy)
             self.guard.check([copy.followed() for copy in self.shards])
-            self.applier.needs_repair |= self.is_broken
+            if self.is_broken:
+                self.applier.request_repair(STREAM_ENDED)
             self.is_broken = False
             found = {copy: goal for copy, goal in continued.items() if copy in self.shards}
             followed = [shard for shard, _ in found.values()]
@@ -474,7 +478,8 @@ class SourceShards:
             self.job.report(copy.tally)
             self.job.print_line(f"{copy.name}: {copy.tally.written:,} keys copied")
             # A new shard's keys came from other shards, whose deletions may be applied after this snapshot.
-            self.applier.needs_repair |= self.is_following and copy.tally.read > 0
+            if self.is_following and copy.tally.read:
+                self.applier.request_repair(f"{copy.name} has sent a new snapshot")
 
     def drop(self, copy: ShardCopy) -> None:
         """End a thread whose shard is gone, or whose stream cannot continue."""

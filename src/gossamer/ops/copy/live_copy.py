@@ -78,7 +78,8 @@ class LiveCopy(CopyJob):
             if not self.admit(target, is_restart, marker):
                 return
             self.applier = Applier(router(self.source), router(self.target), self.scope)
-            self.applier.needs_repair = is_restart and self.options.replaces
+            if is_restart and self.options.replaces:
+                self.applier.request_repair("--replace restarts an interrupted copy")
             shards = SourceShards(self, self.applier, self.guard)
             self.mirror = Mirror(shards)
             if is_restart:
@@ -202,7 +203,8 @@ class LiveCopy(CopyJob):
             marker.checkpoint = b""
             return
         self.mirror.resume(checkpoint, None)
-        self.applier.needs_repair |= checkpoint.target != sorted(target.processes())
+        if checkpoint.target != sorted(target.processes()):
+            self.applier.request_repair("the target has failed over or restarted")
         if self.applier.needs_repair:
             self.before_repair()
         if self.mirror.shards.shards:
@@ -214,7 +216,7 @@ class LiveCopy(CopyJob):
 
     def before_repair(self) -> None:
         if self.is_cautious:
-            raise self.interrupted("the target needs a repair")
+            raise self.interrupted(f"the target needs a repair ({'; '.join(self.applier.repair_reasons)})")
 
     def refuse_foreign_writes(self) -> None:
         """Clients may have been moved to the target meanwhile, and a later repair would discard their writes."""

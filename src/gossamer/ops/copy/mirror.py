@@ -126,10 +126,10 @@ class Mirror:
         """Copy the keys that differ, and those modified during the comparison: they may be equal by chance."""
         self.job.before_repair()
         with self.applier.lock:
-            self.applier.needs_repair = self.shards.is_verified = False
+            reasons, self.shards.is_verified = self.applier.pop_repair_reasons(), False
             self.repairs += 1
             self.applier.recorder.record()
-        self.job.print_line("comparing all keys to repair the copy")
+        self.job.print_line(f"comparing all keys to repair the copy: {reasons}")
         with KeyTable() as names:
             with closing(ChangeLog(self.applier.finder.names)) as changes:
                 with self.applier.logging(changes):
@@ -196,7 +196,8 @@ class Mirror:
         definitions.aliases.update(map(bytes.fromhex, checkpoint.aliases))
         definitions.dictionaries.update(map(bytes.fromhex, checkpoint.dictionaries))
         self.applier.has_new_libraries = True
-        self.applier.needs_repair |= checkpoint.needs_repair
+        if checkpoint.needs_repair:
+            self.applier.request_repair("the last checkpoint does not cover every key")
         self.verified, self.shards.snapshots, self.shards.is_verified = checkpoint, checkpoint.snapshots, True
         self.shards.resume(checkpoint.streams, sent)
 
@@ -208,7 +209,8 @@ class Mirror:
         if self.info_snapshot.has_failed_over_since(before):
             self.job.on_target_failover()
             self.applier.refresh_target()
-            self.applier.needs_repair = self.applier.has_new_libraries = True
+            self.applier.request_repair("the target has failed over or restarted")
+            self.applier.has_new_libraries = True
         self.applier.has_new_libraries |= before.processes() != self.info_snapshot.processes()
         if evictions := self.info_snapshot.evictions_since(before):
             tally = KeyTally()

@@ -136,8 +136,8 @@ class StandbyCopy(CopyJob):
         guard.check_stored(stored.histories)
         if stored.checkpoint is not None:
             self.mirror.resume(stored.checkpoint, stored.sent)
-        else:
-            self.applier.needs_repair = standby.key_count() > 0
+        elif standby.key_count():
+            self.applier.request_repair("the standby has keys, but no checkpoint")
         self.applier.recorder = self.recorder = StandbyRecorder(standby, self.mirror, stored)
         self.check()
         self.report_evictions(stored.evicted)
