@@ -19,13 +19,20 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.admin.quorum_group import QuorumGroup, groups_in
 from gossamer.ops.cluster.best_copy import refuse_worse_copy, why_worse_than
 from gossamer.ops.cluster.quorum_checks import quorum_of, refuse_non_member, wait_until_serving
-from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, rejected_writes
+from gossamer.ops.cluster.takeover import (
+    Replica,
+    accept_choice,
+    hand_over,
+    read_candidate,
+    refuse_diverged,
+    rejected_writes,
+)
 from gossamer.ops.cluster.view import Member, settled_view
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, address_in, pairs, text_of
@@ -39,7 +46,7 @@ from gossamer.ops.common.discovery import (
 )
 from gossamer.ops.common.inquiries import ServerInfo
 from gossamer.ops.common.membership import status_at
-from gossamer.ops.common.replication import best_replica, status_of
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import (
     InspectedServer,
@@ -50,17 +57,19 @@ from gossamer.ops.common.system_nodes import (
 )
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.common.waiting import attempts, retry_refused, wait_for
+from gossamer.ops.topology.successor import (
+    choose_successor,
+)
 
 COMMANDS: Final = (  # what it sends beyond discovery, for `gossamer acl`
     "cluster|failover failover replicaof client|list client|pause client|unpause config|set config|rewrite "
     f"cluster|info config|get acl|users acl|dryrun subscribe &{HELLO_CHANNEL}"
 )
+NAMING: Final = "A marked replica is promoted only if --to names it."
 RETRY_S: Final = 1.0
 ATTEMPTS: Final = 5
 CATCH_UP_S: Final = 10.0
 NOT_YET: Final = ("NOGOODSLAVE", "INPROG")  # after a failover, Sentinels first check the replicas again
-
-Replica = TypeVar("Replica", InspectedServer, Member)
 
 
 @dataclass(frozen=True)
@@ -151,12 +160,12 @@ def check_rejections(session: Session, successor: InspectedServer | Member, requ
         session.print_error(f"warning: {reason}")
 
 
-def best_of(replicas: Sequence[Replica], primary: object, is_handover: bool = True) -> Replica:
+def successor_of(session: Session, primary: Replica, replicas: Sequence[Replica]) -> Replica:
+    """The replica to which a running primary hands over."""
     if not replicas:
         raise Stop(f"[ERR] {primary} has no replica that could take over.")
-    best = best_replica(replicas, status_of, is_handover)
-    refuse_diverged(best)
-    return best
+    choice = choose_successor(replicas, read_candidate, True, bool(quorum_of(primary).group))
+    return accept_choice(session, choice, f"{primary} has no replica that could take over. {NAMING}")
 
 
 def refuse_guarded(primary: Replica, successor: Replica) -> None:
@@ -190,12 +199,7 @@ def chosen(session: Session, opened: OpenSystem, request: FailoverRequest) -> In
         check_rejections(session, found, request)
         return found
     direct = [s for s in opened.servers if s.node.primary == str(shard.primary.address)]
-    direct = eligible(direct, opened.primaries())
-    promotable = [s for s in direct if status_of(s).priority]
-    if not promotable:
-        for server in direct:
-            refuse_diverged(server)  # a diverged replica has priority 0: name the real cause
-    successor = best_of(promotable, shard.primary.address)
+    successor = successor_of(session, opened.find(shard.primary.address) or opened.servers[0], direct)
     check_rejections(session, successor, request)
     return successor
 
@@ -293,12 +297,11 @@ def by_election(session: Session, target: Target, group: QuorumGroup, request: F
         if named is None or named not in members:
             known = ", ".join(str(each.server) for each in members)
             raise Stop(f"[ERR] {request.to} is not a reachable member of the quorum; members are: {known}")
+        successor = named.server
     else:
         leaving = group.find(target.seeds[0]) if request.steps_down else None
-        staying = [each for each in members if each is not leaving]
-        promotable = [each for each in staying if status_of(each.server).priority]
-        named = best_replica(promotable or staying, lambda each: status_of(each.server))
-    successor = named.server
+        staying = [each.server for each in members if each is not leaving]
+        successor = accept_choice(session, choose_successor(staying, read_candidate), NAMING)
     if not agreed(
         session, f"{successor} becomes the primary; a majority of the members has every acknowledged write"
     ):
@@ -355,7 +358,14 @@ def without_primary(session: Session, opened: OpenSystem, request: FailoverReque
         raise Stop(f"[ERR] {problem}. Name its replicas: `gossamer failover REPLICA,REPLICA --force`.")
     if not request.force:
         raise Stop(f"[ERR] {problem}: unreplicated writes would be lost. --force promotes a replica.")
-    successor = opened.find(request.to) if request.to else best_of(orphans, name, is_handover=False)
+    if request.to:
+        successor = opened.find(request.to)
+    else:
+        choice = choose_successor(orphans, read_candidate)
+        command = f"gossamer failover {','.join(map(str, orphans))} --force --to {choice.best}"
+        successor = accept_choice(
+            session, choice, f"Name the replica whose data you want to keep: `{command}`."
+        )
     if successor is None or successor not in orphans:
         raise Stop(f"[ERR] {request.to} is not a reachable replica of {name}.")
     followers = [server for server in [*orphans, *old] if server is not successor]
@@ -649,7 +659,7 @@ def in_cluster(session: Session, target: Target, request: FailoverRequest) -> in
             if not primary.me.slots:
                 session.print_line(f"[OK] {primary} has no slots: there is nothing to hand over.")
                 return 0
-            successor = best_of(eligible(view.replicas_of(primary.node_id), [primary]), primary)
+            successor = successor_of(session, primary, view.replicas_of(primary.node_id))
         else:
             successor = named
             found = view.find(successor.me.primary)

@@ -20,6 +20,7 @@ from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, address_named, open_system
 from gossamer.ops.common.targets import Address, Target, TargetError, parse_address
 from gossamer.ops.common.waiting import attempts
+from gossamer.ops.topology.promotion import promote_in_cluster
 
 UNHEALTHY: Final = 3
 
@@ -257,7 +258,7 @@ def force_group(session: Session, group: QuorumGroup, is_cluster: bool) -> int:
         return declined(session)
     others = [] if is_cluster or longest.is_self_electing else group.point_at(survivor)
     if is_cluster and quorum_of(survivor).is_follower:
-        survivor.call("CLUSTER", "FAILOVER", "TAKEOVER")
+        promote_in_cluster(survivor, "TAKEOVER")
 
     def is_ready(status: QuorumStatus) -> bool:  # FORCE itself promotes a self-electing member
         return (status.is_self_electing or not status.is_follower) and status.position >= longest.position

@@ -44,7 +44,7 @@ from gossamer.ops.cluster.steps import (
     Step,
     Wait,
 )
-from gossamer.ops.cluster.takeover import MANUAL_FAILOVER_S, hand_over, refuse_rejecting
+from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
 from gossamer.ops.cluster.tied_epochs import raise_epoch, tied_primaries
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, serving
 from gossamer.ops.common import runtime
@@ -55,6 +55,7 @@ from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import attempts, wait_for
+from gossamer.ops.topology.promotion import MANUAL_FAILOVER_S, promote_in_cluster
 
 ANSWER_S: Final = 2.0  # a node that needs longer counts as absent for now
 STEP_S: Final = 30.0
@@ -285,7 +286,7 @@ class Agent:
             hand_over(self.session, view, by_id[replica.me.primary], replica)
         elif isinstance(step, PromoteReplica):
             replica = by_id[step.replica]
-            replica.cluster("FAILOVER", "FORCE" if step.has_majority else "TAKEOVER")
+            promote_in_cluster(replica, "FORCE" if step.has_majority else "TAKEOVER")
             wait_for(lambda: status_of(replica).is_primary, MANUAL_FAILOVER_S)
             replica.read()
             if replica in tied_primaries(view):

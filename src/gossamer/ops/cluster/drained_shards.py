@@ -16,6 +16,7 @@ from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.session import Session
 from gossamer.ops.common.waiting import wait_for
+from gossamer.ops.topology.promotion import promote_in_cluster
 
 MIGRATION: Final = "cluster-allow-replica-migration"
 
@@ -69,7 +70,7 @@ def change_primary(view: ClusterView, member: Member, primary_id: str) -> None:
     """
     for replica in view.replicas_of(member.node_id) if member.is_primary else [member]:
         if not replica.is_gossamer() and has_drained_primary(replica):
-            replica.cluster("FAILOVER", "TAKEOVER")
+            promote_in_cluster(replica, "TAKEOVER")
             if replica is not member:
                 replica.cluster("REPLICATE", primary_id)
     member.cluster("REPLICATE", primary_id)

@@ -21,7 +21,7 @@ from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.cluster.replaced_targets import reason_to_stay_open
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
-from gossamer.ops.cluster.takeover import refuse_diverged
+from gossamer.ops.cluster.takeover import accept_choice, read_candidate, refuse_diverged
 from gossamer.ops.cluster.tied_epochs import raise_epoch, tied_primaries
 from gossamer.ops.cluster.view import (
     ClusterView,
@@ -34,10 +34,15 @@ from gossamer.ops.cluster.view import (
 )
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
-from gossamer.ops.common.replication import best_replica, status_of
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.data.dataset import DataError
+from gossamer.ops.monitor.alert import cli_command
+from gossamer.ops.topology.promotion import promote_in_cluster
+from gossamer.ops.topology.successor import (
+    choose_successor,
+)
 
 HEAL_TIMEOUT_S = 15.0
 
@@ -401,7 +406,8 @@ class Fixer:
         replicas = self.view.replicas_of(node.node_id)
         if not replicas:
             return None
-        best = best_replica(replicas, status_of)
+        choice = choose_successor(replicas, read_candidate)
+        best = choice.best
         refuse_diverged(best)
         is_unsynced = not best.databases() and status_of(best).copy.offset <= 1
         if is_unsynced and not self.fix_unreachable:
@@ -409,7 +415,14 @@ class Fixer:
                 f"*** {best} replicates {node.address}, but has received nothing from it."
             )
             return None
-        return best
+        if choice.objection and not self.session.options.yes:  # the question that follows names it
+            self.session.print_line(f"*** {best} {choice.objection}.")
+            return best
+        command = cli_command(str(best), "CLUSTER", "FAILOVER", "TAKEOVER")
+        advice = (
+            f"Promote it with {command}, or stop it to give its data up. Then run the same command again."
+        )
+        return accept_choice(self.session, choice, advice)
 
     def promote(self, best: Member, node: DiscoveredNode) -> bool:
         """Let a replica replace a dead primary. Returns False if the user declines."""
@@ -420,7 +433,7 @@ class Fixer:
         if not self.may(f"Promote {best}?"):
             return False
         if self.act(f"Promoting {best}", reason):
-            best.cluster("FAILOVER", "TAKEOVER")
+            promote_in_cluster(best, "TAKEOVER")
 
             def is_promoted() -> bool:
                 best.read()

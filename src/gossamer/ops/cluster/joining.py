@@ -34,7 +34,9 @@ from gossamer.ops.cluster.steps import (
 )
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text, replicas_of, serving
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode, unowned_slots
-from gossamer.ops.common.replication import best_replica
+from gossamer.ops.topology.successor import (
+    choose_successor,
+)
 
 OPEN_FOR_S: Final = 60.0  # a slot that is open for longer was left open by a killed run
 ELECTION_S: Final = 10.0  # replicas get this long to replace a lost primary by themselves
@@ -311,7 +313,10 @@ def orphaned(state: State, members: Sequence[Member]) -> Step | None:
         replicas = [member for member in members if member.me.primary == node_id]
         is_one_missing = any(node.primary == node_id and other not in gone for other, node in absent.items())
         if replicas and not is_one_missing and state.absent_s.get(node_id, 0.0) > ELECTION_S:
-            best = best_replica(replicas, lambda member: state.statuses[member.node_id])
+            choice = choose_successor(replicas, state.candidate)
+            best = choice.best
+            if choice.objection:
+                return Wait(f"the primary of {best} has lost its volume, and that replica {choice.objection}")
             return PromoteReplica(
                 f"{best}, because its primary has lost its volume", best.node_id, has_majority
             )

@@ -15,6 +15,9 @@ from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.cluster.spread import Shard, distribute, gain, improving_move, improving_promotion
 from gossamer.ops.cluster.steps import Attach, DesiredLayout, Promote, Release, State, Step, Wait
 from gossamer.ops.cluster.view import Member, replicas_of, serving
+from gossamer.ops.topology.successor import (
+    choose_successor,
+)
 
 Shards = list[tuple[Member, list[Member]]]  # each primary with slots, and its replicas that stay
 
@@ -92,7 +95,7 @@ def roles_step(
             for replica in replicas
         ]
         return once_in_sync(state, members, attach(*max(moves, key=lambda move: move[0])[1:]))
-    return once_in_sync(state, members, vacate(members, kept, shards))
+    return once_in_sync(state, members, vacate(state, members, kept, shards))
 
 
 def once_in_sync(state: State, members: Sequence[Member], step: Step | None) -> Step | None:
@@ -101,13 +104,16 @@ def once_in_sync(state: State, members: Sequence[Member], step: Step | None) -> 
     return step
 
 
-def vacate(members: Sequence[Member], kept: Sequence[Member], shards: Shards) -> Step | None:
+def vacate(state: State, members: Sequence[Member], kept: Sequence[Member], shards: Shards) -> Step | None:
     """Move the roles off the pods that will be removed: first the primaries."""
     for primary, replicas in shards:
         if primary not in kept:
             if not replicas:
                 return Wait(f"{primary} will be removed, and no remaining node replicates it")
-            return Promote(f"{replicas[0]}, because {primary} will be removed", replicas[0].node_id)
+            choice = choose_successor(replicas, state.candidate, is_handover=True)
+            if choice.objection:
+                return Wait(f"{primary} will be removed, and its replica {choice.best} {choice.objection}")
+            return Promote(f"{choice.best}, because {primary} will be removed", choice.best.node_id)
     for member in members:
         if member not in kept and not member.is_primary:
             return Release(f"{member}, which will be removed", member.node_id)
@@ -143,7 +149,8 @@ def spread_step(state: State, members: Sequence[Member], wanted: DesiredLayout) 
     if may_exchange and (move := improving_move(shards, lambda shard: can_spare_one(state, shard, wanted))):
         why = f"{move[0]} to {move[1]}, to spread the shards over machines and zones"
         return once_in_sync(state, members, Attach(why, move[0].node_id, move[1].node_id))
-    if replica := improving_promotion(shards):
+    unmarked = [[m for m in shard if m.is_primary or not state.candidate(m).mark] for shard in shards]
+    if replica := improving_promotion(unmarked):
         why = f"{replica}, to spread the primaries over machines and zones"
         return once_in_sync(state, members, Promote(why, replica.node_id))
     return None

@@ -7,20 +7,27 @@ a killed one.
 
 from __future__ import annotations
 
+from typing import Final
+
 from gossamer.base.copies import has_collapsed
 from gossamer.ops.cluster.best_copy import is_volatile, refuse_worse_copy
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_spare_member, wait_to_rejoin
-from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
+from gossamer.ops.cluster.takeover import accept_choice, hand_over, read_candidate, refuse_rejecting
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, open_view
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.guard import check_change
-from gossamer.ops.common.replication import best_replica, status_of
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.waiting import wait_for
+from gossamer.ops.topology.successor import (
+    choose_successor,
+)
 from gossamer.system.programs import quote_word
+
+NO_SUCCESSOR: Final = "No other replica could take over during the restart: add one, or change that setting."
 
 
 def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
@@ -42,6 +49,7 @@ def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
             )
         for member in order:
             refuse_unsaved(member)
+            refuse_only_marked(view.replicas_of(member.node_id))
             wait_for_spare_member(session, view, member)
         if options.dry_run or not session.accepts("Restart these nodes?"):
             return 0 if options.dry_run else 1
@@ -74,6 +82,12 @@ def refuse_unsaved(member: Member) -> None:
         raise Stop(f"[ERR] {member} would restart without durability quorum: run CONFIG REWRITE on it first.")
 
 
+def refuse_only_marked(replicas: list[Member]) -> None:
+    marks = [read_candidate(replica).mark for replica in replicas]
+    if marks and all(marks):
+        raise Stop(f"[ERR] {replicas[0]} {marks[0]}. {NO_SUCCESSOR}")
+
+
 def report_order(session: Session, view: ClusterView, order: list[Member], done: int) -> None:
     if done:
         session.print_line(f">>> Resuming: {done} nodes are restarted already.")
@@ -94,7 +108,7 @@ def step_down(session: Session, view: ClusterView, member: Member) -> None:
     replicas = view.replicas_of(member.node_id)
     if not member.is_primary or not replicas:
         return
-    successor = best_replica(replicas, status_of, is_handover=True)
+    successor = accept_choice(session, choose_successor(replicas, read_candidate, True), NO_SUCCESSOR)
     refuse_rejecting(successor)
     refuse_worse_copy(member, replicas)
     session.print_line(f">>> {successor} takes over from {member}")

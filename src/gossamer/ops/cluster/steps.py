@@ -8,11 +8,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from gossamer.base.copies import Copy
 from gossamer.ops.cluster.plan import Move
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.targets import Address
+from gossamer.ops.topology.successor import (
+    Candidate,
+    candidate_of,
+)
 
 
 @dataclass(frozen=True)
@@ -49,6 +54,10 @@ class State:
     quorums: dict[str, QuorumStatus] = field(default_factory=dict)  # id of a node -> its quorum status
     pods: int | None = None  # how many pods the StatefulSet has, if the agent can ask Kubernetes
     open_s: dict[int, float] = field(default_factory=dict)  # open slot -> how long it has been open
+
+    def candidate(self, replica: Member) -> Candidate:
+        status = self.statuses.get(replica.node_id)
+        return candidate_of(status, replica.refuses_failover) if status else Candidate(Copy(0))
 
 
 @dataclass(frozen=True)

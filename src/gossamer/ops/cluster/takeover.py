@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import re
 from contextlib import suppress
-from typing import Final
+from typing import Final, TypeVar
 
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.quorum_checks import refuse_non_member, wait_until_serving
@@ -19,13 +19,36 @@ from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.inquiries import ServerInfo
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.waiting import wait_for
+from gossamer.ops.topology.promotion import MANUAL_FAILOVER_S, promote_in_cluster
+from gossamer.ops.topology.successor import (
+    Candidate,
+    Choice,
+    candidate_of,
+    damage_of,
+)
 
-MANUAL_FAILOVER_S: Final = 6.0  # nodes give up a manual failover after 5 s
 ASK_AGAIN_S: Final = 0.5
 DEFAULT_NODE_TIMEOUT_S: Final = 15.0
 RETRY_TIMEOUTS: Final = 4  # node timeouts between two elections of a Redis replica
 RETRY_MIN_S: Final = 4.0
+
+Replica = TypeVar("Replica", InspectedServer, Member)
+
+
+def read_candidate(replica: ServerInfo) -> Candidate:
+    return candidate_of(status_of(replica), isinstance(replica, Member) and replica.refuses_failover)
+
+
+def accept_choice(session: Session, choice: Choice[Replica], advice: str) -> Replica:
+    """Print why the other replicas were rejected. After an objection, raises Stop with the advice."""
+    for replica, reason in choice.rejections:
+        session.print_line(f"    Not {replica}: it {reason}.")
+    if choice.objection:
+        refuse_diverged(choice.best)
+        raise Stop(f"[ERR] {choice.best} {choice.objection}. {advice}")
+    return choice.best
 
 
 def rejected_writes(replica: ServerInfo) -> str:
@@ -45,10 +68,8 @@ def refuse_rejecting(replica: Member) -> None:
 
 
 def refuse_diverged(replica: ServerInfo) -> None:
-    if reason := status_of(replica).divergence:
-        raise Stop(
-            f"[ERR] {replica} has diverged from its primary and needs a full resynchronization: {reason}"
-        )
+    if damage := damage_of(status_of(replica)):
+        raise Stop(f"[ERR] {replica} {damage}")
 
 
 # -- before an attempt --------------------------------------------------------------------------------------
@@ -201,7 +222,7 @@ class Takeover:
     def ask(self) -> bool:
         """Send CLUSTER FAILOVER to the successor. Returns whether it has begun an attempt."""
         try:
-            self.successor.cluster("FAILOVER", *(["FORCE"] if self.is_forced else []))
+            promote_in_cluster(self.successor, "FORCE" if self.is_forced else "")
         except Refused as error:  # a replica that has just restarted has no link yet
             self.problem = error.text
             return False

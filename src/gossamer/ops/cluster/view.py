@@ -117,6 +117,10 @@ class Member(ConnectedServer):
     def is_primary(self) -> bool:
         return self.me.role == "primary"
 
+    @property
+    def refuses_failover(self) -> bool:
+        return "nofailover" in self.me.flags
+
     def __str__(self) -> str:
         return format_address(self.address)
 

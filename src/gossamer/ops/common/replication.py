@@ -1,9 +1,9 @@
-"""A server's replication status, from its INFO, and the ranking by which every tool and pod chooses a replica."""
+"""A server's replication status, from its INFO, and the ranking of copies of a data set."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from typing import Final, TypeVar
+from collections.abc import Iterable
+from typing import Final
 
 from gossamer.base.copies import Copy, has_collapsed, objection
 from gossamer.base.info import is_numbered
@@ -16,7 +16,6 @@ from gossamer.ops.common.targets import Address
 from gossamer.resp.reply_reader import ErrorReply
 
 HEARD_WITHIN_S: Final = 2  # a replica acknowledges every second
-T = TypeVar("T")
 
 
 class ReplicationStatus:
@@ -159,25 +158,3 @@ def would_lose(candidate: Copy, existing: Copy) -> str:
 def copy_rank(copy: Copy, others: Iterable[Copy]) -> tuple[bool, int, int]:
     """Higher is better. Offsets alone mislead: after a restart, they belong to another replication history."""
     return not any(would_lose(copy, other) for other in others), copy.offset, copy.keys
-
-
-def best_replica(
-    replicas: Sequence[T], read: Callable[[T], ReplicationStatus], is_handover: bool = False
-) -> T:
-    """The one to promote. In a handover the primary is running, and a linked replica catches up first."""
-    statuses = [read(replica) for replica in replicas]
-
-    def rank(status: ReplicationStatus) -> tuple[int, ...]:
-        is_complete, *progress = copy_rank(status.copy, [each.copy for each in statuses])
-        catches_up = is_handover and status.is_linked
-        return (
-            status.quorum.is_member,
-            is_complete or catches_up or status.quorum.is_member,  # a member fetches what it lacks
-            not status.divergence,
-            catches_up,
-            catches_up and not status.rejected_writes,
-            *status.quorum.position,
-            *progress,
-        )
-
-    return replicas[statuses.index(max(statuses, key=rank))]

@@ -7,12 +7,15 @@ lack writes is not promoted while the primary may still return with them.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.base.copies import Copy
-from gossamer.ops.common.replication import copy_rank
+from gossamer.ops.topology.successor import (
+    Candidate,
+    choose_successor,
+)
 
 WAITING: Final = "waiting"  # the pod has not started its server
 RUNNING: Final = "running"
@@ -41,8 +44,9 @@ class Peer:
     def has_data(self) -> bool:
         return self.copy.keys > 0 or self.copy.offset > 1
 
-    def rank_among(self, peers: Iterable[Peer]) -> tuple[bool, int, int]:
-        return copy_rank(self.copy, [peer.copy for peer in peers])
+    def candidate(self) -> Candidate:
+        """Without its mark: under Sentinels, the pods set the priorities from this ranking."""
+        return Candidate(self.copy)
 
 
 Peers = Mapping[str, Peer | None]  # by name; None for one that does not answer
@@ -88,7 +92,7 @@ def may_replace_primary(me: Peer, primary: Peer | None, others: Peers, is_overdu
     rivals = [peer for peer in others.values() if peer is not None and peer.role == "slave"]
     if not me.has_data() and (has_lost_data or any(peer.has_data() for peer in rivals)):
         return False
-    return all(me.rank_among(rivals) >= peer.rank_among([me, *rivals]) for peer in rivals)
+    return choose_successor([me, *rivals], Peer.candidate).best is me
 
 
 def should_delay_stop(me: Peer, others: Peers) -> bool:
@@ -114,7 +118,7 @@ def first_primary(
         return max(known)
     primaries = [peer for peer in servers.values() if peer is not None and peer.role == "master"]
     if primaries:
-        return 0, max(primaries, key=lambda peer: peer.rank_among(primaries)).name
+        return 0, choose_successor(primaries, Peer.candidate).best.name
     if waited_s < SENTINELS_S and any(peer is None or peer.has_files for peer in sentinels.values()):
         return None
     return 0, next(iter(servers))

@@ -25,8 +25,14 @@ from gossamer.ops.kubernetes.decisions import RUNNING, STOPPING, Peer
 from gossamer.ops.kubernetes.peers import with_status
 from gossamer.ops.kubernetes.release import Release, ReleaseError, StatusLog, connect, log
 from gossamer.ops.kubernetes.supervisor import LINGER_S, TICK_S, Pod, Supervisor, write_private
+from gossamer.ops.topology.promotion import MANUAL_FAILOVER_S, pause_until_replicated, promote_in_cluster
+from gossamer.ops.topology.successor import (
+    NO_FAILOVER,
+    NO_PRIORITY,
+    Candidate,
+    choose_successor,
+)
 
-CLUSTER_FAILOVER_S: Final = 6.0  # nodes give up a manual failover after 5 s
 MEMBER_MARK: Final = ".group-member"  # a file on the volume of a server that has joined a self-electing group
 
 
@@ -140,6 +146,9 @@ class ReplicatedPod(ServerPod):
     def replicas(self) -> list[Address]:
         raise NotImplementedError
 
+    def candidate(self, address: Address, peer: Peer) -> Candidate:
+        return Candidate(peer.copy, "" if peer.is_promotable else NO_PRIORITY)
+
     def hand_over(self, successor: Address) -> None:
         """Make one attempt to fail over to `successor`. Raises Unreachable and Refused."""
         raise NotImplementedError
@@ -169,7 +178,7 @@ class ReplicatedPod(ServerPod):
             replicas = self.replicas()
             found = zip(replicas, in_parallel(self.observer.server, replicas), strict=True)
             staying = {address: peer for address, peer in found if peer and peer.phase != STOPPING}
-            in_sync = [address for address, peer in staying.items() if peer.is_in_sync]
+            in_sync = [(address, peer) for address, peer in staying.items() if peer.is_in_sync]
             if not any(peer.phase == RUNNING for peer in staying.values()):
                 log("no replica stays: stopping as the primary")
                 self.stop_primary()
@@ -177,8 +186,13 @@ class ReplicatedPod(ServerPod):
             try:
                 if not in_sync:
                     log_problem("waiting for a replica to be in sync")
+                    continue
+                choice = choose_successor(in_sync, lambda each: self.candidate(*each), is_handover=True)
+                address, peer = choice.best
+                if choice.objection:
+                    log_problem(f"waiting for a replica that may be promoted: {peer.name} {choice.objection}")
                 else:
-                    self.hand_over(max(in_sync, key=lambda each: staying[each].rank_among(staying.values())))
+                    self.hand_over(address)
             except (Unreachable, Refused) as error:
                 log_problem(f"the handover failed: {error}")
         log("no replica has taken over in time: stopping as the primary")
@@ -234,10 +248,15 @@ class ClusterPod(ReplicatedPod):
             if node.primary == me.node_id and node.address.port and me.slots
         ]
 
+    def candidate(self, address: Address, peer: Peer) -> Candidate:
+        if any(node.address.host == address.host and "nofailover" in node.flags for node in self.nodes()[1]):
+            return Candidate(peer.copy, NO_FAILOVER)
+        return super().candidate(address, peer)
+
     def hand_over(self, successor: Address) -> None:
         with connect(successor, self.credentials.access()) as connection:
-            connection.call("CLUSTER", "FAILOVER")
-        if wait_for(lambda: self.me().role != "master", CLUSTER_FAILOVER_S):
+            promote_in_cluster(connection)
+        if wait_for(lambda: self.me().role != "master", MANUAL_FAILOVER_S):
             log(f"handed over to {successor.hostname}")
 
     def stop_primary(self) -> None:
@@ -245,15 +264,13 @@ class ClusterPod(ReplicatedPod):
 
         That failover would promote a replica that is stopping too, which would then accept writes alone.
         """
-        self.call("CLIENT", "PAUSE", int(1000 * self.pod.stop_within_s), "WRITE")
         replicas = self.replicas()
 
-        def have_all() -> bool:
-            offset = self.me().copy.offset
+        def offsets() -> list[int]:
             peers = in_parallel(self.observer.server, replicas)
-            return all(peer.copy.offset >= offset for peer in peers if peer and peer.is_in_sync)
+            return [peer.copy.offset for peer in peers if peer and peer.is_in_sync]
 
-        wait_for(have_all, CLUSTER_FAILOVER_S)
+        pause_until_replicated(self, offsets, self.pod.stop_within_s, MANUAL_FAILOVER_S)
         self.call("CONFIG", "SET", "shutdown-timeout", 0)
 
     def stop_replica(self, end_s: float) -> None:

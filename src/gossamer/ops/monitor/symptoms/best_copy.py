@@ -7,16 +7,23 @@ down may return. Alternatives begin with "Or".
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 from gossamer.base.copies import CONTINUES, Copy, relation
 from gossamer.ops.common.console import printable
-from gossamer.ops.common.replication import copy_rank, would_lose
+from gossamer.ops.common.replication import would_lose
 from gossamer.ops.monitor.alert import Alert, cli_command, typed
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, Sample
 from gossamer.ops.monitor.symptoms.server_view import duration
 from gossamer.ops.monitor.symptoms.systems import NETWORK_PROBLEM, listed, settings_of
+from gossamer.ops.topology.successor import (
+    Candidate,
+    Choice,
+    choose_successor,
+    damage_of,
+    mark_of,
+)
 
 # The findings whose remedy can let a replica reach a primary, or let a failover proceed.
 RELINKING: Final = frozenset(
@@ -51,11 +58,19 @@ def with_keys(node: NodeSample) -> str:
     return node.address if count is None else f"{node.address} ({count:,} keys)"
 
 
-def most_complete(replicas: Iterable[NodeSample]) -> NodeSample:
-    """The replica to promote."""
-    nodes = list(replicas)
-    copies = [*map(copy_of, nodes)]
-    return max(nodes, key=lambda node: copy_rank(copy_of(node), copies))
+def successor_among(replicas: Iterable[NodeSample], refusing: Collection[str] = ()) -> Choice[NodeSample]:
+    """`refusing` has the addresses of the cluster nodes with the flag `nofailover`."""
+
+    def describe(node: NodeSample) -> Candidate:
+        mark = mark_of(node.status, node.address in refusing)
+        return Candidate(copy_of(node), mark, damage_of(node.status), is_member=node.status.quorum.is_member)
+
+    return choose_successor(replicas, describe)
+
+
+def caution(choice: Choice[NodeSample]) -> str:
+    """The sentence that follows a command which promotes the chosen replica; usually empty."""
+    return choice.objection and f" Before you do, note that {choice.best.address} {choice.objection}."
 
 
 def has_all_writes(source: NodeSample, holder: NodeSample) -> bool:
@@ -160,7 +175,7 @@ def first_steps(sample: Sample, alerts: Sequence[Alert]) -> dict[str, str]:
         if len(holders) > 1:
             everyone = f"Each of {listed(node.address for node in holders)} needs the following."
             steps |= {node.address: f"{everyone} {steps[node.address]}" for node in holders}
-        by_system[system] = steps[most_complete(holders).address]
+        by_system[system] = steps[successor_among(holders).best.address]
     # A password or a firewall is often repaired for all servers at once.
     shared = {node.address: by_system[node.system] for node in sample.nodes if node.system in by_system}
     return before_empty_failover(sample) | by_system | shared | steps
@@ -206,7 +221,7 @@ def starting(node: NodeSample, sample: Sample, promotion: str = "") -> str:
 
 def replacing(primary: NodeSample, replicas: Sequence[NodeSample], promotion: str) -> str:
     """Nobody can tell what the files of a dead primary have, so both alternatives keep both copies."""
-    best = most_complete(replicas)
+    best = successor_among(replicas).best
     unlinked_s = best.status.unlinked_s or 0
     age = f" in the last {duration(unlinked_s)}" if unlinked_s > 0 else ""
     step = "First wait for the failover."

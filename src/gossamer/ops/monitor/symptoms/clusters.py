@@ -9,13 +9,16 @@ from typing import Final
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command, typed
 from gossamer.ops.monitor.cluster_views import ClusterView, Peer, cluster_view
 from gossamer.ops.monitor.samples import PRIMARY, NodeSample
-from gossamer.ops.monitor.symptoms.best_copy import most_complete, saving, starting
+from gossamer.ops.monitor.symptoms.best_copy import caution, saving, starting, successor_among
 from gossamer.ops.monitor.symptoms.replica_links import unlinked_since
 from gossamer.ops.monitor.symptoms.systems import (
     SystemWindow,
     host_and_port,
     listed,
     settings_of,
+)
+from gossamer.ops.topology.successor import (
+    NO_FAILOVER,
 )
 
 SILENT_BUS_S: Final = 4.0
@@ -265,8 +268,10 @@ def not_replaced(
         return
     if replicas:
         mode = "FORCE" if has_majority else "TAKEOVER"
-        command = cli_command(most_complete(replicas).address, "CLUSTER", "FAILOVER", mode)
-        remedy = starting(node, system.window.latest, f"{command}.")
+        refusing = [address for address, view in system.cluster_views.items() if view.refuses_failover]
+        choice = successor_among(replicas, refusing)
+        command = cli_command(choice.best.address, "CLUSTER", "FAILOVER", mode)
+        remedy = starting(node, system.window.latest, f"{command}.{caution(choice)}")
     else:
         fix = typed(
             "cluster", "fix", system.servers[0].address, "--fix-with-unreachable-primaries", "--dry-run"
@@ -284,7 +289,7 @@ def not_replaced(
 def obstacle(system: SystemWindow, replica: NodeSample) -> str:
     """Why a replica starts no election; empty if nothing is known to keep it from that."""
     if (view := system.cluster_views.get(replica.address)) and view.refuses_failover:
-        return "has cluster-replica-no-failover yes"
+        return NO_FAILOVER
     settings = settings_of(replica)
     factor, timeout_ms = (
         settings.number(f"cluster-{name}") for name in ("replica-validity-factor", "node-timeout")

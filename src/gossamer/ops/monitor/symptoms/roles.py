@@ -14,12 +14,13 @@ from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample,
 from gossamer.ops.monitor.sentinel_views import sentinel_view
 from gossamer.ops.monitor.symptoms.best_copy import (
     RETURN_RISK,
+    caution,
     is_member,
     lacks_most_keys,
-    most_complete,
     replicas_of,
     rescue,
     starting,
+    successor_among,
     with_keys,
 )
 from gossamer.ops.monitor.symptoms.replica_links import GUARD_REMEDY, STALL_MIN_S, unlinked_since
@@ -180,13 +181,15 @@ def no_primary(system: SystemWindow) -> Iterator[Alert]:
     in_loop = set(upstreams)
     for _ in servers:
         in_loop = {upstreams[address] for address in in_loop}
-    best = most_complete(node for node in servers if node.address in in_loop)
+    choice = successor_among(node for node in servers if node.address in in_loop)
+    best = choice.best
     loop = listed(f"{address} replicates {upstreams[address]}" for address in sorted(in_loop))
     yield Alert(
         CRITICAL, "no-primary", system.name, "No server is the primary",
         f"{loop}. All writes are refused.{system.suffering(servers, 'READONLY')}", unlinked_since(best),
         remedy=f"Promote the one with the most data; the others lose what it lacks: "
-        f"{cli_command(best.address, 'REPLICAOF', 'NO', 'ONE')}. Remove `replicaof` from its configuration file.",
+        f"{cli_command(best.address, 'REPLICAOF', 'NO', 'ONE')}.{caution(choice)} "
+        "Remove `replicaof` from its configuration file.",
         explains=("READONLY", "MASTERDOWN", "NOMASTERLINK"),
         leads_to=("cut-off", "readonly", "sentinel-primary", "sentinel-down", "no-candidate"),
     )  # fmt: skip

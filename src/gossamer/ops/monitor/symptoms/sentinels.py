@@ -19,10 +19,11 @@ from gossamer.ops.monitor.sentinel_views import (
 )
 from gossamer.ops.monitor.symptoms.best_copy import (
     RETURN_RISK,
+    caution,
     has_all_writes,
     is_member,
-    most_complete,
     starting,
+    successor_among,
 )
 from gossamer.ops.monitor.symptoms.replica_links import DENIALS, LOGIN_ERRORS, STALL_MIN_S, is_loading_data
 from gossamer.ops.monitor.symptoms.systems import (
@@ -33,6 +34,7 @@ from gossamer.ops.monitor.symptoms.systems import (
     listed,
 )
 from gossamer.ops.monitor.symptoms.window import part_of
+from gossamer.ops.topology.successor import NO_PRIORITY
 
 FAILOVER_S: Final = 10.0  # Sentinels that agree need a second or two
 LINK_DOWN_PERIODS: Final = 10  # of down-after-milliseconds: after that, a replica is too stale to be promoted
@@ -335,7 +337,7 @@ def obstacle(system: SystemWindow, view: SentinelView, replica: Watched) -> str:
     node = system.answering(replica.address)
     priority = node.info.get("slave_priority") if node else replica.fields.get("slave-priority")
     if priority == "0":
-        return "has replica-priority 0"
+        return NO_PRIORITY
     if replica.is_down or "disconnected" in replica.flags:
         return "is not reachable for the Sentinels" if node else "does not answer at this address"
     if node is None or not node.status.is_link_down or is_loading_data(system, node):
@@ -350,7 +352,8 @@ def obstacle(system: SystemWindow, view: SentinelView, replica: Watched) -> str:
 
 def promotion(system: SystemWindow, view: SentinelView, replicas: Sequence[NodeSample]) -> str:
     """A failover that needs no agreement. A Sentinel chooses by priority, so it does so only among equal copies."""
-    complete = most_complete(replicas)
+    choice = successor_among(replicas)
+    complete = choice.best
     choices = [system.answering(each.address) for each in view.replicas if not obstacle(system, view, each)]
     is_running = any(each.primary.fields.get("failover-state") for each in system.sentinel_views)
     are_equal = all(each and (is_member(each) or has_all_writes(each, complete)) for each in choices)
@@ -363,7 +366,7 @@ def promotion(system: SystemWindow, view: SentinelView, replicas: Sequence[NodeS
         cli_commands(others, "REPLICAOF", *host_and_port(best)),
         watching(system, addresses(system.sentinel_views), best, removes=True),
     ]
-    return ", ".join(filter(None, steps))
+    return ", ".join(filter(None, steps)) + caution(choice)
 
 
 def candidates(system: SystemWindow) -> Iterator[Alert]:
@@ -384,7 +387,9 @@ def candidates(system: SystemWindow) -> Iterator[Alert]:
         "`replica-announce-port`."
     )
     if unwilling:
-        allowed = cli_command(most_complete(unwilling).address, "CONFIG", "SET", "replica-priority", 100)
+        allowed = cli_command(
+            successor_among(unwilling).best.address, "CONFIG", "SET", "replica-priority", 100
+        )
         remedy = f"Allow a promotion: {allowed}. Change its configuration file too."
     if primary is not None:
         if is_stuck and view.replicas and (unwilling or not system.is_switching(primary.shard)):
