@@ -12,16 +12,17 @@ import hashlib
 import json
 import os
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
-from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
+from gossamer.ops.cluster.view import ClusterView, EarlierRun, Member, address_at, ranges_text, settled_view
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import text_of
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import is_dry_run
+from gossamer.ops.common.session import Session
 from gossamer.ops.common.whole_file import WholeFile
 
 SAMPLE_KEYS: Final = 20000  # at most this many keys of a primary are measured
@@ -184,6 +185,29 @@ class Journal:
     def __init__(self, verb: str, words: Sequence[str], directory: str = "") -> None:
         key = hashlib.sha256("\0".join([verb, *words]).encode("utf-8", "surrogateescape")).hexdigest()[:16]
         self.path = None if directory == "none" else journal_directory(directory) / f"{verb}-{key}.json"
+        self.cluster: dict[str, object] = {}  # stored with every content
+
+    @contextmanager
+    def open_view(self, session: Session) -> Iterator[ClusterView]:
+        """`settled_view` of the cluster that this command line began with, also if the named node has left it."""
+        seeds = [str(seed) for seed in session.options.seeds]
+        earlier = self.earlier_run(seeds)
+        with settled_view(session, earlier) as view:
+            nodes = {member.node_id: str(member) for member in view.members}
+            if earlier and earlier.node_ids.isdisjoint(view.members[0].cluster_ids.union(nodes)):
+                session.print_line(
+                    "*** An earlier run left a journal about nodes that are gone; starting over."
+                )
+                self.end()
+            self.cluster = {"seeds": seeds, "nodes": nodes}
+            yield view
+
+    def earlier_run(self, seeds: list[str]) -> EarlierRun | None:
+        content = self.read()
+        nodes = content.get("nodes")
+        if content.get("seeds") != seeds or not isinstance(nodes, dict):
+            return None
+        return EarlierRun(frozenset(nodes), [address_at(text) for text in nodes.values()], str(self.path))
 
     def read(self) -> dict[str, object]:
         """The content that the previous run left; empty if that run was completed. `begun` is when it was written."""
@@ -202,7 +226,9 @@ class Journal:
         try:
             self.path.parent.mkdir(parents=True, exist_ok=True)
             with WholeFile(self.path) as file:
-                file.write(json.dumps({"begun": runtime.local_time_text(), **content}).encode())
+                file.write(
+                    json.dumps({"begun": runtime.local_time_text(), **content, **self.cluster}).encode()
+                )
         except OSError as error:
             print_error(
                 f"no journal in {self.path.parent}: {error.strerror}; an interrupted run cannot resume"

@@ -14,7 +14,7 @@ from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move, Share, by_slots, key_sizes
 from gossamer.ops.cluster.reshard import report_moves, resume, write_plan
 from gossamer.ops.cluster.slot_mover import Mover
-from gossamer.ops.cluster.view import ClusterView, Member, settled_view
+from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused, pairs
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.session import Session, Stop
@@ -35,7 +35,7 @@ def run_rebalance(session: Session, migration: MigrationOptions, options: Rebala
     journal = Journal(
         "rebalance", [*map(str, session.options.seeds), *weights, options.by], session.options.journal
     )
-    with settled_view(session) as view:
+    with journal.open_view(session) as view:
         mover = Mover(session, migration, view, "marks")
         if resume(mover, journal):
             session.print_line()

@@ -25,7 +25,7 @@ from gossamer.ops.cluster.plan import (
 )
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
-from gossamer.ops.cluster.view import ClusterView, Member, settled_view
+from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.progress import duration_text, size_text
@@ -39,7 +39,7 @@ def run_reshard(session: Session, migration: MigrationOptions, names: list[str],
     options = session.options
     words = [*map(str, options.seeds), *names, to, str(slots)]
     journal = Journal("reshard", words, options.journal)
-    with settled_view(session) as view:
+    with journal.open_view(session) as view:
         mover = Mover(session, migration, view, "lines")
         if resume(mover, journal):
             return 0

@@ -3,6 +3,8 @@
 Owns: finding all nodes from one of them, what each node reports about itself and the others, and which node
 owns which slot. Changes nothing. `discovery.py` shows the same system as only one node sees it; tools that
 change a cluster need the view of every node.
+
+Invariant: a node whose view has become that of another cluster counts as down (`Member.check_cluster`).
 """
 
 from __future__ import annotations
@@ -36,6 +38,8 @@ from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.system_nodes import ConnectedServer
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import wait_for
+from gossamer.ops.topology.identity import Match, ids_in, match_nodes
+from gossamer.ops.topology.tracking import CHECK_VALID_S
 from gossamer.resp.reply_reader import ErrorReply
 
 SETTLE_S: Final = 3.0
@@ -43,6 +47,14 @@ RECONNECT_S: Final = 1.0  # a node opens a missing bus link ten times a second
 REPLY_TIMEOUT_S: Final = 30.0  # before it replies about slots, a node writes to its disk, which may be slow
 COUNTED_AT_ONCE: Final = 1000  # slots
 ABSENT_FLAGS: Final = frozenset(("noaddr", "handshake", "fail"))
+OTHER_CLUSTER: Final = "it is in another cluster than the one that this command began with"
+# The subcommands of CLUSTER that another cluster would accept, because they name no node.
+UNADDRESSED: Final = frozenset(("MEET", "RESET", "FAILOVER", "ADDSLOTS", "BUMPEPOCH"))
+
+
+class OtherCluster(Unreachable):
+    def __init__(self, address: Address) -> None:
+        super().__init__(address, OTHER_CLUSTER)
 
 
 class NoCluster(Stop):
@@ -104,6 +116,9 @@ class Member(ConnectedServer):
     known: list[DiscoveredNode] = field(default_factory=list)
     named_machine: str = ""  # the machine on which its pod runs, if the node announces it
     zone: str = ""
+    cluster_ids: frozenset[str] = frozenset()  # the nodes of the job's cluster, if that is known yet
+    has_joined: bool = False  # it has been seen in that cluster
+    checked_s: float = 0.0
 
     @property
     def machine(self) -> str:
@@ -125,6 +140,12 @@ class Member(ConnectedServer):
         return format_address(self.address)
 
     def cluster(self, *words: Word) -> Reply:
+        if (
+            words[0] in UNADDRESSED
+            and self.cluster_ids
+            and runtime.monotonic() - self.checked_s > CHECK_VALID_S
+        ):
+            self.ask_nodes()  # a node can change clusters without closing its connections
         return self.call("CLUSTER", *words)
 
     def cluster_each(self, requests: Iterable[Sequence[Word]], but: str = "") -> list[Reply]:
@@ -212,11 +233,28 @@ class Member(ConnectedServer):
 
     def read(self) -> None:
         """Ask the node again how it sees the cluster, and keep the answer."""
-        self.known = parse_nodes(text_of(self.cluster("NODES")), self.address)
+        self.known = self.ask_nodes()
         me = next((node for node in self.known if "myself" in node.flags), None)
         if me is None:
             raise Unreachable(self.address, "its CLUSTER NODES has no line for itself")
         self.me = me
+
+    def ask_nodes(self) -> list[DiscoveredNode]:
+        nodes = parse_nodes(text_of(self.cluster("NODES")), self.address)
+        self.check_cluster(nodes)
+        return nodes
+
+    def check_cluster(self, nodes: Sequence[DiscoveredNode]) -> None:
+        """Raise OtherCluster if this view of the node is that of another cluster. One without slots is none yet."""
+        if any(node.slots for node in nodes):
+            ids = ids_in(nodes)
+            if ids != self.cluster_ids:
+                if self.cluster_ids and not match_nodes(self.cluster_ids, nodes):
+                    self.connection.close()
+                    raise OtherCluster(self.address)
+                self.cluster_ids = ids
+            self.has_joined = True
+        self.checked_s = runtime.monotonic()
 
     def is_reconnecting(self) -> bool:
         """Whether it lacks the bus link to a node that it does not suspect. Healthy nodes replace links at times."""
@@ -273,8 +311,8 @@ def shard_ids(asked: Member, node_id: str) -> set[str]:
     return set()
 
 
-def join_member(session: Session, address: Address) -> Member:
-    """Connect to a node. Raises Unreachable, Refused, NoCluster and Stop."""
+def join_member(session: Session, address: Address, cluster_ids: frozenset[str] = frozenset()) -> Member:
+    """Connect to a node of the cluster with these IDs, or of none. Raises Unreachable, Refused, NoCluster and Stop."""
     try:
         connection = session.connect(address, session.options.access)
     except Unreachable as error:
@@ -283,7 +321,7 @@ def join_member(session: Session, address: Address) -> Member:
         raise
     with cleanup_on_error(connection.close):
         connection.set_timeout(REPLY_TIMEOUT_S)
-        member = Member(address, connection, DiscoveredNode(address))
+        member = Member(address, connection, DiscoveredNode(address), cluster_ids=cluster_ids)
         is_enabled = member.info("cluster").get("cluster_enabled")
         if is_enabled is None and isinstance(connection.call_each([["CLUSTER", "NODES"]])[0], bytes):
             is_enabled = "1"
@@ -302,6 +340,38 @@ def join_named(session: Session, seeds: Sequence[Address], message: str = "") ->
             problem = error
     session.print_error_for(problem)
     raise Stop(message)
+
+
+@dataclass(frozen=True)
+class EarlierRun:
+    """The cluster that an interrupted run worked on."""
+
+    node_ids: frozenset[str]
+    addresses: Sequence[Address]
+    journal: str  # the path of the file
+
+
+def join_earlier(session: Session, earlier: EarlierRun) -> Member | None:
+    """Connect to the node that knows most of that cluster, preferably a named one. None if no address leads to it."""
+    found: list[Member] = []
+    covered: set[Address] = set()
+
+    def rank(member: Member) -> tuple[Match, int]:
+        return match_nodes(earlier.node_ids, member.known), len(earlier.node_ids & ids_in(member.known))
+
+    for address in dict.fromkeys([*session.options.seeds, *earlier.addresses]):
+        if address not in covered:
+            with suppress(Unreachable, Refused, NoCluster):  # if all fail, the caller reports the named one
+                found.append(member := join_member(session, address, earlier.node_ids))
+                if rank(member)[0] == Match.SAME:
+                    break
+                if rank(member)[0] and not unowned_slots(member.known):
+                    covered.update(node.address for node in member.known if not node.is_failing())
+    best = max((member for member in found if rank(member)[0]), key=rank, default=None)
+    ClusterView([member for member in found if member is not best]).close()
+    if best is not None and best.address not in session.options.seeds:
+        session.print_line(f"*** Continuing through {best}, a node of the cluster of the interrupted run.")
+    return best
 
 
 class ClusterView:
@@ -334,11 +404,13 @@ class ClusterView:
             if node.flags & ABSENT_FLAGS or not node.is_connected:
                 return None
             try:
-                member = join_member(session, node.address)
+                member = join_member(session, node.address, first.cluster_ids)
+            except (OtherCluster, NoCluster):
+                return Unreachable(node.address, OTHER_SERVER)
             except Unreachable as error:
                 return error
-            if member.signature() and all(each.node_id != node.node_id for each in member.known):
-                return member.connection.lost(OTHER_SERVER)  # it belongs to another cluster
+            if all(each.node_id != node.node_id for each in member.known):
+                return member.connection.lost(OTHER_SERVER)
             joined.append(member)
             return member
 
@@ -360,8 +432,25 @@ class ClusterView:
             raise Stop(f"[ERR] {absent} does not answer: restart or forget it first.")
 
     def reread(self) -> None:
+        """Ask all members again, and drop those that someone has removed from the cluster."""
+        doubted: list[tuple[Member, Unreachable | None]] = []
         for member in self.members:
-            member.read()
+            try:
+                member.read()
+            except Unreachable as error:
+                if member.me.slots or not member.has_joined:
+                    raise
+                doubted.append((member, error))
+                continue
+            if member.has_joined and len(member.known) == 1 and not member.me.slots:
+                doubted.append((member, None))
+        others = [member for member in self.members if all(member is not each for each, _ in doubted)]
+        for member, problem in doubted:
+            if others and ClusterView(others).entry_of(member.node_id) is None:
+                member.connection.close()
+                self.members = [each for each in self.members if each is not member]
+            elif problem is not None:
+                raise problem
 
     def reread_changed(self, witness: Member) -> None:
         """Read those members again to which the witness ascribes another role than they last reported."""
@@ -465,19 +554,32 @@ class ClusterView:
 
 
 @contextmanager
-def open_view(session: Session) -> Iterator[ClusterView]:
-    """The cluster that the options name. Reports nodes that do not answer."""
+def open_view(session: Session, earlier: EarlierRun | None = None) -> Iterator[ClusterView]:
+    """The cluster of the earlier run, or else the one that the options name. Reports nodes that do not answer."""
     with closing(ClusterView([])) as view:
         with stop_on(Refused):
-            view.members.append(join_named(session, session.options.seeds))
+            found = join_earlier(session, earlier) if earlier else None
+            view.members.append(found or join_named(session, session.options.seeds))
             check_cluster_node(view.members[0].connection, view.members[0].known, session.connect)
             view.find_others(session)
+            if earlier and not found:
+                refuse_other_cluster(view, earlier)
         yield view
 
 
+def refuse_other_cluster(view: ClusterView, earlier: EarlierRun) -> None:
+    """A whole new cluster without keys is taken for the old one, created again."""
+    first = view.members[0]
+    if earlier.node_ids & ids_in(first.known) or view.uncovered() or any(m.databases() for m in view.members):
+        raise Stop(
+            f"[ERR] {first} is not in the cluster of an interrupted run of this command, and no node of that "
+            f"cluster answers. To work on the cluster of {first} instead, delete {earlier.journal}."
+        )
+
+
 @contextmanager
-def settled_view(session: Session) -> Iterator[ClusterView]:
+def settled_view(session: Session, earlier: EarlierRun | None = None) -> Iterator[ClusterView]:
     """`open_view` for verbs that change the cluster: gives gossip of earlier changes a moment to arrive."""
-    with open_view(session) as view:
+    with open_view(session, earlier) as view:
         wait_for(view.settled, SETTLE_S)
         yield view

@@ -6,12 +6,12 @@ replaces all IDs, and a restart may change the replication ID. So each discovery
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
-from gossamer.ops.common.discovery import System
+from gossamer.ops.common.discovery import DiscoveredNode, System
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.targets import Address
 
@@ -31,7 +31,24 @@ class Match(IntEnum):
 
 
 def node_ids_of(system: System) -> frozenset[str]:
-    return frozenset(n.node_id for n in system.nodes() if n.node_id and "handshake" not in n.flags)
+    return ids_in(system.nodes())
+
+
+def ids_in(nodes: Iterable[DiscoveredNode]) -> frozenset[str]:
+    return frozenset(n.node_id for n in nodes if n.node_id and "handshake" not in n.flags)
+
+
+def match_nodes(known_ids: frozenset[str], nodes: Sequence[DiscoveredNode]) -> Match:
+    """What the IDs in one node's view of its cluster prove."""
+    shared = known_ids & ids_in(nodes)
+    owners = {node.node_id for node in nodes if node.slots}
+    if not owners:
+        return Match.INCOMPLETE if shared == known_ids else Match.NONE
+    if shared == known_ids and (len(shared) > 1 or owners & shared):
+        return Match.SAME
+    if owners <= shared or (len(shared) > 1 and 2 * len(shared) > len(known_ids)):
+        return Match.RELATED
+    return Match.NONE
 
 
 @dataclass(frozen=True)
@@ -76,17 +93,12 @@ class Identity:
         return self.match_replication(system, named)
 
     def match_cluster(self, system: System) -> Match:
-        shared = self.node_ids & node_ids_of(system)
-        owners = {node.node_id for node in system.nodes() if node.slots}
-        if not owners:
-            return Match.INCOMPLETE if shared == self.node_ids else Match.NONE
-        if shared == self.node_ids and (len(shared) > 1 or owners & shared):
-            return Match.SAME
-        if owners <= shared or (len(shared) > 1 and 2 * len(shared) > len(self.node_ids)):
-            return Match.RELATED
+        match = match_nodes(self.node_ids, system.nodes())
+        if match or not any(node.slots for node in system.nodes()):
+            return match
         if self.is_managed and system.is_managed:  # a service may replace all nodes behind its address
             return Match.RESTARTED
-        return Match.NONE if shared or system.uncovered_slots() else Match.REBUILT
+        return Match.NONE if self.shared_nodes(system) or system.uncovered_slots() else Match.REBUILT
 
     def match_sentinel(self, system: System, named: Sequence[Address]) -> Match:
         if system.shards[0].primary.address in self.members:
