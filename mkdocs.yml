@@ -91,5 +91,6 @@ nav:
       - Pods: design/pods.md
       - Search: design/search.md
       - Toolbox: design/toolbox.md
+      - The tools' simulator: design/tool-simulator.md
       - Backup format: design/backup-format.md
       - Test kit: design/testing.md
