@@ -145,6 +145,17 @@ def follow_cluster(count, rounds, view_of):
     return samples, asked
 
 
+def test_the_monitor_does_not_follow_the_named_node_into_a_larger_cluster():
+    first = [cluster_lines(3, 1)]
+    other = cluster_lines(5, 1).replace("\n0", "\nf").replace(" h:", " other:")
+
+    def view_of(me):
+        return first.pop() if first else other if me == 1 else cluster_lines(3, me)
+
+    samples, _ = follow_cluster(3, 3, view_of)
+    assert sorted(each.address for each in samples[-1].nodes) == ["h:1", "h:2", "h:3"]
+
+
 def test_the_node_whose_view_of_a_slot_differs_from_the_others_is_named():
     disputed = {1: "0-5461", 2: "5462-10921"}
     samples, _ = follow_cluster(3, 3, lambda me: cluster_lines(3, me, disputed if me == 1 else ()))

@@ -31,7 +31,8 @@ from gossamer.ops.backup.restore_source import (
     marked,
     timed_batches,
 )
-from gossamer.ops.common.client import Refused, Reply, Unreachable, Word
+from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word
+from gossamer.ops.common.inquiries import databases_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, Target, without_passwords
 from gossamer.ops.data.dataset import (
@@ -64,6 +65,7 @@ from gossamer.ops.data.server_clock import warn_of_clocks
 from gossamer.ops.data.standby_site import TargetSite
 from gossamer.ops.data.surplus import Keys, beyond, delete_keys, held_keys, prune_definitions, prune_libraries
 from gossamer.ops.data.writer import TrialWriter
+from gossamer.ops.topology.tracking import tracker_of
 from gossamer.rdb.transfer.conversion import Losses
 
 PASSES: Final = 3
@@ -123,6 +125,15 @@ class ServerRestore:
     def unmark(self) -> None:
         if self.marks:
             self.on_marker("DEL")
+
+    def holds_other_data(self, connection: Connection) -> bool:
+        """Whether a server has keys, but not this run's marker."""
+        databases = databases_of(connection)
+        if not (self.marks and databases.get(self.marker_db)):
+            return any(databases.values())
+        if self.marker_db != connection.database:
+            connection.call("SELECT", self.marker_db)
+        return connection.call("GET", MARKER) not in self.markers
 
     def admit(self) -> bool:
         """Check the target. Returns whether there is anything to do; raises DataError if it must not be written to."""
@@ -503,5 +514,5 @@ def restore(
         job = ServerRestore(parts, router, options, progress, print_line)
         if parts[0].is_live:  # the next run may read from other nodes
             job.plan.update(parts=[without_passwords(word)], taken_ms=[0])
-        with closing(job):
+        with closing(job), tracker_of(router.target).recognizing_data(job.holds_other_data):
             return job.run() if job.admit() else None

@@ -33,7 +33,8 @@ class OtherSystem(Unreachable):
     def __init__(self, address: Address) -> None:
         super().__init__(
             address,
-            "it is not part of the system that this command began with; to use it, start the command again",
+            "it is not part of the system that this command began with, or has restarted with other data; "
+            "if it is the right server, start the command again",
         )
 
 
