@@ -18,7 +18,7 @@ from gossamer.base.numbers import format_int
 from gossamer.base.peers import HELLO_CHANNEL
 from gossamer.rdb.packed.ambiguous import form_of_payload
 from gossamer.rdb.transfer.entry_batches import KeySelection
-from gossamer.replication.early_expiry import OBSERVED, EarlyExpiry
+from gossamer.replication.early_expiry import OBSERVED, STORING, EarlyExpiry
 from gossamer.resp.reply_reader import ErrorReply
 from gossamer.resp.requests import write_request
 from gossamer.resp.write_stream import Unit
@@ -30,13 +30,11 @@ RENEWING: Final = frozenset((b"PEXPIREAT", b"EXPIREAT", b"PEXPIRE", b"EXPIRE", b
 RENEWING_FIELDS: Final = frozenset((b"HPEXPIREAT", b"HPERSIST", b"SPEXPIREAT", b"SPERSIST"))
 # With a key, a field and a value: the key becomes stale unless the target has that value. No source sends this.
 FIELD_CHECK: Final = b"HGET"
+STRING_CHECK: Final = b"MGET"  # the same with a key and a value
 # These commands involve another database or server, so their keys are copied instead.
 NOT_REPLAYED: Final = frozenset((b"MOVE", b"COPY", b"SORT", b"RESTORE-ASKING"))
 # These commands succeed with another result if a key that they read has expired in the target.
-COMBINING: Final = frozenset(
-    b"SDIFFSTORE SINTERSTORE SUNIONSTORE ZDIFFSTORE ZINTERSTORE ZUNIONSTORE ZRANGESTORE GEOSEARCHSTORE BITOP "
-    b"PFMERGE SMOVE".split()
-)
+COMBINING: Final = STORING | frozenset((b"SMOVE",))
 
 
 @final
@@ -91,6 +89,10 @@ def suggests_divergence(command: bytes, reply: object) -> bool:
     if (command == b"SMOVE" or command == b"HSETEX") and reply == 0:  # the member or field has expired
         return True
     return reply is None or isinstance(reply, ErrorReply)  # the source replicates no write without an effect
+
+
+def is_check(command: bytes) -> bool:
+    return command == FIELD_CHECK or command == STRING_CHECK
 
 
 def is_deleting(command: bytes) -> bool:
@@ -233,9 +235,10 @@ class Forwarder:
         observed = forwarded.observed
         if observed is not None:
             for index, write in observed.items():
-                if write.argv[0] != FIELD_CHECK:
-                    self.early_expiry.observe(write.argv, write.names, replies[at + i64(index)])
-                elif replies[at + i64(index)] != write.argv[3]:
+                result = replies[at + i64(index)]
+                if not is_check(write.argv[0]):
+                    self.early_expiry.observe(write.argv, write.names, result)
+                elif (result[0] if isinstance(result, list) else result) != write.argv[-1]:
                     return False
         probes: i64 = 0
         for command in forwarded.commands:
@@ -295,6 +298,8 @@ class Forwarder:
         """Whether a write can be sent as it is. If not, its keys become stale."""
         db_index, key = names[0]
         is_replayed = not self._is_moving(argv[0], key)
+        if argv[0] == b"SPEXPIREAT" or argv[0] == b"SPERSIST":
+            self.early_expiry.has_expiring_sets = True
         if db_index != 0:
             self.databases.add(db_index)
         if self.has_imported and len(self.databases) > 1:
@@ -375,14 +380,14 @@ def _add(batch: NodeBatch, forwarded: Forwarded, argv: list[bytes]) -> None:
 
 def _add_write(batch: NodeBatch, forwarded: Forwarded, write: Write) -> None:
     argv = write.argv
-    is_check = argv[0] == FIELD_CHECK
-    if is_check or argv[0] in OBSERVED:
+    has_expected_value = is_check(argv[0])
+    if has_expected_value or argv[0] in OBSERVED:
         observed = forwarded.observed
         if observed is None:
             observed = {}
             forwarded.observed = observed
         observed[len(forwarded.commands)] = write
-    _add(batch, forwarded, argv[:3] if is_check else argv)
+    _add(batch, forwarded, argv[:-1] if has_expected_value else argv)
 
 
 def _span_slots(names: list[Name]) -> bool:
