@@ -15,7 +15,7 @@ PROTECTION = ("REPLCONF", "WRITE-PROTECTION")
 
 
 def is_refusal(reply):
-    return reply.is_error and b"STANDBY You can't write" in reply.raw
+    return reply.is_error and b"READONLY You can't write against a standby" in reply.raw
 
 
 def refuses(server):
@@ -50,7 +50,7 @@ def test_only_admitted_connections_write(server):
             ["SET", "key", 1], ["EVAL", script, 0], ["FCALL", "f", 0], ["JSON.SET", "json", "$", 1],
             ["FT.CREATE", "index", "SCHEMA", "a", "TAG"], ["FUNCTION", "FLUSH"], ["FLUSHALL"],
         ):  # fmt: skip
-            assert is_refusal(application.call(*write)) and not tool.call(*write).is_error, write
+            assert is_refusal(server.call(*write)) and not tool.call(*write).is_error, write
         for read in (["GET", "key"], ["PUBLISH", "a", "b"], ["EVAL", "return redis.call('get', 'key')", 0]):
             assert not application.call(*read).is_error
         assert is_refusal(tool.pipeline([["RESET"], ["SET", "key", 1]])[1])

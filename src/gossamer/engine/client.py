@@ -63,6 +63,9 @@ REPLY_OFF: Final = 1
 REPLY_SKIP: Final = 2  # drops the reply of the next command
 REPLY_SKIPPING: Final = 3  # the command whose reply is dropped is running
 
+# After a refused write: a pipeline gets its replies, and a client reconnects at most this often.
+STANDBY_CLOSE_DELAY_US: Final = 1_000_000
+
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ClientTransport:
@@ -309,6 +312,7 @@ class Client(Session):
         self.quorum_member: bytes = b""  # `durability quorum`: the peer's id, on its control connection
         self.is_import_source: bool = False
         self.writes_to_standby: bool = False  # write protection does not apply to it
+        self.standby_close_us: i64 = 0  # when write protection closes it, after a refused write; 0: never
         self.read_events: i64 = 0
         self.monitor: bool = False
         self.debug_mode: i64 = 0  # SCRIPT DEBUG mode; see engine/scripts/debugger.py
@@ -550,6 +554,11 @@ class Client(Session):
         self.reply.start_discarding()
         self.close_after_reply = True
         self.set_flag(CLIENT_CLOSING, True)
+
+    def note_refused_write(self) -> None:
+        """On a standby site. Most libraries resolve the server's name again only after they lose the connection."""
+        if self.standby_close_us == 0:
+            self.standby_close_us = self.loop_state.now_us + STANDBY_CLOSE_DELAY_US
 
     def close_soon(self) -> None:
         """Close the connection after sending the pending replies."""

@@ -251,6 +251,7 @@ class Replication:
         if now_ms // 1000 != self.last_second:
             self.last_second = now_ms // 1000
             self.replicas.each_second()
+            self.replicas.protection.close_refused_writers()
             self.sync.deliver()  # first, or buffered bytes would look like a primary timeout
             if not self.engine.server_flags.bits & SERVER_LOADING or self.link.state >= CONNECTING:
                 self.link.each_second()

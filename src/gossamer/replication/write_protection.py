@@ -72,6 +72,9 @@ class WriteProtection:
             self.engine.backends.log.notice(f"Write protection is {'on' if is_on else 'off'}")
             if is_on:
                 self.release_writers()
+            else:
+                for client in self.engine.clients.values():
+                    client.standby_close_us = 0
         elif self.is_saved:
             return
         self.save()
@@ -80,7 +83,16 @@ class WriteProtection:
         for client, wait in list(self.engine.blocking.blocked_keys.clients.items()):
             command = wait.command
             if command is not None and command.flags & WRITE and not client.writes_to_standby:
+                client.note_refused_write()
                 self.engine.waits.unblock(client, WRITE_PROTECTED)
+
+    def close_refused_writers(self) -> None:
+        if not self.is_on() or self.engine.loop_state.runs_command():
+            return
+        now_us = self.engine.loop_state.now_us
+        for client in self.engine.clients.values():
+            if 0 < client.standby_close_us <= now_us and not (client.writes_to_standby or client.is_replica):
+                client.close_soon()
 
     def save(self) -> None:
         disk = self.disk

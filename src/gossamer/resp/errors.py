@@ -21,7 +21,7 @@ TIMEOUT_NOT_FLOAT: Final = b"ERR timeout is not a float or out of range"
 TIMEOUT_NEGATIVE: Final = b"ERR timeout is negative"
 TIMEOUT_NOT_INTEGER: Final = b"ERR timeout is not an integer or out of range"
 READ_ONLY_REPLICA: Final = b"READONLY You can't write against a read only replica."
-WRITE_PROTECTED: Final = b"STANDBY You can't write against a standby site. Use the active site."
+WRITE_PROTECTED: Final = b"READONLY You can't write against a standby site. Use the active site."
 GUARDED: Final = (
     b"GUARDED Safe start: replicas may have more data than this server. REPLICAOF NO ONE overrides."
 )

@@ -10,6 +10,7 @@ from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address
 from gossamer.ops.kubernetes.self_test import CheckedServer, placement_warnings, write_and_read
+from gossamer.resp.errors import WRITE_PROTECTED
 from gossamer.resp.reply_reader import ErrorReply
 from support.servers import wait_until
 from support.systems.pods import ALL_SERVERS, SENTINELS, SERVERS
@@ -65,6 +66,7 @@ def test_only_a_standby_site_may_refuse_the_write():
         return SimpleNamespace(call=call)
 
     assert write_and_read(refusing(b"STANDBY You can't write against a standby site.")) is False
+    assert write_and_read(refusing(WRITE_PROTECTED)) is False
     with pytest.raises(Refused):
         write_and_read(refusing(b"READONLY You can't write against a read only replica."))
 

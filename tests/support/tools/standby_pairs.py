@@ -133,7 +133,10 @@ class Writer(threading.Thread):
     def run(self):
         while not self.stop.wait(0.02):
             for server in self.servers:
-                with server.client() as client:
+                with (
+                    server.client() as client,
+                    contextlib.suppress(ConnectionError),
+                ):  # the old site closes it
                     while not self.stop.wait(0.01) and self.write(client):
                         self.count += 1
 

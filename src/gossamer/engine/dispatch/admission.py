@@ -341,6 +341,7 @@ class Admission:
             return READ_ONLY_REPLICA
         if self.server_flags.bits & SERVER_WRITE_PROTECTED and flags & WRITE:
             if is_refused_on_standby(self.commands, self.functions, client, command):
+                client.note_refused_write()
                 return WRITE_PROTECTED
         if client.flags & CLIENT_PUBSUB and client.reply.protocol == 2 and command.name not in PUBSUB_CONTEXT:
             text = b"ERR Can't execute '" + command.full_name

@@ -557,6 +557,7 @@ class Scripts:
             return READ_ONLY_REPLICA
         if self.server_flags.bits & SERVER_WRITE_PROTECTED and flags & WRITE:
             if not running.caller.writes_to_standby:
+                running.caller.note_refused_write()
                 return WRITE_PROTECTED
         if against & SERVER_DISK_ERROR:
             refusal = self.backends.hooks.disk_error()

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from gossamer.resp.errors import without_quoted_arguments
+from gossamer.resp.errors import WRITE_PROTECTED, without_quoted_arguments
 
 TEMPORARY: Final = re.compile(
     rb"(LOADING|BUSY|TRYAGAIN|CLUSTERDOWN|MASTERDOWN|NOMASTERLINK|READONLY|OOM|MISCONF|NOREPLICAS|MOVED|ASK|REDIRECT)\b"
@@ -29,8 +29,15 @@ def is_login_error(message: bytes) -> bool:
     return LOGIN.match(without_quoted_arguments(message)) is not None
 
 
+def is_from_standby(message: bytes) -> bool:
+    """Whether Gossamer's write protection has refused a write. Unlike a replica's READONLY, no failover ends that."""
+    return message.startswith((WRITE_PROTECTED, b"STANDBY "))  # the second is that of release 0.6.0
+
+
 def is_denial(message: bytes) -> bool:
     """Whether an error means that the command is unavailable, as opposed to a temporary or login error."""
+    if is_from_standby(message):
+        return True
     return TEMPORARY.match(without_quoted_arguments(message)) is None and not is_login_error(message)
 
 

@@ -28,7 +28,7 @@ from gossamer.ops.common.client import (
 from gossamer.ops.common.discovery import Connect, System, discover
 from gossamer.ops.common.outages import lack_of_quorum
 from gossamer.ops.common.parallel import in_parallel
-from gossamer.ops.common.refusals import lacks_quorum
+from gossamer.ops.common.refusals import is_from_standby, lacks_quorum
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.common.waiting import attempts
@@ -53,7 +53,7 @@ T = TypeVar("T")
 
 def is_transient(error: ErrorReply) -> bool:
     """Whether the command did not run, and may succeed later or on another primary."""
-    return error.code() in TRANSIENT or lacks_quorum(error.message)
+    return (error.code() in TRANSIENT and not is_from_standby(error.message)) or lacks_quorum(error.message)
 
 
 def scan_page(reply: Reply, node: Address) -> tuple[bytes, list[bytes]]:

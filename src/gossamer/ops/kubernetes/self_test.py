@@ -13,6 +13,7 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import parse_nodes, read_cluster
 from gossamer.ops.common.quorum import QuorumStatus
+from gossamer.ops.common.refusals import is_from_standby
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Access, Address
@@ -45,7 +46,7 @@ def write_and_read(connection: Connection, slots: range | None = None) -> bool:
     try:
         connection.call("SET", key, token, "PX", KEY_TTL_MS)
     except Refused as error:
-        if error.code() != "STANDBY":
+        if not is_from_standby(error.error.message):
             raise
         connection.call("GET", key)
         return False

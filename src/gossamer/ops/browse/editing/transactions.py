@@ -18,6 +18,7 @@ from gossamer.base.crc16 import key_slot
 from gossamer.ops.browse.source import SourceRouter, checked
 from gossamer.ops.browse.text import BrowseError
 from gossamer.ops.common.client import Refused, Reply, Unreachable, Word
+from gossamer.ops.common.refusals import is_from_standby
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.data.router import Request
 
@@ -54,11 +55,9 @@ class Transaction:
                     return replies
             except Refused as error:
                 is_migrating = error.code() in ("ASK", "TRYAGAIN")
-                if error.code() in (
-                    "MOVED",
-                    "READONLY",
-                    "WRONGTYPE",
-                ):  # WRONGTYPE: replaced during the checks
+                if is_from_standby(error.error.message):
+                    raise
+                if error.code() in ("MOVED", "READONLY", "WRONGTYPE"):  # the last: replaced during the checks
                     self.router.refresh()
                     continue
                 if self.insists and (is_migrating or error.code() == "OOM" or error.is_denial()):

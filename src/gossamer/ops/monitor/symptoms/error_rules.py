@@ -68,7 +68,8 @@ def unexplained_errors(server: Server, explained: Collection[str]) -> Iterator[A
         return
     whys, remedies, commands = [], [], Counter[str]()
     for code, count in list(codes.items())[:NAMED]:
-        cause, remedy = CAUSES.get(code, OTHER_CAUSE)
+        is_standby = code == "READONLY" and server.node.info.get("gossamer_write_protection") == "on"
+        cause, remedy = CAUSES.get("STANDBY" if is_standby else code, OTHER_CAUSE)
         whys.append(f"{count:,} commands got {code} {server.span}. {cause}".rstrip(". ") + ".")
         remedies.append(remedy)
         commands |= commands_with(server, code)

@@ -13,7 +13,7 @@ from gossamer.ops.monitor.alert import NOTICE, WARNING, Alert, typed
 from gossamer.ops.monitor.samples import NodeSample, Sample
 from gossamer.ops.monitor.standby_view import Status, statuses
 
-WRITE_REFUSALS: Final = ("Commands fail with STANDBY", "Commands fail with NOPERM")
+WRITE_REFUSALS: Final = tuple(f"Commands fail with {code}" for code in ("READONLY", "STANDBY", "NOPERM"))
 
 
 def with_sites(alerts: Sequence[Alert], sample: Sample) -> list[Alert]:
