@@ -73,7 +73,7 @@ class Injector:
         self.world.after_iteration.append(self.after_iteration)
 
     def before_request(self, sock, data):
-        sock.change = change_in(data)
+        sock.change = self.scenario.step_in(data)
         if sock.change and self.is_armed:
             self.reach("request", sock)
             self.record(sock.server, sock.change, sock)

@@ -173,6 +173,7 @@ class ToolSocket(BlockingSocket):
         self.world, self.server = world, server
         self.after_send = None  # a fault that follows the current request
         self.loses_reply = False
+        self.change = ""  # the step that the current request is
 
     def is_readable(self):
         return self.is_closed or (self.server.held is None and self.raw.has_arrivals())

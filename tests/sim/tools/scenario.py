@@ -38,6 +38,10 @@ class Scenario:
         kinds = [kind for kind in cls.server_faults if kind in ITERATION_FAULTS and name in cls.victims]
         return [Fault(kind, name, step) for kind in kinds]
 
+    def step_in(self, data):
+        """The name of the step that a tool's requests are; empty if they change nothing."""
+        return change_in(data)
+
     # -- what a subclass defines ----------------------------------------------------------------------------
 
     def build(self):
