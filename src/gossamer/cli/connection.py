@@ -24,7 +24,7 @@ DISCOVERY: Final = "info cluster|nodes readonly"  # the commands that find and r
 READ_SNAPSHOT: Final = "psync|? replconf|ack acl|dryrun"
 # The commands that find a system's Sentinels, in order to notice their failovers.
 FIND_SENTINELS: Final = "acl|users acl|dryrun pubsub|numsub subscribe &__sentinel__:hello"
-STANDBY_STATUS: Final = "hgetall asking client|list acl|list command"
+STANDBY_STATUS: Final = "hgetall asking client|list acl|list acl|dryrun command"
 STANDBY_HELP: Final = "always read the status of `gossamer standby`, and report a system that is in no pair"
 
 

@@ -26,7 +26,7 @@ UNHEALTHY: Final = 3
 READING: Final = f"{DISCOVERY} {STANDBY_STATUS}"
 CHANGING: Final = (
     f"{READING} hset hsetnx hdel del bgsave wait multi exec client|setname client|kill client|unblock "
-    "acl|setuser acl|deluser acl|save config|get config|set config|rewrite replconf|write-protection"
+    "acl|setuser acl|deluser acl|log acl|save config|get config|set config|rewrite replconf|write-protection"
 )
 COMPARING: Final = f"{CHANGING} {SNAPSHOT_COMMANDS} {SCAN_COMMANDS} mget {FIND_SENTINELS}"
 COPYING: Final = (

@@ -270,11 +270,12 @@ def test_a_check_takes_one_round_trip_and_a_switch_two(kind):
     with ServerProcess(kind) as server:
         protection = WriteProtection(Access(), lambda address, access: Counting(address, access, 60.0))
         protection.prepare([address_of(server)])
-        for step in (protection.protect, protection.protect, protection.unprotect, protection.unprotect):
+        for step in [protection.protect] * 3 + [protection.unprotect] * 2:
             sent.clear()
             step([address_of(server)])
             counts.append(len(sent))
         protection.close()
+    del counts[1]  # the first check tries the changed users
     assert counts == [2, 1, 2, 1]
 
 
@@ -391,3 +392,20 @@ def test_a_protected_server_loads_the_transactions_of_its_aof(kind, is_default_o
         restart(server)
         with connect(server, "app", "pw") as client:
             assert not is_refused(client)
+
+
+@pytest.mark.parametrize("shared_peer", PEERS[1:], indirect=True)  # Redis 6.2 has no ACL DRYRUN
+def test_a_write_that_the_listed_rules_do_not_show_is_found_by_trying_it(peer, monkeypatch):
+    def without_the_rule(connection, requests):
+        return [
+            [line.replace(b" +set", b"") for line in reply] if list(request) == ["ACL", "LIST"] else reply
+            for request, reply in zip(requests, call_each(connection, requests), strict=True)
+        ]
+
+    call_each = Connection.call_each
+    monkeypatch.setattr(Connection, "call_each", without_the_rule)
+    peer.call("ACL", "SETUSER", "app", "on", ">a", "~key", "+set")
+    for result in (once("protect", peer), once("inspect", peer)):
+        assert result.is_protected is False and "app may still run SET" in result.problem
+    peer.call("ACL", "SETUSER", "default", "-acl|dryrun")
+    assert "only the users' rules show" in str(once("inspect", peer).warnings)

@@ -63,6 +63,13 @@ class Run:
         wait_until(has_printed, WAIT_S, text)
 
 
+def follow(world, active, other, options=""):
+    """`gossamer standby run` in a simulated world, once the first copy has ended."""
+    run = world.start(f"standby run {active} {other} {options}")
+    assert run.wait_for_text(" follows "), run
+    return run
+
+
 def standby(*words):
     """The exit status and the JSON document of a subcommand."""
     output = io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True)

@@ -35,6 +35,8 @@ from gossamer.ops.standby.acl_rules import (
     unprotecting_edits,
     writer_edits,
 )
+from gossamer.ops.standby.acl_trials import WriteTrials
+from gossamer.ops.standby.clients import RefusedWriters
 from gossamer.ops.standby.node_protection import NodeProtection
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -163,6 +165,8 @@ class AclProtection:
         self.save_count: int | None = None  # the node's, after our last save
         self.saves = 0  # how many commands of that kind it ran then
         self.save_warning = ""
+        self.trials = WriteTrials(connection.address)
+        self.refused_writers = RefusedWriters(connection)
         if connection.login[0].startswith(WRITER):  # `unprotect` deletes that user
             connection.authenticate(self.login, connection.login[1])
 
@@ -210,10 +214,21 @@ class AclProtection:
         )
         return not any(map(self.table().can_write, users))
 
+    def allowed_write(self, reading: Reading) -> str:
+        """Describes a write that the server allows although the users' rules seem to refuse it; empty if none."""
+        if self.trials.users != reading.users:
+            requests = self.trials.requests(self.table(), reading.users, reading.spared())
+            encoded_requests = [list(map(encoded, each)) for each in requests]
+            self.trials.judge(requests, self.connection.call_each(encoded_requests) if requests else [])
+            self.trials.users = reading.users
+        return self.trials.problem
+
     def inspect(self, reading: Reading) -> NodeProtection:
         if reading.unknown and not reading.is_locked():
             return NodeProtection(False, reading.doubt())
         is_protected = self.refuses_writes(reading) or reading.is_locked()
+        if is_protected and not reading.is_locked() and (problem := self.allowed_write(reading)):
+            return NodeProtection(False, problem)
         if not (reading.save_command() or reading.shares_users()):
             return NodeProtection(is_protected, restart_warning=NO_FILE if reading.has_traces() else "")
         warning = self.save_warning if self.save_warning == DEFAULT_IS_SAVED else ""
@@ -243,15 +258,19 @@ class AclProtection:
         is_save_due = UNSAVED in reading.users and runtime.monotonic() >= self.next_save_s
         # Another client, such as a Sentinel, may have saved the restriction of `default`.
         is_save_due |= reading.save_count() != self.save_count
+        if not edits:
+            self.refused_writers.close(reading.info, self.table().writes)
         if not (edits or is_save_due) and self.is_settled:
             return self.inspect(reading)
         self.is_settled = False
-        self.release_writers(self.apply(reading, edits, True, self.saving(reading, True)))
+        trials = self.trials.requests(self.table(), reading.users, reading.spared())
+        self.release_writers(self.apply(reading, edits, True, self.saving(reading, True), trials))
         self.is_settled = True
         count = reading.save_count()
         self.save_count = None if count is None else count + self.saves
         was_changed = bool(edits) and not reading.is_locked()
-        return NodeProtection(not reading.unknown, reading.doubt(), self.save_warning, was_changed)
+        problem = reading.doubt() or self.trials.problem
+        return NodeProtection(not problem, problem, self.save_warning, was_changed)
 
     def unprotect(self, reading: Reading) -> NodeProtection:
         if reading.denial is not None:
@@ -304,14 +323,24 @@ class AclProtection:
             locking = [lift, reading.set_lock(needs_lock), REWRITE, reading.set_lock(False), restrict]
         return [[lift, save, restrict], locking]
 
-    def apply(self, reading: Reading, edits: Edits, is_protecting: bool, saving: list[Edits]) -> Reply:
+    def apply(
+        self,
+        reading: Reading,
+        edits: Edits,
+        is_protecting: bool,
+        saving: list[Edits],
+        trials: Edits | None = None,
+    ) -> Reply:
         """Make the edits, and then save them, each in a transaction. Returns the clients, if `is_protecting`."""
         listing = [["CLIENT", "LIST", "TYPE", "normal"]] * is_protecting
-        edited, saved, locked, clients = self.run_groups(
-            [[*edits, ["ACL", "DELUSER", UNSAVED]], *saving, listing]
+        edited, saved, locked, clients, *verdicts = self.run_groups(
+            [[*edits, ["ACL", "DELUSER", UNSAVED]], *saving, listing, *([each] for each in trials or [])]
         )
         for reply in edited:
             checked(self.connection, reply)
+        if trials is not None:
+            self.trials.users = None
+            self.trials.judge(trials, list(chain(*verdicts)))
         failure, lock_failure = (self.first_error(each) for each in (saved, locked))
         self.saves = sum(
             bool(group) and not (error and error.is_denial())

@@ -109,7 +109,9 @@ class CommandTable:
     def __init__(self, reply: Reply) -> None:
         self.members: dict[str, set[str]] = {"@all": set()}  # by category, container or own name
         self.writes: set[str] = set()
-        for name, flags, categories in described_commands(reply):
+        self.arities: dict[str, int] = {}
+        for name, arity, flags, categories in described_commands(reply):
+            self.arities[name] = arity
             for group in ("@all", name, name.partition("|")[0], *categories):
                 self.members.setdefault(group, set()).add(name)
             if "write" in flags or "@write" in categories:  # a module's command may lack the category
@@ -128,6 +130,11 @@ class CommandTable:
                     names = {each for each in names - named if self.command_of(each) not in named}
             self.known[selector.commands] = frozenset(names)
         return self.known[selector.commands]
+
+    def example(self, name: str) -> list[str]:
+        """A request with enough arguments."""
+        words = name.split("|")
+        return words + ["1"] * (abs(self.arities[name]) - len(words))
 
     def command_of(self, name: str) -> str:
         return name if name in self.members["@all"] else name.partition("|")[0]
@@ -186,12 +193,12 @@ class CommandTable:
         return user.passwords(), selectors
 
 
-def described_commands(reply: Reply) -> Iterator[tuple[str, list[str], list[str]]]:
-    """The name, flags and categories of each command and subcommand."""
+def described_commands(reply: Reply) -> Iterator[tuple[str, int, list[str], list[str]]]:
+    """The name, arity, flags and categories of each command and subcommand."""
     for entry in reply if isinstance(reply, list) else []:
         match entry:
-            case [bytes(name), _, list(flags), _, _, _, list(categories), *rest]:
-                yield text_of(name).lower(), list(map(text_of, flags)), list(map(text_of, categories))
+            case [bytes(name), int(arity), list(flags), _, _, _, list(categories), *rest]:
+                yield text_of(name).lower(), arity, list(map(text_of, flags)), list(map(text_of, categories))
                 yield from described_commands(rest[2] if len(rest) > 2 else None)
 
 

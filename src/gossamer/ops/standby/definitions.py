@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from gossamer.ops.common.client import Refused
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.copy.copy_leftovers import index_names
 from gossamer.ops.data.dataset import key_text, library_name
@@ -15,6 +16,7 @@ from gossamer.ops.data.destination import LOST_LIBRARY
 from gossamer.ops.data.extras import LOST_MODULE_DATA
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.server_info import libraries_of, search_indexes_of
+from gossamer.ops.standby.index_comparison import IndexComparison
 
 # Kinds of loss, beside those of the live copy.
 MISSING: Final = "missing definitions"
@@ -31,7 +33,7 @@ def is_of_keys(kind: str) -> bool:
     return not kind.startswith((MISSING, UNLISTED, LOST_LIBRARY, LOST_MODULE_DATA))
 
 
-def missing_in(target: Router, source: Router) -> set[str]:
+def missing_in(target: Router, source: Router, comparison: IndexComparison) -> set[str]:
     """The libraries and indexes that any primary lacks. Of shards that disagree on a library, either may be right."""
     wanted = {code for codes in source.on_primaries(libraries_of).values() for code in codes}
     missing: set[str] = set()
@@ -39,7 +41,11 @@ def missing_in(target: Router, source: Router) -> set[str]:
         names = set(map(library_name, wanted)) - set(map(library_name, wanted.intersection(held)))
         missing.update(f"the function library {key_text(name)}" for name in names)
     indexes = index_names(source)
-    for held in target.on_primaries(search_indexes_of).values() if indexes else ():
+    for address, held in target.on_primaries(search_indexes_of).items() if indexes else ():
+        differing = comparison.differing(target.link(address), source, indexes.intersection(held))
+        missing.update(
+            f"the active site's definition of the search index {key_text(name)}" for name in differing
+        )
         missing.update(f"the search index {key_text(name)}" for name in indexes.difference(held))
     return missing
 
@@ -55,13 +61,24 @@ def unlisted_counts(router: Router) -> list[int] | None:
 
 
 def remaining_losses(
-    source: Router, target: Router, losses: dict[str, str], catch_up: Callable[[], None]
+    source: Router,
+    target: Router,
+    losses: dict[str, str],
+    catch_up: Callable[[], None],
+    comparison: IndexComparison | None = None,
 ) -> dict[str, str]:
     """By kind, what the target lacks beside keys. `losses` are those that were reported so far."""
     losses = {kind: line for kind, line in losses.items() if not is_of_keys(kind) and kind != MISSING}
-    if missing := missing_in(target, source):
-        catch_up()  # they may be new
-        missing &= missing_in(target, source)
+    comparison = comparison or IndexComparison()
+    comparison.note_losses(losses)
+    try:
+        if missing := missing_in(target, source, comparison):
+            catch_up()  # they may be new
+            missing &= missing_in(target, source, comparison)
+    except Refused as error:
+        if not error.is_denial():
+            raise
+        return losses | {MISSING: f"the libraries and indexes cannot be compared: {error}"}
     if missing:
         return losses | {MISSING: f"the standby lacks {', '.join(sorted(missing))}"}
     losses = {kind: line for kind, line in losses.items() if not kind.startswith(LOST_LIBRARY)}

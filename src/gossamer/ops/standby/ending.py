@@ -6,6 +6,8 @@ from contextlib import closing
 
 from gossamer.ops.common.discovery import Connect, System
 from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.standby.acl_rules import ROLE
+from gossamer.ops.standby.logins import DELETE_THE_LINE, rewrite_warnings
 from gossamer.ops.standby.protection import WriteProtection
 from gossamer.ops.standby.server_protection import MARK_FIELD
 from gossamer.ops.standby.site import nodes_of
@@ -24,9 +26,11 @@ class FoundMarks:
                 self.problems[address] = reading.denial.text
 
     def remove(self) -> list[str]:
-        """Returns a line for each node that may still have one."""
+        """Returns a line for each node that may still have one, and for what stays in their files."""
         with closing(self.protection):
             for address, node in self.protection.mark(self.nodes, "").items():
                 if problem := node.problem or node.restart_warning:
                     self.problems[address] = problem
-        return [f"{address} may keep its role in the pair: {why}" for address, why in self.problems.items()]
+        lines = [f"{address} may keep its role in the pair: {why}" for address, why in self.problems.items()]
+        readings = {at: each for at, each in self.protection.readings.items() if ROLE in each.users}
+        return lines + rewrite_warnings(readings, DELETE_THE_LINE)

@@ -64,6 +64,10 @@ def restart_warnings(nodes: dict[Address, NodeProtection]) -> list[str]:
     ]
 
 
+def node_warnings(nodes: dict[Address, NodeProtection]) -> list[str]:
+    return [line for node in nodes.values() for line in node.warnings]
+
+
 def login_warnings(source: Router, target: Router) -> list[str]:
     """Only a warning: the sites may have separate logins on purpose."""
     own = {source.access.user, target.access.user} - {"default"}

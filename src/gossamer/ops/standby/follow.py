@@ -34,6 +34,7 @@ from gossamer.ops.standby.pair import (
     open_site,
     roles_of,
 )
+from gossamer.ops.standby.preconditions import check_run
 from gossamer.ops.standby.records import ACTIVE, ANCHOR, STANDBY, record_key
 from gossamer.ops.standby.site import Site, StandbyChanged, Superseded
 from gossamer.ops.standby.upkeep import Upkeep, protect_standby
@@ -177,6 +178,8 @@ class Follower:
         for site in (first, second):
             drop_doubtful_role(site, self.print_line)
         pair = roles_of(first, second, self.is_paired)
+        if pair.is_new() or not self.is_paired:
+            check_run(pair, self.print_line)
         if pair.is_new():
             create(pair, self.print_line)
         self.is_paired = True

@@ -11,3 +11,4 @@ class NodeProtection:
     problem: str = ""  # why it cannot be protected or unprotected, with the remedy; or why it is unknown
     restart_warning: str = ""  # why the present state would not survive a restart, with the remedy
     was_changed: bool = False  # this call had to change the node
+    warnings: tuple[str, ...] = ()  # whole sentences about its logins, and about checks that it denies

@@ -13,8 +13,8 @@ from typing import Final
 
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.dataset import DataError, PrintLine, Scope
-from gossamer.ops.data.destination import InfoSnapshot, check_databases
+from gossamer.ops.data.dataset import DataError, PrintLine
+from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.standby.durability import make_durable
 from gossamer.ops.standby.records import ACTIVE, FORMER, STANDBY, SiteState
@@ -177,7 +177,6 @@ def create(pair: Pair, print_line: PrintLine) -> None:
         raise PairError(
             f"{active} has the standby {active.known_state.peer}; stop its `gossamer standby run` first"
         )
-    check_databases(standby.router, Scope(), InfoSnapshot(active.router).databases())
     check_change(f"make {standby} the read-only standby of {active}, and copy {active.key_count():,} keys")
     generation = active.state.generation if active.state else 1
     standby.claim(SiteState(new_token(), generation, STANDBY, str(standby), str(active)))
@@ -194,6 +193,17 @@ def store_active_role(pair: Pair) -> None:
     pair.active.open(pair.active.live_nodes())
 
 
+def disconnect_clients(old: Site) -> list[str]:
+    """Make the clients of a site that has given up its role connect again. Returns a warning where that fails."""
+    old.follow_owner()
+    problems = old.protection.disconnect(old.live_nodes())
+    with old.lock:
+        old.router.close()  # its connections have no name, so the servers have closed them too
+    return [
+        f"warning: the clients of {address} may stay connected: {why}" for address, why in problems.items()
+    ]
+
+
 def end_switchover(pair: Pair, print_line: PrintLine) -> None:
     """Finish or undo a switchover whose process has died."""
     is_undone = pair.active.known_state.is_closing
@@ -204,6 +214,8 @@ def end_switchover(pair: Pair, print_line: PrintLine) -> None:
         pair.standby.require(nodes, True, "still accepts writes")
     store_active_role(pair)
     if not is_undone:
+        for line in disconnect_clients(pair.standby):
+            print_line(line)
         make_durable(pair.active, print_line)
     print_line(
         f"an interrupted switchover was {'undone' if is_undone else 'finished'}: {pair.active} is active"
@@ -219,6 +231,8 @@ def demote(pair: Pair) -> list[str]:
         state.generation,
     ):
         old.claim(SiteState(state.pair, state.generation, FORMER, str(old), str(pair.active)))
+        old.protection.protect(old.nodes())
+        disconnect_clients(old)  # `rejoin` repeats it, and reports a failure
     old.follow_owner()
     nodes = old.protection.protect(old.nodes())
     return [

@@ -14,7 +14,15 @@ from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.removed_keys import NOWHERE, save_removed, write_live_keys
 from gossamer.ops.standby.audit import comparing_job, in_batches, log_names
 from gossamer.ops.standby.durability import make_durable
-from gossamer.ops.standby.pair import COPY_FIELDS, Pair, PairError, check_distinct, undecided
+from gossamer.ops.standby.pair import (
+    COPY_FIELDS,
+    Pair,
+    PairError,
+    check_distinct,
+    disconnect_clients,
+    undecided,
+)
+from gossamer.ops.standby.preconditions import check_promotion, check_rejoin
 from gossamer.ops.standby.progress import StoredProgress
 from gossamer.ops.standby.records import ACTIVE, FORMER, STANDBY, SiteState
 from gossamer.ops.standby.site import Site, Superseded, new_token
@@ -37,6 +45,7 @@ class Promoted:
 
 def promote(site: Site, allows_loss: bool, print_line: PrintLine) -> Promoted:
     """Raises DataError."""
+    check_promotion(site, print_line)
     if site.state is None:
         if not allows_loss:
             raise PairError(
@@ -160,12 +169,15 @@ def rejoin(old: Site, active: Site, directory: str, print_line: PrintLine) -> Re
         if (ours.role, ours.generation) == (STANDBY, state.generation) and old.has_live_owner():
             print_line(f"{old} follows {active} already")
             return Rejoined(str(old), str(active))
+    check_rejoin(Pair(active, old), directory, print_line)
     check_change(f"make {old} read-only, save the keys that {active} lacks, and make it the standby")
     former = SiteState(state.pair, state.generation, FORMER, str(old), str(active))
     old.claim(former)
     for address, node in old.protection.protect(old.nodes()).items():
         if node.is_protected is False:
             print_line(f"warning: {address} still accepts writes, which will be lost: {node.problem}")
+    for line in disconnect_clients(old):
+        print_line(line)
     result = save_own_keys(Pair(active, old), directory, print_line)
     old.spread((*COPY_FIELDS, b"heartbeat"))
     if active.read() is not None and active.has_lost_records():  # or the copy would take that for a new loss

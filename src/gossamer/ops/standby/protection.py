@@ -84,6 +84,11 @@ class WriteProtection:
         """Changes nothing."""
         return self.on_each(nodes, ServerProtection.inspect)
 
+    def disconnect(self, nodes: Sequence[Address]) -> dict[Address, str]:
+        """Close all applications' connections. Returns the reason for each node where that failed."""
+        results = self.on_each(nodes, ServerProtection.disconnect)
+        return {address: each.problem for address, each in results.items() if each.problem}
+
     def prepare(self, nodes: Sequence[Address]) -> dict[Address, NodeProtection]:
         """Refuses no write yet. `problem` is set where `protect` would fail."""
         return self.on_each(nodes, ServerProtection.prepare)
@@ -168,7 +173,7 @@ class WriteProtection:
         if not self.accepts_mark(address, node.role_mark):
             return NodeProtection(None, LATER_ROLE)
         try:
-            return step(node, reading)
+            return replace(step(node, reading), warnings=node.warnings(reading))
         except Refused as error:
             if not error.is_denial():
                 raise

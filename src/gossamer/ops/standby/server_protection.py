@@ -11,6 +11,8 @@ from typing import Final
 from gossamer.ops.common.client import Connection, Refused
 from gossamer.ops.standby.acl_protection import AclProtection, Reading
 from gossamer.ops.standby.acl_rules import ROLE
+from gossamer.ops.standby.clients import applications, close_clients
+from gossamer.ops.standby.logins import RequiredPassword
 from gossamer.ops.standby.node_protection import NodeProtection
 
 FIELD: Final = "gossamer_write_protection"  # of INFO
@@ -27,7 +29,19 @@ class ServerProtection:
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self.acl = AclProtection(connection)
+        self.required_password = RequiredPassword(connection)
         self.role_mark = ""
+
+    def warnings(self, reading: Reading) -> tuple[str, ...]:
+        logins = self.required_password.warnings(reading) if self.acl.may_read_config else []
+        return (*logins, *self.acl.trials.warnings(), *self.acl.refused_writers.warnings())
+
+    def disconnect(self, reading: Reading) -> NodeProtection:
+        try:
+            close_clients(self.connection, applications(self.connection))
+        except Refused as error:
+            return NodeProtection(None, error.text)
+        return NodeProtection(None)
 
     def inspect(self, reading: Reading) -> NodeProtection:
         if FIELD not in reading.info:

@@ -11,6 +11,7 @@ from gossamer.ops.common.client import unless_denied
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.data.router import SystemRouter
+from gossamer.ops.standby.logins import outdated_copies
 from gossamer.ops.standby.progress import StoredProgress
 from gossamer.ops.standby.protection import NodeProtection, WriteProtection
 from gossamer.ops.standby.records import ACTIVE, ANCHOR, FORMER, STANDBY, record_key
@@ -110,6 +111,10 @@ def read_status(
         if site.has_lost_records():
             status.problems.append(f"{site} was flushed or has lost keys; see `gossamer standby run`")
     check_protection(site, status, nodes)
+    for address, node in nodes.items():
+        if node.is_protected is not None:
+            lines = [*node.warnings, *outdated_copies(address, (protection or own).readings[address])]
+            status.warnings += [line for line in lines if line not in status.warnings]
     return status
 
 
@@ -150,7 +155,9 @@ def describe_active(site: Site, status: SiteStatus) -> None:
 def check_protection(site: Site, status: SiteStatus, nodes: dict[Address, NodeProtection]) -> None:
     for address, node in nodes.items():
         if node.is_protected is None:
-            status.warnings.append(f"it is unknown whether {address} accepts writes: {node.problem}")
+            needs_evidence = status.role != ACTIVE and address in site.router.addresses
+            lines = status.problems if needs_evidence else status.warnings
+            lines.append(f"it is unknown whether {address} accepts writes: {node.problem}")
         elif status.role == ACTIVE and node.is_protected and status.state != "switching":
             status.problems.append(f"{address} refuses writes; `gossamer standby promote {site}` opens it")
         elif status.role != ACTIVE and not node.is_protected:

@@ -5,7 +5,7 @@
     3. Apply the streams up to the offsets that its primaries have now. Check that no site has failed over.
     4. Give the active site a checkpoint at the standby's current offsets, for the opposite direction.
     5. Store its new role. This decides the switchover (pair.py).
-    6. Store the standby's new role, and open it.
+    6. Store the standby's new role, and open it. Close the connections of the old site's clients.
 
 Writes stop from step 2 to step 6. Those steps read no more keys than changed in the last moments.
 """
@@ -43,11 +43,13 @@ from gossamer.ops.standby.pair import (
     COPY_FIELDS,
     Pair,
     PairError,
+    disconnect_clients,
     end_switchover,
     lost_role,
     roles_of,
     store_active_role,
 )
+from gossamer.ops.standby.preconditions import check_switchover
 from gossamer.ops.standby.progress import StoredProgress, layout_of
 from gossamer.ops.standby.records import ACTIVE, STANDBY, Saved, Sent, record_key
 from gossamer.ops.standby.site import Site, Superseded, new_token
@@ -98,6 +100,7 @@ def switch_over(
 ) -> Switched:
     """Raises one of FAILURES, Waiting or Superseded. `wanted` is the site that is to be active, if that was named."""
     pair, is_decided = checked_roles(first, second)
+    was_interrupted = pair.is_switching() or is_decided
     for attempts_left in reversed(range(ATTEMPTS)):
         try:
             if pair.is_switching() or is_decided:
@@ -112,9 +115,16 @@ def switch_over(
             pair = checked_roles(first, second)[0]
     if pair.active is wanted or (is_decided and wanted is None):
         print_line(f"{pair.active} is active")
+        if not was_interrupted and pair.standby.known_state.generation > 1:
+            check_change(f"close the connections of the clients of {pair.standby}")
+            for line in disconnect_clients(pair.standby) or [
+                f"closed the clients' connections to {pair.standby}"
+            ]:
+                print_line(line)
         return outcome(pair)
     if not StoredProgress.of(pair.standby).was_complete:
         raise PairError(f"the first copy into {pair.standby} has not ended; see `gossamer standby status`")
+    check_switchover(pair, options.allows_loss, print_line)
     check_change(f"compare the sites, stop the writes of {pair.active}, and open {pair.standby}")
     with closing(StandbyCopy(pair, options, Findings(print_line))) as copy:
         result = Switchover(copy).run()
@@ -169,6 +179,7 @@ class Switchover:
         self.print_line(
             f"{self.new} is active, and {self.old} is its standby; writes stopped for {pause_s:.2f} s"
         )
+        self.move_clients()
         generation = self.old.known_state.generation
         return Switched(str(self.new), str(self.old), generation, compared_keys, round(pause_s, 3))
 
@@ -319,6 +330,15 @@ class Switchover:
         for line in self.restart_warnings:
             self.print_line(f"warning: {line}")
         return pause_s
+
+    def move_clients(self) -> None:
+        closed = (
+            f"closed the clients' connections to {self.old}; once their address leads to {self.new}, this command "
+            f"with --to {self.new} closes those that have come back"
+        )
+        with suppress(Superseded):  # `run` has taken over, and closes those that write
+            for line in disconnect_clients(self.old) or [closed]:
+                self.print_line(line)
 
     def recover(self) -> None:
         """After a failure, open the site that the stored roles make the active one."""

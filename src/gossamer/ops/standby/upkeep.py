@@ -24,6 +24,7 @@ from gossamer.ops.standby.audit import audit
 from gossamer.ops.standby.copying import StandbyCopy
 from gossamer.ops.standby.definitions import MISSING, is_of_keys, remaining_losses
 from gossamer.ops.standby.findings import Findings, login_warnings, restart_warnings
+from gossamer.ops.standby.index_comparison import IndexComparison
 from gossamer.ops.standby.pair import COPY_FIELDS
 from gossamer.ops.standby.records import ANCHOR, Report, placement, record_key
 from gossamer.ops.standby.site import CLIENT_PREFIX, Site
@@ -92,6 +93,7 @@ class Upkeep:
         self.audit_s = self.settings_s = self.stored_s = 0.0
         self.reporting = copy.router(self.active, self.active.connect_fenced)
         self.rates: WriteRates | None = None
+        self.indexes = IndexComparison()
         self.reporter: object = None  # the client ID in the active site's record
         # The report that was last stored there, with the offsets of the last writes at that time.
         self.stored: tuple[Report, list[int]] | None = None
@@ -145,7 +147,7 @@ class Upkeep:
             self.copy.wait_for_checkpoint()
             before = self.findings.losses.copy()
             with self.active.new_router() as source, self.standby.new_router() as target:
-                remaining = remaining_losses(source, target, before, catch_up)
+                remaining = remaining_losses(source, target, before, catch_up, self.indexes)
         except UNAVAILABLE as error:
             self.copy.check()
             self.findings.set_warnings(MISSING, [f"cannot compare the libraries and indexes: {error}"])
