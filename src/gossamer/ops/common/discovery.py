@@ -72,7 +72,7 @@ class DiscoveredNode:
     # The time of this node's last pong, by the clock of the node that was asked; 0: never.
     last_received_ms: int = 0
     ping_sent_ms: int = 0  # by the same clock: the time of a ping that it has not answered yet
-    run_id: str = ""  # as a Sentinel reports it
+    run_id: str = ""  # as a Sentinel reports it, or a primary that is the seed
     has_timed_out: bool = False  # it did not answer us, whatever others report
 
     def slot_count(self) -> int:
@@ -165,8 +165,10 @@ def system_behind(connection: Connection, target: Target, connect: Connect) -> S
         return system
     if mode == "sentinel":
         return read_sentinel(connection, target.sentinel_name)
-    cluster = managed_cluster(connection, info)
-    return cluster or read_replication(connection, target.access, connect)
+    system = managed_cluster(connection, info) or read_replication(connection, target.access, connect)
+    if system.shards[0].primary.address == connection.address:
+        system.shards[0].primary.run_id = info.run_id or ""
+    return system
 
 
 def unreported_mode(connection: Connection) -> str:

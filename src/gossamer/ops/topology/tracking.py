@@ -75,6 +75,7 @@ class TrackedSystem:
         self.departed: dict[Address, tuple[float, float]] = {}
         self.addresses = set(target.seeds)  # all that the user or the system has ever named
         self.replicas_until_s: dict[Address, float] = {}  # until when the promotion of each is a failover
+        self.run_id = ""  # of the last primary that was accepted
         self.holds_other_data: Callable[[Connection], bool] | None = None
         self.monitored_history: str | None = None  # of the Sentinels' primary; they do not report it
 
@@ -164,13 +165,23 @@ class TrackedSystem:
                 return Match.NONE
         elif match not in (Match.REBUILT, Match.RESTARTED):
             return match
-        is_other = self.holds_other_data if system.kind != "cluster" else None
+        is_other = self.is_other_server if self.holds_other_data and system.kind != "cluster" else None
         if match == Match.REBUILT:
             is_other = holds_keys
         for shard in system.shards:
             if is_other is not None and self.probe(shard.primary.address, is_other, connect):
                 return Match.NONE
         return match
+
+    def is_other_server(self, connection: Connection) -> bool:
+        """A running primary also begins a new history: when its first replica connects, or long after its last."""
+        info, holds_other_data = info_of(connection), self.holds_other_data
+        if info.run_id == self.run_id and not ReplicationStatus(info).promoted_from:
+            return False
+        if holds_other_data is not None and holds_other_data(connection):
+            return True
+        self.run_id = info.run_id or ""
+        return False
 
     def probe(self, address: Address, question: Callable[[Connection], bool], connect: Connect) -> bool:
         """Ask about the data of a server that is in doubt. Raises Unreachable."""
@@ -188,6 +199,8 @@ class TrackedSystem:
                 self.changed_s = runtime.monotonic()
             self.system, self.identity, self.discovered_s = system, new, began_s
             self.addresses.update(system.seeds())
+            if system.shards and (old is None or system.kind != "sentinel"):  # Sentinels accept any server
+                self.run_id = system.shards[0].primary.run_id or self.run_id
             until_s = runtime.monotonic() + DETACHED_S
             earlier = {each: min(self.replicas_until_s[each], until_s) for each in self.recent_replicas()}
             current = {node.address: math.inf for shard in system.shards for node in shard.replicas}
@@ -272,8 +285,8 @@ class TrackedSystem:
             with suppress(Unreachable):  # without any Sentinel, their last word counts
                 known = self.refreshed()
         if address in known.primaries and status.is_primary:
-            is_other = None if last and last == status.promoted_from else self.holds_other_data
-            if is_other is not None and self.probe(address, is_other, Connection):
+            is_in_doubt = self.holds_other_data and last not in (None, status.promoted_from)
+            if is_in_doubt and self.probe(address, self.is_other_server, Connection):
                 return False
             self.monitored_history = status.replication_id
         return address in known.members
