@@ -335,7 +335,8 @@ def read_extensions(core: Core, message: Message, sender: Node) -> None:
         sender.shard_id = shard_id
         core.is_outdated = True
     myself = core.state.myself
-    if myself.primary is sender and shard_id and myself.shard_id != shard_id:
+    # If the primary has become a replica, `roles.follow` must still see whether this node changes its shard.
+    if myself.primary is sender and sender.is_primary() and shard_id and myself.shard_id != shard_id:
         myself.shard_id = shard_id  # Valkey nodes refuse to restart with mismatched shard ids
         core.unsaved = True
 

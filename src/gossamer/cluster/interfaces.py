@@ -167,6 +167,12 @@ class ClusterBackend:
     def forget_replicas(self) -> None:
         """Stop counting the former replicas for lacks_data(), because this node is leaving its cluster."""
 
+    def forget_history(self) -> None:
+        """Stop offering this replica's history in PSYNC, because it is that of another shard.
+
+        A primary that has restarted would take it for writes that it has lost, and let this replica take over.
+        """
+
     def offset_asked_by(self, replica: Node) -> i64:
         """The offset in a replica's last PSYNC, if that replica has data that this server lacks; otherwise 0."""
         return 0

@@ -77,6 +77,11 @@ def follow(core: Core, primary: Node) -> None:
     myself = state.myself
     assert primary is not myself and myself.slot_count == 0
     is_same_shard: bool = primary.shard_id == myself.shard_id
+    former = myself.primary
+    # The replicas of a primary without a shard id have ids of their own.
+    changes_shard: bool = not is_same_shard and primary.shard_id != b"" and former is not primary
+    if former is not None and not former.shard_id:
+        changes_shard = False
     if myself.is_primary():
         myself.flags = myself.flags & ~(PRIMARY | MIGRATE_TO) | REPLICA
         if not state.settings.compat.replicates_setslot or not is_same_shard:
@@ -92,6 +97,8 @@ def follow(core: Core, primary: Node) -> None:
     if primary.shard_id:
         myself.shard_id = primary.shard_id
     core.backend.follow(primary.ip, primary.port)
+    if changes_shard:
+        core.backend.forget_history()
     core.left_slots.clear()
     core.forget_shard()
     if not is_same_shard:

@@ -129,6 +129,8 @@ class Quorum(QuorumNode):
         self.stop_fetching()
         if self.state == LEADER:
             self.step_down()
+        elif self.state == FOLLOWER:
+            self.peers = {}  # if it has just led them, it would fetch the group's log from them again
         self.forget_group()
         self.was_promoted = False
 

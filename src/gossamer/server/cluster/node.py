@@ -168,6 +168,11 @@ class SystemClusterBackend(ClusterBackend):
     def forget_replicas(self) -> None:
         self.node.replication.replicas.safe_start.decide()
 
+    def forget_history(self) -> None:
+        link = self.node.replication
+        if self.node.is_loaded and not link.has_data and not link.replicas.quorum.is_on():
+            link.drop_history()
+
     def offset_asked_by(self, replica: Node) -> i64:
         return self.node.replication.replicas.safe_start.asked.get(endpoint_of(replica), 0)
 
