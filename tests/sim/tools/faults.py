@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from gossamer.ops.common.read_commands import command_name, is_read, requests_in
 from sim.tools.model import REPLICATED, SAVED
+from sim.tools.world import CONFIG_FILE
 
 TOOL_FAULTS = ("kill-tool", "kill-tool-after", "freeze-tool", "lose-reply", "cut-tool")
 SERVER_FAULTS = ("crash", "kill", "freeze", "isolate", "failover")
@@ -133,9 +134,13 @@ class Injector:
                 model.allow_loss(level, self.world.now() + self.outage_s + 0.5)
 
     def lose_memory(self, server, is_back_at_once):
-        """Redis makes its replicas copy the snapshot that it has restarted from. Gossamer yields to them."""
+        """Redis makes its replicas copy the snapshot that it has restarted from. A Gossamer cluster node yields."""
         self.crashed.append(server)
-        overwrites_replicas = is_back_at_once and server.kind != "gossamer"
+        file = (server.directory / CONFIG_FILE).read_text()
+        is_guarded = re.search(
+            r"cluster-enabled yes|safe-start-guard yes|durability quorum|\nreplicaof ", file
+        )
+        overwrites_replicas = is_back_at_once and (server.kind != "gossamer" or not is_guarded)
         keeps_copy = self.scenario.keeps_a_copy(self.crashed) and not overwrites_replicas
         self.endanger(server, REPLICATED if keeps_copy else SAVED)
         server.kill()
