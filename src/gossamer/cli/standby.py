@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 UNHEALTHY: Final = 3
 READING: Final = f"{DISCOVERY} {STANDBY_STATUS}"
 CHANGING: Final = (
-    f"{READING} hset hsetnx hdel del bgsave wait multi exec client|setname client|kill client|unblock "
+    f"{READING} hset hsetnx eval hdel del bgsave wait multi exec client|setname client|kill client|unblock "
     "acl|setuser acl|deluser acl|log acl|save config|get config|set config|rewrite replconf|write-protection"
 )
 COMPARING: Final = f"{CHANGING} {SNAPSHOT_COMMANDS} {SCAN_COMMANDS} mget {FIND_SENTINELS}"

@@ -1,4 +1,4 @@
-"""Whatever happens to a site's keys, the older generation never overwrites the newer one."""
+"""How Redis and Valkey keep a site's role. The sweep (sim/tools/scenarios/standby.py) has the faults at each step."""
 
 from __future__ import annotations
 
@@ -32,7 +32,6 @@ pytestmark = [pytest.mark.processes, pytest.mark.peers]
 REDIS, VALKEY = "redis-server-8.8", "valkey-server-9"
 OPTIONS = [*AT_ONCE, "--save", "3600 1 300 100 60 10000"]  # the default persistence
 RELEASED = Path(__file__).parents[2] / "data" / "released" / "standby-0.6.0"
-SET_UPS = ["gossamer", REDIS, VALKEY, f"{REDIS}+file", f"{VALKEY}+file"]
 
 
 @pytest.fixture(autouse=True)
@@ -87,12 +86,6 @@ def flush(server):
     do(server, "FLUSHDB")
 
 
-def evict(server):
-    do(server, "CONFIG SET maxmemory-policy allkeys-lru maxmemory 1")
-    wait_until(lambda: not do(server, ["EXISTS", record_key(ANCHOR)]))
-    do(server, "CONFIG SET maxmemory 0")
-
-
 def write(server):
     do(server, "SET new 1")
 
@@ -112,48 +105,29 @@ def names(events):
     return "+".join(each.__name__ for each in events)
 
 
-@pytest.mark.parametrize(
-    "events", [[flush, write], [flush], [evict, write], [crash, write], [crash]], ids=names
-)
-@pytest.mark.parametrize("set_up", SET_UPS)
-@pytest.mark.sample(5)
-def test_a_promoted_site_stays_promoted(set_up, events, tmp_path):
-    with paired(set_up, tmp_path) as (a, b):
-        a.terminate()
-        assert "may lose its role" not in str(done("promote", b))
-        for event in events:
-            event(b)
-        wanted = user_data(b)
-        assert (status(b)["role"], status(b)["generation"]) == ("active", 2)
-        Run(a, b).follower.attempt()  # while A is still down
-        assert accepts_writes(b)
-        a.start()
-        assert standby("rejoin", b, a)[0] == 1
-        assert f"rejoin {at(a)} {at(b)}" in attempt(a, b)
-        assert accepts_writes(b) and not accepts_writes(a)
-        done("rejoin", a, b)
-        follow(b, a)
-        assert user_data(a) == user_data(b) == wanted
-
-
-@pytest.mark.parametrize("set_up", ["gossamer", f"{REDIS}+file", f"{VALKEY}+file"])
+@pytest.mark.parametrize("set_up", [f"{REDIS}+file", f"{VALKEY}+file"])
 @pytest.mark.parametrize("events", [[flush, restart], [go_back]], ids=names)
-@pytest.mark.sample(3)
+@pytest.mark.sample(2)
 def test_the_role_is_stored_outside_the_snapshot(set_up, events, tmp_path):
     with paired(set_up, tmp_path) as (a, b):
-        done("promote", b)
+        assert "may lose its role" not in str(done("promote", b))
         do(a, "SET late 1")
         for event in events:
             event(b)
+        assert (status(b)["role"], status(b)["generation"]) == ("active", 2) and standby("rejoin", b, a)[
+            0
+        ] == 1
         output = attempt(a, b)
         assert accepts_writes(b) and not accepts_writes(a) and not do(b, "EXISTS late")
         assert f"rejoin {at(a)} {at(b)}" in output
 
 
-@pytest.mark.parametrize("events", [[flush, restart], [flush, write, restart], [go_back, write]], ids=names)
+@pytest.mark.parametrize(
+    "events", [[flush, restart], [flush, write, restart], [go_back, write], [go_back]], ids=names
+)
 @pytest.mark.parametrize("kind", [REDIS, VALKEY])
 @pytest.mark.parametrize("chooses_b", [True, False])
-@pytest.mark.sample(3)
+@pytest.mark.sample(2)
 def test_a_server_that_could_not_keep_its_role_stops_the_copy_for_a_decision(
     kind, events, chooses_b, tmp_path
 ):
@@ -175,29 +149,8 @@ def test_a_server_that_could_not_keep_its_role_stops_the_copy_for_a_decision(
         assert user_data(other) == before[site] and not accepts_writes(other)
 
 
-@pytest.mark.parametrize("set_up", SET_UPS)
-@pytest.mark.parametrize("event", [crash, go_back])
-@pytest.mark.sample(3)
-def test_a_site_that_loses_its_data_after_a_switchover_does_not_erase_the_other(set_up, event, tmp_path):
-    with paired(set_up, tmp_path) as (a, b):
-        done("switchover", a, b)
-        write(b)
-        follow(b, a)
-        event(b)
-        if event is go_back:
-            do(b, "DEL old")  # so that its statistics prove nothing
-        output = attempt(a, b)
-        assert do(a, "MGET old new") == [b"1", b"1"] and "standby promote" in output
-        done("promote", a)
-        done("rejoin", b, a)
-        follow(a, b)
-        assert do(b, "GET new") == b"1"
-
-
-@pytest.mark.parametrize("set_up", SET_UPS)
-@pytest.mark.sample(2)
-def test_ordinary_restarts_and_flushes_need_no_decision(set_up, tmp_path):
-    with paired(set_up, tmp_path) as (a, b):
+def test_ordinary_restarts_and_flushes_need_no_decision(tmp_path):
+    with paired(f"{VALKEY}+file", tmp_path) as (a, b):
         for active, passive in ((a, b), (b, a)):
             done("switchover", a, b, "--to", active)
             for event, site in ((restart, passive), (crash, passive), (flush, active)):
@@ -213,25 +166,6 @@ def test_ordinary_restarts_and_flushes_need_no_decision(set_up, tmp_path):
             assert "WARNING" not in succeeds("keys", "delete", site, "gossamer:standby:{*", "--yes")
             restart(site)
             assert status(site)["role"] == "none" and do(site, "ACL USERS") == [b"default"]
-
-
-@pytest.mark.parametrize("set_up", SET_UPS)
-@pytest.mark.sample(2)
-def test_a_refusal_holds_until_someone_decides(set_up, tmp_path):
-    with paired(set_up, tmp_path) as (a, b):
-        write(a)
-        follow(a, b)
-        do(b, "SAVE")
-        crash(a)
-        assert "--allow-shrink" in attempt(a, b)
-        restart(a)
-        do(a, "DEL old")
-        crash(b)
-        output = attempt(a, b)
-        assert do(b, "MGET old new") == [b"1", b"1"] and "--allow-shrink" in output
-        follow(a, b, allows_shrink=True)
-        write(a)
-        follow(a, b)
 
 
 def test_a_process_from_before_the_promotion_cannot_close_the_flushed_site(tmp_path):
@@ -277,10 +211,11 @@ def test_a_crash_does_not_bring_back_an_earlier_promotion(tmp_path):
         assert "may have been promoted" in attempt(a, b) and accepts_writes(a)
 
 
-def test_a_promotion_warns_if_nothing_can_store_it(tmp_path):
+def test_a_promotion_fails_if_nothing_can_store_it(tmp_path):
     with paired(REDIS, tmp_path) as (_, b):
         do(b, "ACL SETUSER default -bgsave")
-        assert "may lose its role" in str(done("promote", b)["warnings"]) and accepts_writes(b)
+        assert "may lose its role" in standby("promote", b)[1]["error"] and accepts_writes(b)
+        assert "may lose its role" in str(done("promote", b, "--allow-loss")["warnings"])
 
 
 def test_a_pair_of_release_0_6_0_continues_without_a_new_copy(tmp_path):

@@ -13,7 +13,7 @@ from gossamer.ops.standby.copying import StandbyCopy
 from gossamer.ops.standby.findings import Findings
 from gossamer.ops.standby.pair import end_switchover, open_site, roles_of
 from gossamer.ops.standby.records import ANCHOR, record_key
-from gossamer.ops.standby.site import Site, StandbyChanged, Superseded
+from gossamer.ops.standby.site import StandbyChanged, Superseded
 from gossamer.ops.standby.switchover import Switchover
 from support.servers import ServerProcess, wait_until
 from support.systems.cluster_load import tag_of
@@ -229,41 +229,6 @@ def test_a_promotion_fences_the_old_copy_and_a_rejoin_saves_what_only_the_old_si
 
 class Killed(BaseException):
     pass
-
-
-@pytest.mark.parametrize(
-    ("step", "is_decided"),
-    [
-        ((Switchover, "drain"), False),
-        ((Switchover, "reverse"), False),
-        ((Switchover, "open"), True),
-        ((Site, "open"), True),
-    ],
-    ids=["before closing", "closed", "decided", "stored"],
-)
-def test_a_killed_switchover_leaves_at_most_one_writable_site_and_run_settles_it(
-    paired, monkeypatch, step, is_decided
-):
-    a, b = paired
-
-    def die(*_):
-        raise Killed
-
-    with Writer(a, b) as writer:
-        with monkeypatch.context() as patch, pytest.raises(Killed):
-            patch.setattr(*step, die)
-            patch.setattr(Switchover, "recover", die)
-            standby("switchover", a, b)
-        assert not accepts_writes(b)
-        with Run(a, b) as run:
-            run.wait_for("follows")
-            writer.advance()
-            assert (accepts_writes(a), accepts_writes(b)) == (not is_decided, is_decided)
-            writer.stop.set()
-            writer.join()
-            become_equal([a], [b])
-    writer.check(a)
-    assert not any("keys copied" in line for line in run.lines)
 
 
 def test_a_repeated_switchover_goes_on_if_run_undoes_the_killed_one_at_the_same_moment(paired, monkeypatch):

@@ -38,6 +38,7 @@ class CopyJob:
     reading: SystemRouter = field(init=False)
     writing: SystemRouter = field(init=False)
     stop: threading.Event = field(init=False)
+    survives_full_target: bool = field(init=False, default=False)  # keys that do not fit are only reported
 
     def __post_init__(self) -> None:
         self.source, self.target = tracked(self.source), tracked(self.target)

@@ -228,6 +228,8 @@ class ShardCopy:
         ranks = None if self.owned is None else slot_ranks(replace(part, slots=self.slots))
         reader = DataReader([part], job.scope, tally, job.progress)
         destination = Destination(job.writing, tally, True, job.options.allows_loss)
+        if job.survives_full_target:
+            destination.writer.on_full = lambda entry: None
         with closing(destination), closing(reader.batches()) as batches:
             for number, batch in enumerate(batches):
                 if number == 0:

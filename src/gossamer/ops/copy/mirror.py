@@ -40,6 +40,7 @@ from gossamer.resp.errors import NO_SUCH_KEY
 from gossamer.resp.write_stream import Unit
 
 REPAIRED_AT_ONCE: Final = 50_000  # keys
+SMALL_BYTES: Final = 256  # deleting such a value makes no room
 WAITING_BYTES: Final = 16 << 20  # of values that wait for their point in a stream
 RESHARDING_S: Final = 5.0  # a reshard is taken as over this long after the last key has moved
 STALE_PROTECTION: Final = "keys that may be protected from eviction only on the target (BLESS CLEAR failed)"
@@ -239,6 +240,9 @@ class Mirror:
             unwritten.difference_update((entry.db_index, entry.key) for entry in entries)
 
         writer = KeyWriter(self.writing, KeyTally(), True, on_stored)
+        refused: list[Entry] = []
+        if self.job.survives_full_target:
+            writer.on_full = refused.append
         readings = self.reader.read(names, self.shards.infos, writer.tally)
         copies = self.shards.confirm_source()
         for address, copy in copies.items():
@@ -261,10 +265,20 @@ class Mirror:
         writer.flush()
         self.clear_protection(unprotected, writer.tally)
         self.job.report(writer.tally)
-        delete_keys(self.writing, sorted(unwritten))
+        delete_keys(self.writing, sorted(unwritten - self.worth_keeping(refused)))
         for (copy, offset), group in self.by_offset(readings, copies).items():
             copy.add_read_keys(ReadKeys(offset, [each.name for each in group], []))
         return linked
+
+    def worth_keeping(self, refused: list[Entry]) -> set[Name]:
+        """A full target keeps the older value of a key, unless that takes the room for a much smaller new one."""
+        requests = [Request(each.db_index, each.key, [["DUMP", each.key]]) for each in refused]
+        self.writing.run_checked(requests)
+        return {
+            (entry.db_index, entry.key)
+            for entry, request in zip(refused, requests, strict=True)
+            if isinstance(old := request.replies[0], bytes) and len(old) < 2 * len(entry.value) + SMALL_BYTES
+        }
 
     def by_offset(
         self, readings: list[Reading], copies: dict[Address, ShardCopy]

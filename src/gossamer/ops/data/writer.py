@@ -171,6 +171,9 @@ class KeyWriter:
 
     def __post_init__(self) -> None:
         self.before_batch: Callable[[list[Entry]], None] | None = None
+        self.on_full: Callable[[Entry], None] | None = (
+            None  # if set, OOM is the loss of an entry, not an error
+        )
         self.pending: list[Entry] = []
         self.pending_bytes = 0
         self.encoders = defaultdict[Address, RequestEncoder](partial(RequestEncoder, self.replaces))
@@ -372,6 +375,9 @@ class KeyWriter:
             return False
         elif is_denial(error.message):  # RESTORE is not offered, or not for this format
             self.write_pieces(encoded.original, error.code() == b"NOPERM")
+        elif error.code() == b"OOM" and self.on_full is not None:
+            self.reject(entry, "keys for which the target has no memory")
+            self.on_full(entry)
         else:
             node = self.router.owner_of(entry.key)
             raise DataError(f"{node} refuses key {key_text(entry.key)}: {text_of(error.message)}")

@@ -6,7 +6,7 @@ Owns the start from the standby's records, and the heartbeat. After any error, a
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from typing import Final
@@ -14,9 +14,12 @@ from typing import Final
 from gossamer.base.copies import Copy
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
 from gossamer.ops.common import runtime
-from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.client import Refused, Unreachable, Word
 from gossamer.ops.common.discovery import Connect, Shard
+from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.replication import stream_status
+from gossamer.ops.common.reports import Info
 from gossamer.ops.copy.applier import Applier
 from gossamer.ops.copy.copy_job import CopyJob
 from gossamer.ops.copy.copy_shards import DISCOVERY_PERIOD_S, SourceShards
@@ -28,14 +31,19 @@ from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.standby.definitions import kind_of
 from gossamer.ops.standby.durability import make_durable
 from gossamer.ops.standby.findings import Findings
+from gossamer.ops.standby.full_memory import CACHE_EVICTED, CACHE_TEXT, EVICTED, are_caches, write_record
 from gossamer.ops.standby.pair import Pair
 from gossamer.ops.standby.progress import StoredProgress
 from gossamer.ops.standby.recorder import StandbyRecorder, continuous, eviction_counts
 from gossamer.ops.standby.records import ANCHOR, Heartbeat, record_key
 from gossamer.ops.standby.site import Site, StandbyChanged, Superseded
+from gossamer.ops.standby.stamps import Stamps
 
 ROUND_S: Final = 0.1  # the pause between two checkpoints
 HEARTBEAT_S: Final = 0.5
+QUIET_HEARTBEAT_S: Final = 1.4  # at least this long between two that have no new report
+IDLE_ROUND_S: Final = 1.0  # between two checks that an idle site has had no writes
+IDLE_DISCOVERY_S: Final = 10.0  # between two whole rounds meanwhile
 ENDING_S: Final = 1.0
 
 
@@ -46,9 +54,9 @@ class Ended(Exception):
 class StandbyGuard(SourceGuard):
     """Also takes a shard without its record for one that has come back empty, however few keys it had."""
 
-    def __init__(self, job: CopyJob, pair: Pair) -> None:
+    def __init__(self, job: CopyJob, pair: Pair, stamps: Stamps) -> None:
         super().__init__(job)
-        self.pair = pair
+        self.pair, self.stamps = pair, stamps
         if job.options.removed_directory != NOWHERE:
             self.directory = job.options.removed_directory or default_directory()
 
@@ -63,6 +71,9 @@ class StandbyGuard(SourceGuard):
             raise self.refusal(
                 f"{shard.primary.address} has come back without its data, or is another server"
             )
+        has_failed_over = history.previous_id == copied.history.replication_id
+        if self.stamps.has_gone_back(slots) and not has_failed_over:
+            copied = replace(copied, is_refused=True)
         super().check_shard(copied, shard, history, slots)
 
     def remember_refusal(self, copied: ShardPosition) -> None:
@@ -106,7 +117,12 @@ class StandbyCopy(CopyJob):
         self.resources = ExitStack()
         self.threads: list[threading.Thread] = []
         self.is_switching = False
-        self.discovery_s = 0.0
+        self.survives_full_target = True
+        self.discovery_s = self.round_s = self.beat_s = 0.0
+        self.written: list[int] | None = None  # the offsets of the last writes before the last round
+        self.reported_as: tuple[int, bytes] | None = (
+            None  # the client ID and the report of the last heartbeat
+        )
         self.recorder: StandbyRecorder | None = None
         self.failure: BaseException | None = None
 
@@ -129,7 +145,9 @@ class StandbyCopy(CopyJob):
         self.reading, self.writing = self.router(active), self.router(standby, continuous(standby, True))
         forwarding = self.router(standby, continuous(standby, False))
         forwarding.on_primaries(lambda link: link.open())
-        stored, guard = self.stored_progress(), StandbyGuard(self, self.pair)
+        stored = self.stored_progress()
+        self.stamps = Stamps(active, stored.stamps)
+        guard = StandbyGuard(self, self.pair, self.stamps)
         self.applier = Applier(self.router(active), forwarding, self.scope)
         self.shards = self.resources.enter_context(closing(SourceShards(self, self.applier, guard)))
         self.mirror = Mirror(self.shards)
@@ -138,9 +156,11 @@ class StandbyCopy(CopyJob):
             self.mirror.resume(stored.checkpoint, stored.sent)
         elif standby.key_count():
             self.applier.request_repair("the standby has keys, but no checkpoint")
-        self.applier.recorder = self.recorder = StandbyRecorder(standby, self.mirror, stored)
+        self.applier.recorder = self.recorder = StandbyRecorder(
+            standby, self.mirror, stored, self.stamps.written
+        )
         self.check()
-        self.report_evictions(stored.evicted)
+        self.report_evictions(stored.evicted, self.mirror.info_snapshot.nodes.values())
         self.shards.start_resumed()
 
     def claim(self) -> None:
@@ -159,12 +179,12 @@ class StandbyCopy(CopyJob):
                 raise
             standby.claim(now, beats=True)
 
-    def report_evictions(self, before: dict[str, int]) -> None:
+    def report_evictions(self, before: dict[str, int], infos: Iterable[Info]) -> None:
         """Those since the last checkpoint, which no process has watched."""
         tally = KeyTally()
-        for run_id, count in eviction_counts(self.mirror).items():
+        for run_id, count in eviction_counts(infos).items():
             if count > before.get(run_id, count):
-                tally.losses.add("target out of memory", b"a node evicted %d keys" % (count - before[run_id]))
+                tally.losses.add(EVICTED, b"a node evicted %d keys" % (count - before[run_id]))
         if tally.losses.counts:
             self.report(tally)
 
@@ -178,21 +198,76 @@ class StandbyCopy(CopyJob):
         """Reach the next checkpoint."""
         self.check()
         discovers = runtime.monotonic() >= self.discovery_s
+        self.written, self.round_s = self.written_offsets(), runtime.monotonic()
         self.mirror.synchronize(discovers)
         if discovers:
             self.discovery_s = runtime.monotonic() + DISCOVERY_PERIOD_S
+
+    def follow(self, is_last: bool = False) -> None:
+        """Like `advance`, but it sends few requests while the active site has no writes."""
+        self.check()
+        now_s = runtime.monotonic()
+        if not is_last and self.is_idle() and now_s - self.round_s < IDLE_DISCOVERY_S:
+            if now_s - self.mirror.complete_s < IDLE_ROUND_S:
+                return
+            if self.has_all_writes() and self.is_idle():
+                with self.applier.lock:
+                    self.mirror.complete_s = now_s
+                    self.applier.recorder.record()
+                return
+        self.advance()
+        if is_last or self.stamps.is_due(self.shards):
+            self.stamps.renew(self.shards)
+
+    def written_offsets(self) -> list[int]:
+        return [each.written_offset for each in self.shards.shards]
+
+    def is_idle(self) -> bool:
+        if self.written != self.written_offsets() or any(each.problem for each in self.shards.shards):
+            return False
+        return self.applier.is_exact() and not (
+            self.applier.has_new_libraries or self.stamps.is_due(self.shards)
+        )
+
+    def has_all_writes(self) -> bool:
+        """Whether every primary is at the position that its stream has reached here."""
+        infos = self.reading.on_primaries(lambda link: info_of(link, "replication")).values()
+        reached = {each.feed.replication_id: each.done_offset for each in self.shards.shards}
+        return all(
+            status.is_primary
+            and not status.quorum.is_unavailable
+            and status.info.history().offset <= reached.get(status.replication_id or "", -1)
+            for status in map(stream_status, infos)
+        )
+
+    def wake(self) -> None:
+        """For other threads: begin a whole round, even if the active site is idle."""
+        self.written = None
+
+    def restore_records(self) -> None:
+        """For other threads: the standby has evicted a record."""
+        if self.recorder is not None:
+            self.recorder.recorded_s = 0.0
+        self.wake()
 
     def wait_for_checkpoint(self) -> None:
         """For other threads: wait until the standby has every write that was made before now."""
         now_s = runtime.monotonic()
         while self.mirror.complete_s < now_s:
             self.check()
+            if self.round_s < now_s:
+                self.wake()
             runtime.sleep(ROUND_S / 4)
 
     def on_target_failover(self) -> None:
         raise StandbyChanged(f"{self.target} has failed over or restarted")
 
     def report(self, tally: KeyTally) -> None:
+        if EVICTED in tally.losses.counts and are_caches(
+            self.shards.infos.values(), self.mirror.info_snapshot.nodes.values()
+        ):
+            del tally.losses.counts[EVICTED]
+            self.findings.losses[CACHE_EVICTED] = CACHE_TEXT
         for kind, line in zip(sorted(tally.losses.counts), loss_lines(tally.losses), strict=True):
             self.findings.loss_s = runtime.monotonic()
             self.findings.losses.setdefault(
@@ -231,14 +306,9 @@ class StandbyCopy(CopyJob):
 
     def beat(self) -> None:
         """Write the heartbeat. Also stores a checkpoint, because `advance` may wait for a site or a repair."""
-        key = record_key(ANCHOR)
-        client_id = self.heartbeats.call(0, key, "CLIENT", "ID")
-        assert isinstance(client_id, int)
-        clock = self.heartbeats.clock(self.heartbeats.owner_of(key))
-        self.write_heartbeat(Heartbeat(self.pair.standby.token, clock.now_ms(), client_id, self.is_switching))
+        self.write_heartbeat()
         if self.recorder is None:
             return
-        self.recorder.clock = clock
         is_due = runtime.monotonic() - self.recorder.recorded_s >= HEARTBEAT_S
         if is_due and self.applier.lock.acquire(timeout=HEARTBEAT_S):
             try:
@@ -247,9 +317,24 @@ class StandbyCopy(CopyJob):
             finally:
                 self.applier.lock.release()
 
-    def write_heartbeat(self, heartbeat: Heartbeat) -> None:
-        key, report = record_key(ANCHOR), self.findings.report()
-        self.heartbeats.call(0, key, "HSET", key, "heartbeat", heartbeat.encode(), "report", report.encode())
+    def write_heartbeat(self) -> None:
+        key, report = record_key(ANCHOR), self.findings.report().encode()
+        client_id = self.heartbeats.call(0, key, "CLIENT", "ID")
+        assert isinstance(client_id, int)
+        is_reported = self.reported_as == (client_id, report)
+        if is_reported and runtime.monotonic() - self.beat_s < QUIET_HEARTBEAT_S:
+            return
+        clock, self.beat_s = self.heartbeats.clock(self.heartbeats.owner_of(key)), runtime.monotonic()
+        heartbeat = Heartbeat(self.pair.standby.token, clock.now_ms(), client_id, self.is_switching)
+        words: list[Word] = ["heartbeat", heartbeat.encode()]
+        if not is_reported:
+            words += ["report", report]
+        if self.recorder is not None:
+            self.recorder.clock = clock
+            if idle := self.recorder.idle:
+                words += ["idle", idle]
+        is_new = write_record(self.heartbeats, key, *words)
+        self.reported_as = None if is_new and is_reported else (client_id, report)  # it may have been evicted
 
     def release(self) -> None:
         """Let another process take over at once. It would also do so after a timeout."""

@@ -1,30 +1,38 @@
 """Keeps a restart from taking a site back to an earlier role, where its nodes may lose their role marks (marks.py).
 
 Redis and Valkey keep a mark only in a file that may be absent, read-only, or replaced at the next start. So their
-snapshots must have the records too. If both fail, writes to a restarted standby are the only sign of a promotion.
+snapshots must have the records too. And a site counts as the standby only with evidence that it has not forgotten a
+promotion: a node that would know of one, or this process's own recent observation.
 """
 
 from __future__ import annotations
 
+import math
 from typing import Final
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable
-from gossamer.ops.common.guard import check_change
+from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.parallel import in_parallel
-from gossamer.ops.common.saving import save_keys
+from gossamer.ops.common.saving import NO_PERSISTENCE, save_keys
 from gossamer.ops.common.targets import Address
-from gossamer.ops.data.dataset import PrintLine
-from gossamer.ops.data.surplus import delete_keys
+from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.standby.marks import needs_mark
-from gossamer.ops.standby.records import STANDBY, record_key
-from gossamer.ops.standby.server_protection import MARK_FIELD
+from gossamer.ops.standby.records import STANDBY, Saved
+from gossamer.ops.standby.server_protection import FIELD, MARK_FIELD, mark_in
 from gossamer.ops.standby.site import Site
 
 SNAPSHOT_TIMEOUT_S: Final = 600.0
+# How long an observation counts: for a restart or a failover, and for a restart after which the site has had writes.
+OBSERVED_S: Final = 120.0
+JUST_OBSERVED_S: Final = 5.0
 
 
-def make_durable(site: Site, print_line: PrintLine) -> list[str]:
-    """Wait until the site's state would survive a crash. Prints and returns a warning where it would not."""
+def make_durable(site: Site, print_line: PrintLine, is_required: bool = False) -> list[str]:
+    """Wait until the site's state would survive a crash. Prints and returns a warning where it would not.
+
+    With `is_required`, it raises DataError if a node's files may still have the earlier role.
+    """
     if not needs_mark(site.known_state):
         return []
     site.renew_marks()
@@ -44,7 +52,13 @@ def make_durable(site: Site, print_line: PrintLine) -> list[str]:
         except (Unreachable, Refused) as error:
             unsaved = f"it made no snapshot ({error})"
         if unmarked and unsaved:
-            return f"a restart of {address} may lose its role, because {unsaved}, and {unmarked}"
+            line = f"a restart of {address} may lose its role, because {unsaved}, and {unmarked}"
+            if is_required and unsaved != NO_PERSISTENCE:
+                raise DataError(
+                    f"{site} was opened, but {line}. Correct that and run the same command again, or accept it "
+                    "with --allow-loss"
+                )
+            return line
         return ""
 
     warnings = list(filter(None, in_parallel(warning, site.router.addresses, site.target.access)))
@@ -53,30 +67,39 @@ def make_durable(site: Site, print_line: PrintLine) -> list[str]:
     return warnings
 
 
-def may_have_been_promoted(site: Site) -> bool:
-    """Whether only a snapshot says that this is a standby, and applications have written to it since it was loaded."""
-    saved = site.anchor().saved()
-    if site.state is None or site.state.role != STANDBY or site.marked or not (saved and saved.evicted):
+def would_know_of_promotion(site: Site, node: DiscoveredNode, saved: Saved) -> bool:
+    """A replica may have been away, and a primary may have restarted without its mark."""
+    reading = site.inspector.readings[node.address]
+    if reading.info.run_id in saved.evicted:  # the process that got the last checkpoint
+        return True
+    if saved.primaries and (node.node_id or str(node.address)) not in saved.primaries:
         return False
-    copied_into = saved.evicted.keys()  # run IDs
-    readings = {address: site.inspector.readings[address] for address in site.router.addresses}
-    if any(each.denial or each.has_traces() for each in readings.values()) or site.is_protected():
-        return False  # the writes may be the tool's own
-    return any(
-        reading.info.run_id not in copied_into
-        and reading.info.get("aof_enabled") == "0"
-        and site.inspector.has_run_writes(address)
-        for address, reading in readings.items()
-    )
+    is_unchanged = mark_in(reading) or reading.has_traces() or reading.info.get(FIELD) == "on"
+    return bool(is_unchanged or reading.denial or reading.info.get("aof_enabled") != "0")
 
 
-def drop_doubtful_role(site: Site, print_line: PrintLine) -> None:
-    """Leave such a site without a role, so that the next restart cannot make the decision for the operator."""
-    if may_have_been_promoted(site):
-        reason = f"{site} has restarted from a snapshot and accepted writes, so it may have been promoted"
-        check_change(f"remove the role of the standby: {reason}")
-        site.check_owner()
-        with site.lock:
-            delete_keys(site.router, [(0, record_key(slot)) for slot in site.records])
-        site.read()
-        print_line(f"{reason}. It no longer counts as the standby")
+def doubt_about_role(site: Site) -> str:
+    """Why a site that `read_marks` has just shown as the standby may have been promoted; empty if it was not."""
+    if site.state is None or site.state.role != STANDBY:
+        return ""
+    seen, answering = site.observations, site.inspector.marks(site.nodes())
+    unseen_s, reason = runtime.monotonic() - seen.standby_s, ""
+    nodes = [node for node in site.router.system.nodes() if node.address in answering]
+    saved = site.anchor().saved()
+    if site.recorded() is None:  # its mark may be that of a replica which has missed the promotion
+        if unseen_s > JUST_OBSERVED_S and (site.key_count() or not site.is_protected()):
+            reason = "has lost its role"
+    elif saved and not any(would_know_of_promotion(site, node, saved) for node in nodes):
+        has_writes = not site.marked and any(
+            site.inspector.has_run_writes(address)
+            for address in site.router.addresses
+            if address in answering
+        )
+        if unseen_s > (JUST_OBSERVED_S if has_writes else OBSERVED_S):
+            reason = (
+                "has failed over from a primary that cannot confirm its role"
+                if site.marked
+                else "has restarted from a snapshot without its role mark"
+            )
+    seen.standby_s = -math.inf if reason else runtime.monotonic()
+    return f"{site} {reason}, and may have been promoted" if reason else ""

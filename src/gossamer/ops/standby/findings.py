@@ -10,6 +10,7 @@ from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import PrintLine
 from gossamer.ops.data.router import Router
 from gossamer.ops.standby.definitions import is_of_keys
+from gossamer.ops.standby.full_memory import CACHE_EVICTED
 from gossamer.ops.standby.protection import NodeProtection, login_differences
 from gossamer.ops.standby.records import Report
 
@@ -44,12 +45,13 @@ class Findings:
 
     def key_losses(self) -> list[str]:
         """The kinds that a comparison of the keys repairs."""
-        return list(filter(is_of_keys, self.losses.copy()))
+        return [kind for kind in self.losses.copy() if is_of_keys(kind) and kind != CACHE_EVICTED]
 
     def report(self) -> Report:
         problems, warnings = list(self.problems.values()), list(self.warnings.values())
         losses = self.losses.copy()
-        (warnings if self.accepts_losses else problems).append(list(losses.values()))
+        for kind, line in losses.items():
+            (warnings if self.accepts_losses or kind == CACHE_EVICTED else problems).append([line])
         return Report(list(chain(*problems)), list(chain(*warnings)), losses, self.needs_audit)
 
 

@@ -16,11 +16,12 @@ from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import SystemRouter
-from gossamer.ops.standby.durability import make_durable
+from gossamer.ops.standby.durability import doubt_about_role, make_durable
+from gossamer.ops.standby.marks import Observations
 from gossamer.ops.standby.records import ACTIVE, FORMER, STANDBY, SiteState
 from gossamer.ops.standby.site import Site, new_token
 
-COPY_FIELDS: Final = (b"saved", b"sent", b"report", b"reporter", b"switched")
+COPY_FIELDS: Final = (b"saved", b"sent", b"idle", b"report", b"reporter", b"switched")
 
 
 class PairError(DataError):
@@ -70,10 +71,10 @@ class Pair:
         return SiteState(state.pair, state.generation, ACTIVE, str(self.active), str(self.standby))
 
 
-def open_site(target: Target) -> Site:
+def open_site(target: Target, observations: Observations | None = None) -> Site:
     router = SystemRouter(target)
     router.is_parallel = True
-    site = Site(router)
+    site = Site(router, observations)
     try:
         site.read_marks()
     except BaseException:
@@ -95,7 +96,7 @@ def undecided(reason: str) -> PairError:
 
 
 def lost_role(site: Site) -> PairError:
-    return undecided(f"{site} has lost its role, and may have been promoted")
+    return undecided(f"{site} has no role: it is new, or has lost its role and may have been promoted")
 
 
 def check_distinct(first: Site, second: Site) -> None:
@@ -115,13 +116,12 @@ def roles_of(first: Site, second: Site, were_paired: bool = False) -> Pair:
         raise undecided(f"{first} and {second} have lost their roles")
     pair = stored_roles(first, second)
     active, standby = pair.active.state, pair.standby
-    if standby.recorded() is not None or (active is not None and active.is_promoted):
+    if pair.is_divided() or (active is not None and active.is_promoted):
         return pair
-    if standby.state is None:
-        was_standby = were_paired or (active is not None and active.peer == str(standby))
-    else:  # this mark may be that of a replica which has missed the promotion
-        was_standby = standby.state.role == STANDBY
-    if was_standby and (standby.key_count() or not standby.is_protected()):
+    if doubt := doubt_about_role(standby):
+        raise undecided(doubt)
+    # An empty system at any address may be the earlier standby, after its promotion.
+    if standby.state is None and active is not None and not standby.is_protected():
         raise lost_role(standby)
     return pair
 
@@ -160,7 +160,7 @@ def roles_in_pair(first: Site, second: Site) -> Pair:
     if later.role == ACTIVE and (earlier.role != ACTIVE or earlier.generation < later.generation):
         return Pair(new, old)
     if (earlier.role, later.role) == (STANDBY, STANDBY) and earlier.generation + 1 == later.generation:
-        if b"switched" not in old.anchor().values:
+        if not all(slot in old.records and b"switched" in old.records[slot].values for slot in old.slots):
             raise undecided(f"{old} has gone back to its data from before the last switchover")
         return Pair(old, new)  # a switchover has taken effect
     raise PairError(
@@ -222,8 +222,8 @@ def end_switchover(pair: Pair, print_line: PrintLine) -> None:
     )
 
 
-def demote(pair: Pair) -> list[str]:
-    """Stop the writes of the site that a promotion has replaced. Returns what prevents that."""
+def demote(pair: Pair) -> None:
+    """Stop the writes of the site that a promotion has replaced. Its keeper reports where that fails."""
     old, state = pair.standby, pair.active.known_state
     check_change(f"make {old} read-only, because {pair.active} has replaced it")
     if old.has_lost_records() or (old.known_state.role, old.known_state.generation) != (
@@ -233,10 +233,3 @@ def demote(pair: Pair) -> list[str]:
         old.claim(SiteState(state.pair, state.generation, FORMER, str(old), str(pair.active)))
         old.protection.protect(old.nodes())
         disconnect_clients(old)  # `rejoin` repeats it, and reports a failure
-    old.follow_owner()
-    nodes = old.protection.protect(old.nodes())
-    return [
-        f"{address} accepts writes: {each.problem}"
-        for address, each in nodes.items()
-        if each.is_protected is False
-    ]

@@ -13,7 +13,7 @@ from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.copy.copy_checkpoint import Checkpoint, Position
 from gossamer.ops.data.dataset import DataError
-from gossamer.ops.standby.records import Saved, record_key
+from gossamer.ops.standby.records import Saved, Sent, record_key
 from gossamer.ops.standby.site import Site
 
 
@@ -54,6 +54,7 @@ class StoredProgress:
     )  # the primaries that have lost their records or writes
     rejecting: list[str] = field(default_factory=list)  # see `Saved`
     evicted: dict[str, int] = field(default_factory=dict)
+    stamps: dict[str, int] = field(default_factory=dict)
 
     @staticmethod
     def of(site: Site, generation: int = 0) -> StoredProgress:
@@ -63,10 +64,10 @@ class StoredProgress:
         saved = {slot: each for slot, record in records.items() if (each := record.saved())}
         saved = {slot: each for slot, each in saved.items() if each.generation == generation}
         sent = [found for slot in saved if (found := records[slot].sent())]
-        if not saved or not sent:
+        if not saved:
             return StoredProgress()
         oldest, *_, newest = sorted([*saved.values()] * 2, key=lambda each: each.serial)
-        last = max(sent, key=lambda each: each.serial)
+        last = max(sent, key=lambda each: each.serial, default=Sent(0, generation, -1, {}, False))
         unrecorded = sorted(
             {str(router.owner_of(record_key(slot))) for slot in site.slots if slot not in saved}
         )
@@ -78,12 +79,15 @@ class StoredProgress:
             {origin: Position(*position) for origin, position in last.positions.items()},
             newest.histories.encode(),
             max(last.serial, newest.serial),
-            0 if unrecorded else min(each.complete_ms for each in saved.values()),
+            0
+            if unrecorded
+            else site.anchor().idle_until_ms(min(each.complete_ms for each in saved.values())),
             newest.was_complete,
             bool(unrecorded) or checkpoint.needs_repair or latest.needs_repair,
             unrecorded=unrecorded,
             rejecting=sorted(rejecting),
             evicted=newest.evicted,
+            stamps=newest.stamps,
         )
         if not progress.is_repairing:
             progress.was_exact = newest.is_exact
@@ -95,4 +99,6 @@ class StoredProgress:
             progress.checkpoint = latest
             latest.needs_repair = True
             progress.sent = None if has_moved else progress.sent
+        if len(sent) < len(saved):  # a full shard has refused that field
+            progress.sent, progress.is_exact = None, False
         return progress

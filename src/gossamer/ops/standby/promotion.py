@@ -59,7 +59,7 @@ def promote(site: Site, allows_loss: bool, print_line: PrintLine) -> Promoted:
             site.claim(replace(site.state, is_closing=False))
         site.open(site.live_nodes())
         print_line(f"{site} is active already, and accepts writes")
-        return concluded(site, Promoted(str(site), site.state.generation), print_line)
+        return concluded(site, Promoted(str(site), site.state.generation), allows_loss, print_line)
     progress = StoredProgress.of(site)
     if site.state.role == FORMER and not allows_loss:
         raise PairError(
@@ -91,7 +91,7 @@ def promote(site: Site, allows_loss: bool, print_line: PrintLine) -> Promoted:
         f"{site.known_state.peer} may accept writes until `gossamer standby run` reaches it"
     )
     print_line(f"{site} is active. {loss_text(site, progress)}")
-    return concluded(site, result, print_line)
+    return concluded(site, result, allows_loss, print_line)
 
 
 def promote_without_role(site: Site, print_line: PrintLine) -> Promoted:
@@ -104,13 +104,21 @@ def promote_without_role(site: Site, print_line: PrintLine) -> Promoted:
     warning = (
         f"the other site may accept writes until you run `gossamer standby rejoin {UNKNOWN_PEER} {site}`"
     )
-    return concluded(site, Promoted(str(site), site.known_state.generation, warnings=[warning]), print_line)
+    return concluded(
+        site, Promoted(str(site), site.known_state.generation, warnings=[warning]), True, print_line
+    )
 
 
-def concluded(site: Site, result: Promoted, print_line: PrintLine) -> Promoted:
+def concluded(site: Site, result: Promoted, allows_loss: bool, print_line: PrintLine) -> Promoted:
+    answering = site.protection.marks(site.nodes())
+    if away := ", ".join(str(address) for address in site.nodes() if address not in answering):
+        result.warnings.append(
+            f"these replicas are away, and `gossamer standby run` must open them later: {away}"
+        )
     for line in result.warnings:
         print_line(f"warning: {line}")
-    result.warnings += make_durable(site, print_line)
+    result.warnings += make_durable(site, print_line, is_required=not allows_loss)
+    site.confirm_open()
     return result
 
 
@@ -118,18 +126,15 @@ def take_over(site: Site) -> StoredProgress:
     """Store the new role, and end the copy. Returns what the site had then."""
     for attempts_left in reversed(range(CLAIMS)):
         state = site.known_state
-        with suppress(*[Superseded] * bool(attempts_left)):
-            site.claim(
-                replace(
-                    state,
-                    role=ACTIVE,
-                    generation=state.generation + 1,
-                    is_closing=False,
-                    is_promoted=True,
-                    has_refused=False,
-                )
-            )
+        promoted = SiteState(
+            state.pair, state.generation + 1, ACTIVE, state.name, state.peer, is_promoted=True
+        )
+        try:
+            site.claim(promoted)
             break
+        except Superseded:
+            if not attempts_left:
+                raise
         site.read_marks()
     progress = StoredProgress.of(site, state.generation) if state.role == STANDBY else StoredProgress()
     site.spread((*COPY_FIELDS, b"heartbeat"))
@@ -174,6 +179,8 @@ def rejoin(old: Site, active: Site, directory: str, print_line: PrintLine) -> Re
     former = SiteState(state.pair, state.generation, FORMER, str(old), str(active))
     old.claim(former)
     for address, node in old.protection.protect(old.nodes()).items():
+        if node.is_protected is None and address in old.router.addresses:
+            raise PairError(f"{address} may still accept writes ({node.problem}); run the same command again")
         if node.is_protected is False:
             print_line(f"warning: {address} still accepts writes, which will be lost: {node.problem}")
     for line in disconnect_clients(old):

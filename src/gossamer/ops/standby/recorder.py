@@ -16,17 +16,19 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Word, encode, text_of
 from gossamer.ops.common.discovery import Connect, as_list
 from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Address
-from gossamer.ops.copy.copy_checkpoint import Recorder
+from gossamer.ops.copy.copy_checkpoint import Checkpoint, Recorder
 from gossamer.ops.copy.mirror import Mirror
 from gossamer.ops.data.router import Pipeline, Request, Router, RouterLink
+from gossamer.ops.standby.full_memory import despite_limit, write_records
 from gossamer.ops.standby.progress import StoredProgress, layout_of
 from gossamer.ops.standby.records import Saved, Sent, encode_slots, placement, record_key
-from gossamer.ops.standby.site import Site, StandbyChanged
+from gossamer.ops.standby.site import Site, StandbyChanged, primary_names
 from gossamer.resp.reply_reader import ErrorReply
 
-IDLE_PERIOD_S: Final = 0.4  # between two records that differ only in their time
+IDLE_PERIOD_S: Final = 8.0  # between two records that differ only in their time, and by PINGs
 RESHARDED_S: Final = 10.0  # a failover this soon after a slot has moved may lose the keys of that slot
 
 
@@ -57,13 +59,25 @@ def continuous(site: Site, may_reconnect: bool) -> Connect:
     return connect
 
 
-def eviction_counts(mirror: Mirror) -> dict[str, int]:
-    counts = {name: info.number("evicted_keys") for name, info in mirror.info_snapshot.by_process().items()}
+def eviction_counts(infos: Iterable[Info]) -> dict[str, int]:
+    counts = {info.run_id or str(info.address): info.number("evicted_keys") for info in infos}
     return {name: count for name, count in counts.items() if count is not None}
 
 
+def without_pings(checkpoint: Checkpoint) -> Checkpoint:
+    streams = [
+        replace(each, position=each.position._replace(offset=each.written_offset))
+        for each in checkpoint.streams
+    ]
+    return replace(checkpoint, streams=streams)
+
+
 class StandbyRecorder(Recorder):
-    def __init__(self, site: Site, mirror: Mirror, progress: StoredProgress) -> None:
+    def __init__(self, site: Site, mirror: Mirror, progress: StoredProgress, stamps: dict[str, int]) -> None:
+        self.stamps = stamps
+        self.may_run_scripts: bool | None = None
+        self.stored_ms = 0  # the time in the last checkpoint that was stored
+        self.idle = b""  # for the heartbeat, which stores it
         self.mirror, self.applier, self.shards = mirror, mirror.applier, mirror.shards
         self.router = self.applier.target
         self.state, self.slots = site.known_state, site.slots
@@ -73,7 +87,7 @@ class StandbyRecorder(Recorder):
         self.layout, self.resharded_s = layout_of(site.router.system), -RESHARDED_S
         self.positions = dict(progress.sent or {})
         self.announcements: list[Pipeline] = []
-        self.recorded: tuple[Saved, Sent] | None = None  # without their serial numbers and times
+        self.recorded: Saved | None = None  # without its serial number and time; None after later writes
         self.recorded_s = 0.0
         self.failure: BaseException | None = None
 
@@ -123,32 +137,42 @@ class StandbyRecorder(Recorder):
                 self.layout, self.resharded_s = layout, runtime.monotonic()
                 self.applier.refresh_target()
             self.was_complete |= self.mirror.complete_s > 0
+            checkpoint = replace(self.mirror.checkpoint(), target=self.layout)
             saved = Saved(
                 0,
                 self.state.generation,
-                replace(self.mirror.checkpoint(), target=self.layout).encode().decode(),
+                without_pings(checkpoint).encode().decode(),
                 self.shards.record().decode(),
                 was_complete=self.was_complete,
                 rejecting=self.rejecting,
-                evicted=eviction_counts(self.mirror),
+                evicted=eviction_counts(self.mirror.info_snapshot.by_process().values()),
+                stamps=self.stamps.copy(),
+                primaries=primary_names(self.mirror.writing.system),
                 is_exact=self.is_exact(),
                 is_resharded=runtime.monotonic() - self.resharded_s < RESHARDED_S,
             )
-            sent = self.sent(saved.is_exact)
-            if (saved, sent) != self.recorded or runtime.monotonic() - self.recorded_s >= IDLE_PERIOD_S:
-                self.store(saved, sent)
+            is_recent = runtime.monotonic() - self.recorded_s < IDLE_PERIOD_S
+            if saved == self.recorded and is_recent and self.stored_ms:
+                self.idle = b"%d %d" % (self.stored_ms, self.complete_ms())
+            else:
+                self.store(saved, checkpoint)
 
-    def store(self, saved: Saved, sent: Sent) -> None:
-        sent_text = self.numbered(sent)
-        saved_text = replace(saved, serial=self.serial, complete_ms=self.complete_ms()).encode()
-        self.write_fields("saved", saved_text, "sent", sent_text)
-        self.recorded, self.recorded_s = (saved, sent), runtime.monotonic()
+    def store(self, saved: Saved, checkpoint: Checkpoint) -> None:
+        sent_text, complete_ms = self.numbered(self.sent(saved.is_exact)), self.complete_ms()
+        stored = replace(
+            saved, serial=self.serial, complete_ms=complete_ms, checkpoint=checkpoint.encode().decode()
+        )
+        self.write_fields("saved", stored.encode(), "sent", sent_text)
+        self.recorded, self.recorded_s = saved, runtime.monotonic()
+        self.stored_ms, self.idle = complete_ms, b""
 
     def write_fields(self, *words: Word) -> None:
         """The role goes with them, because the record may be new, or may have been evicted."""
         slots = placement(self.slots, self.router)
         words += ("slots", encode_slots(slots), self.state.field_name(), self.state.encode())
-        self.router.run_checked([Request(0, key, [("HSET", key, *words)]) for key in map(record_key, slots)])
+        write_records(
+            self.router, [Request(0, key, [("HSET", key, *words)]) for key in map(record_key, slots)]
+        )
         if unused := sorted(set(self.slots) - set(slots)):
             self.router.run_checked([Request(0, key, [("DEL", key)]) for key in map(record_key, unused)])
         self.slots = slots
@@ -163,8 +187,21 @@ class StandbyRecorder(Recorder):
                 return self.announce_to_all()
             text = self.numbered(sent)
             for address in addresses:
-                request = encode(["HSET", keys[address], "sent", text])
+                command: Sequence[Word] = ["HSET", keys[address], "sent", text]
+                request = encode(
+                    despite_limit(command) if self.needs_script(address, keys[address]) else command
+                )
                 self.announcements.append(self.router.send(address, 0, request, 1))
+
+    def needs_script(self, address: Address, key: bytes) -> bool:
+        """A full node would refuse the announcement, but not the deletions that follow it."""
+        if not self.mirror.info_snapshot.nodes.get(address, NO_INFO).number("maxmemory"):
+            return False
+        if self.may_run_scripts is None:
+            probe = Request(0, key, [despite_limit(["HSETNX", key, "slots", encode_slots(self.slots)])])
+            self.router.run([probe])
+            self.may_run_scripts = probe.error() is None
+        return self.may_run_scripts
 
     def confirm(self) -> None:
         announcements, self.announcements = self.announcements, []
@@ -173,7 +210,10 @@ class StandbyRecorder(Recorder):
                 if (replies := pipeline.wait()) is None:
                     pipeline.link.open()  # raises the reason
                 elif isinstance(error := replies[0], ErrorReply):
-                    if error.code() not in (b"MOVED", b"ASK"):
+                    if error.code() == b"OOM":  # without the field, any write counts as possibly applied
+                        keys = map(record_key, self.slots)
+                        self.router.run_checked([Request(0, key, [("HDEL", key, "sent")]) for key in keys])
+                    elif error.code() not in (b"MOVED", b"ASK"):
                         raise Refused(pipeline.link.address, error)
                     self.router.refresh()
                     return self.announce_to_all()

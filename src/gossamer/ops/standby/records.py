@@ -7,6 +7,8 @@ loses writes in a failover loses the newer versions of its record with them. The
     state:N     version N of the site's role. It is written by HSETNX, so only one process can write each version
     saved       in the standby: the last checkpoint
     sent        in the standby: how far the writes after that checkpoint may go
+    idle        in the anchor of the standby: the time of a checkpoint, and a later one up to which it is complete too
+    stamp       in the active site: see stamps.py
     heartbeat   in the anchor: the process that copies
     report      in the anchor: what that process has found
     reporter    in the anchor of the active site: the ID of a connection whose name has the current progress
@@ -109,6 +111,8 @@ class Saved(Stored):
     rejecting: list[str] = field(default_factory=list)  # run IDs of nodes whose rejected writes are known of
     evicted: dict[str, int] = field(default_factory=dict)  # by run ID: the evictions that were reported
     is_resharded: bool = False  # the standby's slots have just moved
+    stamps: dict[str, int] = field(default_factory=dict)  # see stamps.py
+    primaries: list[str] = field(default_factory=list)  # of a standby whose failovers can lose writes
 
 
 @dataclass
@@ -161,6 +165,14 @@ class Record:
 
     def sent(self) -> Sent | None:
         return Sent.decode(self.values[b"sent"]) if b"sent" in self.values else None
+
+    def stamp(self) -> int:
+        text = self.values.get(b"stamp", b"")
+        return int(text) if text.isdigit() else 0
+
+    def idle_until_ms(self, complete_ms: int) -> int:
+        since, _, until = self.values.get(b"idle", b"").partition(b" ")
+        return int(until) if complete_ms and since == b"%d" % complete_ms and until.isdigit() else complete_ms
 
     def heartbeat(self) -> Heartbeat | None:
         return Heartbeat.decode(self.values[b"heartbeat"]) if b"heartbeat" in self.values else None

@@ -9,14 +9,16 @@ If the records are lost, a role mark of a later generation stops it.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, text_of
 from gossamer.ops.common.discovery import System
+from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Address
@@ -24,11 +26,22 @@ from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import Request, SystemRouter
 from gossamer.ops.monitor.client_list import STANDBY_CLIENT, client_fields
-from gossamer.ops.standby.marks import combined, is_later, is_same, latest, mark_of, needs_mark, state_in
+from gossamer.ops.standby.full_memory import write_records
+from gossamer.ops.standby.marks import (
+    Observations,
+    combined,
+    is_later,
+    is_same,
+    latest,
+    mark_of,
+    needs_mark,
+    state_in,
+)
 from gossamer.ops.standby.protection import NodeProtection, WriteProtection, admit
 from gossamer.ops.standby.records import (
     ACTIVE,
     ANCHOR,
+    STANDBY,
     STATE_PREFIX,
     Record,
     SiteState,
@@ -36,6 +49,7 @@ from gossamer.ops.standby.records import (
     placement,
     record_key,
 )
+from gossamer.ops.topology.tracking import tracker_of
 
 CLIENT_PREFIX: Final = STANDBY_CLIENT
 OWNER_TIMEOUT_MS: Final = 3000
@@ -68,10 +82,18 @@ def nodes_of(system: System) -> list[Address]:
     return list(dict.fromkeys([*known, *system.quorum_members]))
 
 
+def primary_names(system: System) -> list[str]:
+    """Empty if no failover can take a site's state back."""
+    if system.quorum_members or not any(shard.replicas for shard in system.shards):
+        return []
+    return [shard.primary.node_id or str(shard.primary.address) for shard in system.shards]
+
+
 class Site:
     """Any thread may use it. `state` and `records` are those of the last `read`, and `marked` of `read_marks`."""
 
-    def __init__(self, router: SystemRouter) -> None:
+    def __init__(self, router: SystemRouter, observations: Observations | None = None) -> None:
+        self.observations = observations or Observations()
         self.router = router
         self.target = router.target
         self.lock = runtime.new_rlock()
@@ -81,6 +103,9 @@ class Site:
         self.records: dict[int, Record] = {}  # by slot; those that exist
         self.slots = [ANCHOR]  # where the records should be
         self.expected_owner = ""
+        self.followed: list[
+            SiteState
+        ] = []  # those of the anchor, which may be older than those of other shards
         self.checked_s = self.read_s = 0.0
         self.had_state = False  # at that check
         self.protection = WriteProtection(self.target.access, self.connect_fenced)
@@ -91,7 +116,7 @@ class Site:
         """The site as a command line can name it, without a login."""
         target = self.target
         if target.sentinel_name and not target.name:
-            return f"sentinel{'s' * bool(target.access.tls)}://{target}/{target.sentinel_name}"
+            return f"{'sentinels' if target.access.tls else 'sentinel'}://{target}/{target.sentinel_name}"
         return str(target)
 
     @property
@@ -116,6 +141,11 @@ class Site:
     def refresh(self) -> None:
         with self.lock:
             self.router.refresh()
+
+    def adopt_topology(self) -> None:
+        """Use the last discovery of any thread."""
+        with self.lock:
+            self.router.adopt(tracker_of(self.target).system)
 
     def now_ms(self) -> int:
         with self.lock:
@@ -145,6 +175,7 @@ class Site:
 
     def read(self) -> SiteState | None:
         with self.lock:
+            seen = self.observations.active
             asked = set(self.slots) if self.state else {ANCHOR}
             records = self.fetch(asked)
             self.read_s = runtime.monotonic()
@@ -156,18 +187,33 @@ class Site:
                 records |= self.fetch(listed)
             self.records = records
             self.state = combined(self.recorded(), self.marked)
+            self.observe(seen)
             self.slots = sorted({ANCHOR, *next((each.slots() for _, each in sorted(records.items())), [])})
             return self.state
+
+    def observe(self, seen: SiteState | None) -> None:
+        """A promotion that this process saw before the last `read` counts like a role mark."""
+        if self.state is None:
+            return
+        if seen and seen.pair == self.state.pair and seen.generation > self.state.generation:
+            self.marked = state_in(mark_of(seen))
+            self.state = combined(self.recorded(), self.marked)
+        if self.observations.active is seen:  # or another thread has a later result
+            self.observations.active = self.state if self.known_state.role == ACTIVE else None
+        if self.known_state.role != STANDBY:
+            self.observations.standby_s = -math.inf
 
     def recorded(self) -> SiteState | None:
         states = [state for record in self.records.values() for state in record.states()]
         return max(states, key=lambda state: state.version, default=None)
 
-    def read_marks(self) -> SiteState | None:
+    def read_marks(self, asks_all: bool = False) -> SiteState | None:
         """Like `read`, but also asks every node for its role mark. Raises Unreachable if a primary gives none."""
         with self.lock:
             self.read()  # it waits for a failover
-            for address, problem in self.inspector.read(self.live_nodes()).items():
+            for address, problem in self.inspector.read(
+                self.nodes() if asks_all else self.live_nodes()
+            ).items():
                 if address in self.router.addresses:
                     raise Unreachable(address, problem)
             return self.adopt_marks(self.inspector)
@@ -219,11 +265,17 @@ class Site:
         except Refused:  # then the heartbeat's age is the only evidence
             return True
 
+    def is_owner_connected(self) -> bool:
+        with self.lock:
+            clients = clients_in(self.router.call(0, record_key(ANCHOR), "CLIENT", "LIST", "TYPE", "normal"))
+        return any(each.get("name") == CLIENT_PREFIX + self.known_state.owner for each in clients)
+
     # -- fencing --------------------------------------------------------------------------------------------
 
     def follow_owner(self) -> None:
         """Allow changes for as long as the owner of the last `read` stays."""
         self.expected_owner = self.state.owner if self.state else ""
+        self.followed = self.anchor().states()
 
     def read_as_owner(self) -> None:
         """Like `read`. Raises Superseded unless the records name this process."""
@@ -238,7 +290,8 @@ class Site:
                 return
             began_s = runtime.monotonic()
             states = [state for record in self.fetch([ANCHOR]).values() for state in record.states()]
-            if states and max(states, key=lambda state: state.version).owner != self.expected_owner:
+            last = max(states, key=lambda state: state.version, default=None)
+            if last and last.owner != self.expected_owner and last not in self.followed:
                 raise Superseded(self)
             self.checked_s, self.had_state = began_s, bool(states)
 
@@ -277,19 +330,28 @@ class Site:
             admit(connection)
         return connection
 
-    def set_admitted(self, is_admitted: bool) -> None:
-        """Choose whether `router` may write to protected nodes. The state's versions fence it."""
+    def set_admitted(self, is_admitted: bool, processes: set[str | None] | None = None) -> None:
+        """Choose whether `router` may write to protected nodes. The state's versions fence it.
+
+        With the run IDs of the primaries, it refuses any other: that may lack what the earlier steps have done.
+        """
 
         def connect(address: Address, access: Access) -> Connection:
             connection = Connection(address, access)
             with cleanup_on_error(connection.close):
-                admit(connection)
+                is_primary = address in self.router.addresses
+                if processes and is_primary and info_of(connection, "server").run_id not in processes:
+                    raise StandbyChanged(
+                        f"{address} has restarted or taken over, so the command must start again"
+                    )
+                if is_admitted:
+                    admit(connection)
             return connection
 
         with self.lock:
             self.router.close()
             self.router.links.clear()
-            self.router.connect_link = connect if is_admitted else Connection
+            self.router.connect_link = connect
 
     def claim(self, state: SiteState, beats: bool = False, admits: bool = False) -> None:
         """Store a state with this process as the owner, and close the connections of all others.
@@ -303,7 +365,8 @@ class Site:
         is_restricted = any(node.is_protected for node in nodes.values()) or any(
             each.has_traces() for each in readings
         )
-        self.set_admitted(state.role != ACTIVE or admits or is_restricted)
+        processes = {each.info.run_id for at, each in self.protection.readings.items() if at in nodes}
+        self.set_admitted(state.role != ACTIVE or admits or is_restricted, processes)
         state = replace(state, owner=self.token, claimed_ms=self.now_ms() if beats else 0)
         self.write(state)
         in_parallel(self.kill_others, self.live_nodes(), self.target.access)
@@ -333,13 +396,13 @@ class Site:
             state.version = (self.state.version if self.state else 0) + 1
             key, text = record_key(ANCHOR), state.encode()
             request = Request(0, key, [("HSETNX", key, state.field_name(), text), ("HGETALL", key)])
-            self.router.run_checked([request])
+            write_records(self.router, [request])
             values = request.replies[1]
             assert isinstance(values, list)
             record = Record(dict(zip(values[::2], values[1::2], strict=True)))
             if max(record.states(), key=lambda each: each.version) != state:
                 raise Superseded(self)
-            self.state, self.expected_owner = replace(state), state.owner
+            self.state, self.expected_owner, self.followed = replace(state), state.owner, []
             self.records[ANCHOR] = record
             self.spread(removes)
 
@@ -362,7 +425,7 @@ class Site:
             requests += [
                 Request(0, key, [("DEL", key)]) for key in map(record_key, self.records.keys() - slots)
             ]
-            self.router.run_checked(requests)
+            write_records(self.router, requests)
             self.slots = slots
             self.wait_for_replicas()
 
@@ -383,7 +446,7 @@ class Site:
     def set_fields(self, slots: Iterable[int], *words: Word) -> None:
         requests = [Request(0, key, [("HSET", key, *words)]) for key in map(record_key, slots)]
         with self.lock:
-            self.router.run_checked(requests)
+            write_records(self.router, requests)
 
     def current_mark(self) -> str:
         """It stays the same while only the owner changes, so that the nodes need not write their files."""
@@ -416,6 +479,15 @@ class Site:
         self.renew_marks()
         self.require(self.protection.unprotect(nodes), False, "does not accept writes")
         self.set_admitted(False)
+
+    def confirm_open(self) -> None:
+        """Raise DataError if a restart or a failover has undone what this process has just done."""
+        generation = self.known_state.generation
+        with closing(Site(self.new_router())) as now:
+            now.refresh()
+            state = now.read_marks()
+            if state is None or (state.role, state.generation) != (ACTIVE, generation) or now.is_protected():
+                raise DataError(f"{self} has restarted or failed over meanwhile; run the same command again")
 
     def require(self, nodes: dict[Address, NodeProtection], is_protected: bool, failure: str) -> None:
         """Raise DataError unless all primaries, and all replicas that answer, are in this state."""

@@ -159,7 +159,12 @@ def check_protection(site: Site, status: SiteStatus, nodes: dict[Address, NodePr
             lines = status.problems if needs_evidence else status.warnings
             lines.append(f"it is unknown whether {address} accepts writes: {node.problem}")
         elif status.role == ACTIVE and node.is_protected and status.state != "switching":
-            status.problems.append(f"{address} refuses writes; `gossamer standby promote {site}` opens it")
+            remedy = (
+                f"`gossamer standby promote {site}` opens it"
+                if status.state == "promoted"
+                else "`gossamer standby run` opens it unless the other site is active; if that is lost, use promote"
+            )
+            status.problems.append(f"{address} refuses writes; {remedy}")
         elif status.role != ACTIVE and not node.is_protected:
             if not any(line.startswith(f"{address} cannot refuse") for line in status.warnings):
                 reason = f": {node.problem}" if node.problem else ""

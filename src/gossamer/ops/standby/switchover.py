@@ -37,7 +37,7 @@ from gossamer.ops.data.shards import data_shards
 from gossamer.ops.standby.audit import audit
 from gossamer.ops.standby.copying import ROUND_S, StandbyCopy
 from gossamer.ops.standby.definitions import remaining_losses
-from gossamer.ops.standby.durability import make_durable, may_have_been_promoted
+from gossamer.ops.standby.durability import make_durable
 from gossamer.ops.standby.findings import Findings, login_warnings, restart_warnings
 from gossamer.ops.standby.pair import (
     COPY_FIELDS,
@@ -45,14 +45,15 @@ from gossamer.ops.standby.pair import (
     PairError,
     disconnect_clients,
     end_switchover,
-    lost_role,
     roles_of,
     store_active_role,
+    stored_roles,
 )
 from gossamer.ops.standby.preconditions import check_switchover
 from gossamer.ops.standby.progress import StoredProgress, layout_of
+from gossamer.ops.standby.recorder import eviction_counts
 from gossamer.ops.standby.records import ACTIVE, STANDBY, Saved, Sent, record_key
-from gossamer.ops.standby.site import Site, Superseded, new_token
+from gossamer.ops.standby.site import Site, StandbyChanged, Superseded, new_token, primary_names
 from gossamer.ops.standby.upkeep import SHORT_OUTAGE_S, WriteRates, backlog_bytes
 
 # One round applies every write. More are needed if the standby has refused a value; later ones only see keys expire.
@@ -77,8 +78,6 @@ def outcome(pair: Pair) -> Switched:
 def checked_roles(first: Site, second: Site) -> tuple[Pair, bool]:
     """The roles, and whether an interrupted switchover has already taken effect. Raises PairError."""
     pair = roles_of(first, second)
-    if may_have_been_promoted(pair.standby):
-        raise lost_role(pair.standby)
     if not (pair.is_new() or pair.is_divided()) and pair.active.has_lost_records():
         raise PairError(
             f"{pair.active} was flushed or has lost its data; see `gossamer standby status {pair.standby}`"
@@ -131,6 +130,7 @@ def switch_over(
     with suppress(Superseded):  # `run` has begun the opposite copy, and has marked that site
         pair.active.renew_marks()
     make_durable(pair.standby, print_line)
+    pair.standby.confirm_open()
     return result
 
 
@@ -165,7 +165,6 @@ class Switchover:
         try:
             self.prepare(rates)
             self.print_line(f"stopping the writes of {self.old}")
-            self.old.write(replace(self.old.known_state, is_closing=True))
             self.copy.mirror.synchronize()
             began_s = runtime.monotonic()
             self.drain()
@@ -207,7 +206,7 @@ class Switchover:
         self.new.refresh()
         self.old.read()
         self.old.check_owner()
-        self.old.claim(self.copy.pair.active_state(), admits=True)
+        self.old.claim(replace(self.copy.pair.active_state(), is_closing=True), admits=True)
         for site in (self.old, self.new):
             answers = site.protection.prepare(site.nodes())
             for address, node in answers.items():
@@ -284,6 +283,8 @@ class Switchover:
         checkpoint.aliases, checkpoint.dictionaries = copied.aliases, copied.dictionaries
         saved = Saved(1, generation, checkpoint.encode().decode(), record_of(positions).decode())
         saved.complete_ms, saved.was_complete, saved.is_exact = self.old.now_ms(), True, True
+        saved.primaries = primary_names(self.old.router.system)
+        saved.evicted = eviction_counts(self.copy.shards.infos.values())
         sent = Sent(1, generation, 0, {each.origin: list(each.position[:2]) for each in streams}, True)
         self.old.set_fields(self.old.slots, "saved", saved.encode(), "sent", sent.encode())
         state = replace(self.old.known_state, role=STANDBY, generation=generation, is_closing=False)
@@ -311,6 +312,7 @@ class Switchover:
             before = self.copy.mirror.info_snapshot.nodes.get(address, NO_INFO)
             if info.run_id != before.run_id or not ReplicationStatus(info).is_primary:
                 raise DataError(f"not safe to switch: {address} has restarted or failed over; try again")
+            self.copy.report_evictions(eviction_counts([before]), [info])
             history = info.history()
             positions.append(ShardPosition(str(address), ranges_of(shard), history, info.run_id or ""))
         return positions
@@ -321,7 +323,7 @@ class Switchover:
         try:
             self.new.write(state, COPY_FIELDS)
             self.new.open(self.nodes[self.new])
-        except FAILURES as error:
+        except (StandbyChanged, *FAILURES) as error:
             raise DataError(
                 f"{self.old} is the standby now, but {self.new} is not open yet: {error}. Repeat this command, or "
                 "`gossamer standby run` finishes it"
@@ -343,6 +345,8 @@ class Switchover:
     def recover(self) -> None:
         """After a failure, open the site that the stored roles make the active one."""
         self.copy.close()
+        for site in (self.old, self.new):
+            site.set_admitted(False)
         try:
             if self.old.read() is not None and self.old.known_state.owner == self.old.token:
                 with suppress(
@@ -350,9 +354,9 @@ class Switchover:
                 ):  # it cannot have been opened before the old site's role has changed
                     self.new.router.wait_limit_s = 0
                     self.new.read()
-                pair = roles_of(self.old, self.new)
+                pair = stored_roles(self.old, self.new)
                 if not pair.is_divided():
                     store_active_role(pair)
                     self.print_line(f"{pair.active} accepts writes")
-        except (Superseded, *FAILURES) as error:
+        except (Superseded, StandbyChanged, *FAILURES) as error:
             self.print_line(f"warning: no site may accept writes until you repeat this command: {error}")

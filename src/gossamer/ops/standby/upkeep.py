@@ -1,7 +1,4 @@
-"""What `gossamer standby run` does beside the copy: it keeps one site writable, and reports to both.
-
-Each site has a thread, so that a site which does not answer delays nothing in the other.
-"""
+"""What `gossamer standby run` does beside a running copy: it compares the sites, and reports to the active one."""
 
 from __future__ import annotations
 
@@ -14,6 +11,7 @@ from gossamer.ops.common.progress import duration_text, size_text
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address
+from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.copy.copy_leftovers import index_names, library_names
 from gossamer.ops.data.dataset import DataError, key_text
 from gossamer.ops.data.destination import InfoSnapshot
@@ -23,11 +21,12 @@ from gossamer.ops.data.surplus import delete_keys
 from gossamer.ops.standby.audit import audit
 from gossamer.ops.standby.copying import StandbyCopy
 from gossamer.ops.standby.definitions import MISSING, is_of_keys, remaining_losses
-from gossamer.ops.standby.findings import Findings, login_warnings, restart_warnings
+from gossamer.ops.standby.findings import login_warnings
+from gossamer.ops.standby.full_memory import write_record
 from gossamer.ops.standby.index_comparison import IndexComparison
 from gossamer.ops.standby.pair import COPY_FIELDS
 from gossamer.ops.standby.records import ANCHOR, Report, placement, record_key
-from gossamer.ops.standby.site import CLIENT_PREFIX, Site
+from gossamer.ops.standby.site import CLIENT_PREFIX, Superseded
 from gossamer.ops.standby.status import MAX_LAG_S
 
 PERIOD_S: Final = 1.0
@@ -37,19 +36,6 @@ SHORT_OUTAGE_S: Final = 10.0
 AUDIT_PAUSE_FACTOR: Final = 10  # comparisons take at most about a tenth of the time
 FOREIGN_WRITES_S: Final = 600.0  # how long they keep the status unhealthy
 UNAVAILABLE: Final = (Unreachable, Refused, DataError)
-
-
-def protect_standby(site: Site, findings: Findings) -> None:
-    nodes = site.protection.protect(site.nodes())
-    lines = [
-        f"{address} cannot refuse applications' writes, so the sites are compared regularly: {node.problem}"
-        for address, node in nodes.items()
-        if node.is_protected is False
-    ]
-    findings.set_warnings("protection", lines + restart_warnings(nodes))
-    primaries = [node for address, node in nodes.items() if address in site.router.addresses]
-    if any(node.was_changed or node.is_protected is False for node in primaries):
-        findings.needs_audit, findings.writable_s = True, runtime.monotonic()
 
 
 def surplus_warnings(source: Router, target: Router) -> list[str]:
@@ -99,16 +85,12 @@ class Upkeep:
         self.stored: tuple[Report, list[int]] | None = None
 
     def start(self) -> None:
-        self.copy.every(PERIOD_S, self.keep_standby)
+        self.copy.every(PERIOD_S, self.check_lag)
         self.copy.every(PERIOD_S, self.keep_active)
         self.copy.every(PERIOD_S, self.keep_equal)
         self.copy.every(SETTINGS_PERIOD_S, self.keep_definitions)
 
-    def keep_standby(self) -> None:
-        self.standby.check_owner()
-        self.standby.refresh()
-        protect_standby(self.standby, self.findings)
-        self.standby.renew_marks()
+    def check_lag(self) -> None:
         complete_s = self.copy.mirror.complete_s
         is_late = self.copy.shards.is_verified and 0 < complete_s < runtime.monotonic() - MAX_LAG_S
         line = f"the standby is more than {MAX_LAG_S:.0f} s behind; {self.active} may not answer"
@@ -161,11 +143,12 @@ class Upkeep:
             self.copy.print_line(remaining[MISSING])
 
     def keep_active(self) -> None:
+        if not self.stored_s:  # so that the first report has a checkpoint
+            wait_for(lambda: self.copy.mirror.complete_s > 0 or self.copy.stop.is_set(), PERIOD_S / 2)
         try:
-            self.active.refresh()
+            for site in (self.active, self.standby):
+                site.adopt_topology()
             self.restore_records()
-            self.active.protection.unprotect(self.active.live_nodes())
-            self.active.renew_marks()
             self.check_backlog()
             if runtime.monotonic() >= self.settings_s:
                 self.settings_s = runtime.monotonic() + SETTINGS_PERIOD_S
@@ -178,8 +161,9 @@ class Upkeep:
     def restore_records(self) -> None:
         """Write the role again after a flush, and into new shards."""
         site = self.active
-        self.active.check_owner()
         state = site.read()
+        if state is not None and site.recorded() is not None and state.owner != site.expected_owner:
+            raise Superseded(site)
         if state is not None and state.is_promoted and not site.has_lost_records():
             site.write(replace(state, is_promoted=False, peer=str(self.standby)))
         if state is not None and site.slots_with_role() == set(placement(site.slots, site.router)):
@@ -198,6 +182,7 @@ class Upkeep:
             site.check_owner()
             site.spread()
         self.reporter = self.stored = None
+        self.copy.stamps.covered.clear()
 
     def check_backlog(self) -> None:
         infos = self.copy.shards.infos
@@ -224,7 +209,7 @@ class Upkeep:
         advice = (
             f"{text} less than {SHORT_OUTAGE_S:.0f} s of its writes; raise repl-backlog-size in both sites"
         )
-        self.findings.set_warnings("backlog", [advice] * is_short)
+        self.findings.set_warnings("backlog", [advice] if is_short else [])
 
     def compare_settings(self) -> None:
         with self.active.new_router() as source, self.standby.new_router() as target:
@@ -244,7 +229,7 @@ class Upkeep:
         assert recorder is not None
         state = "following" if self.copy.shards.is_verified else "repairing"
         words = [self.active.token, complete_ms, state if recorder.was_complete else "copying"]
-        words.append(int(recorder.recorded is None or recorder.recorded[0].is_exact))
+        words.append(int(recorder.recorded is None or recorder.recorded.is_exact))
         router.call(0, key, "CLIENT", "SETNAME", CLIENT_PREFIX + ":".join(map(str, words)))
         client_id = router.call(0, key, "CLIENT", "ID")
         report = replace(self.findings.report(), needs_audit=False, losses={})
@@ -255,6 +240,6 @@ class Upkeep:
         )
         if client_id != self.reporter or is_outdated:
             text = replace(report, complete_ms=complete_ms).encode()
-            router.call(0, key, "HSET", key, "reporter", str(client_id), "report", text)
+            write_record(router, key, "reporter", str(client_id), "report", text)
             self.reporter, self.stored_s = client_id, runtime.monotonic()
             self.stored = (report, written) if complete_ms else (report, [])

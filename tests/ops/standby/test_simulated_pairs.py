@@ -1,0 +1,122 @@
+"""What a pair costs, and what it does with full servers and with sites that have forgotten their roles."""
+
+import pytest
+
+from sim.tools import sites
+from sim.tools.kit import KitWorld
+from sim.tools.scenarios.standby import Sites
+from sim.tools.sites import accepts_writes, keys_of
+from sim.tools.systems import Replicated
+
+pytestmark = pytest.mark.slow
+
+
+class SingleServers(Sites):
+    def new_site(self, name):
+        return Replicated(self.world, 0, name, **self.settings())
+
+
+@pytest.fixture
+def pair():
+    with KitWorld() as world:
+        found = SingleServers(world)
+        found.build()
+        yield found
+        print("\n".join(world.transcript))
+
+
+def status(site):
+    return site.world.run(f"standby status {site} --json").json()
+
+
+def becomes_healthy(pair):
+    return pair.world.until(lambda: status(pair.b)["is_healthy"] and status(pair.a)["is_healthy"], 10, 1)
+
+
+def test_an_idle_pair_costs_little_and_shows_a_small_lag(pair):
+    world, a, b = pair.world, pair.a.servers[0], pair.b.servers[0]
+
+    def counts():
+        return int(a.info("stats")["total_net_output_bytes"]), int(b.info("persistence")["aof_current_size"])
+
+    b.value("CONFIG", "SET", "appendonly", "yes")
+    world.sleep(12)
+    before = counts()
+    world.sleep(40)
+    read, appended = ((now - then) / 40 for now, then in zip(counts(), before, strict=True))
+    print(f"each second: {read} bytes read, {appended} appended")
+    assert read < 7100 and appended * 86_400 < 28e6
+    for _ in range(4):
+        world.sleep(1.9)
+        assert all(each["is_healthy"] and each["lag_s"] < 3 for each in map(status, pair.systems))
+    a.value("SET", "late", 1)
+    world.sleep(0.25)
+    assert b.value("EXISTS", "late") and status(pair.b)["lag_s"] < 0.25
+
+
+def test_a_full_standby_applies_each_deletion_once_and_catches_up(pair):
+    world, a, b = pair.world, pair.a, pair.b
+    a.route([["RPUSH", "queue", 1, 2, 3], ["SET", "large", world.random.randbytes(5000)]])
+    world.sleep(0.2)
+    b.call("CONFIG", "SET", "maxmemory", 1)
+    a.route([["LPOP", "queue"], ["SET", "first:0", "new"], ["SET", "large", 1]])
+    world.sleep(0.05)
+    pair.service.kill()
+    a.route([["DEL", "first:1"], ["SET", "first:2", "new"]])
+    assert pair.serve().wait_for_text("follows", 5)
+    world.sleep(1)
+    assert (
+        b.call("MGET", "first:0", "first:1", "large") == [b"x", None, None] and b.call("LLEN", "queue") == 2
+    )
+    assert "no memory" in str(status(b)["problems"])
+    b.call("CONFIG", "SET", "maxmemory", 0)
+    assert becomes_healthy(pair)
+    world.succeed(f"compare {pair.both}")
+
+
+def test_a_promotion_of_a_full_standby_names_the_right_that_it_lacks(pair):
+    pair.b.route([["ACL", "SETUSER", "default", "-eval"], ["CONFIG", "SET", "maxmemory", 1]])
+    assert "allow the tool EVAL" in pair.world.run(f"standby promote {pair.b}").text
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", "noeviction"])
+def test_only_the_standby_of_a_cache_may_evict_keys(pair, policy):
+    limit = ["CONFIG", "SET", "maxmemory", "100gb", "maxmemory-policy"]
+    pair.a.call(*limit, policy)
+    pair.world.sleep(0.2)
+    sites.evict(pair.b.servers[0])
+    pair.b.call(*limit, "allkeys-lru")
+    pair.world.sleep(2)
+    assert becomes_healthy(pair)
+    is_cache = policy == "allkeys-lru"
+    assert ("evicted" in str(status(pair.b)["warnings"])) == is_cache
+    assert (keys_of(pair.a) != keys_of(pair.b)) == is_cache
+
+
+def test_an_empty_system_replaces_the_standby_only_after_a_decision(pair):
+    world, empty = pair.world, pair.new_site("c")
+    pair.service.kill()
+    assert "may have been promoted" in world.start(f"standby run {pair.a} {empty}").wait(5).text
+    assert accepts_writes(empty) and not keys_of(empty)
+    world.succeed(f"standby promote {pair.a} --allow-loss")
+    assert world.start(f"standby run {pair.a} {empty}").wait_for_text("follows", 5)
+
+
+def test_a_refusal_holds_until_someone_decides(pair):
+    world, a, b = pair.world, pair.a.servers[0], pair.b.servers[0]
+    world.sleep(0.2)
+    kept = keys_of(pair.b)
+    b.value("SAVE")
+    a.kill()
+    a.start()
+    assert pair.service.wait_for_text("--allow-shrink", 5)
+    pair.service.kill()
+    a.restart()
+    a.value("DEL", "first:0")
+    b.kill()
+    b.start()
+    assert pair.serve().wait_for_text("--allow-shrink", 5) and keys_of(pair.b) == kept
+    for option in ("--allow-shrink", ""):
+        world.runs[-1].kill()
+        assert world.start(f"standby run {pair.both} {option}").wait_for_text("follows", 5)
+    assert keys_of(pair.a) == keys_of(pair.b)

@@ -1,0 +1,408 @@
+"""`gossamer standby run`, `switchover`, `promote` and `rejoin`, also with faults that take a site's records away."""
+
+import math
+import re
+
+from sim.tools import sites
+from sim.tools.faults import RESTART_S, Fault, change_in, is_request
+from sim.tools.scenario import Scenario
+from sim.tools.sites import Applications, accepts_writes, name_of
+from sim.tools.systems import Cluster, Replicated
+
+KEY_FAULTS = ("flush", "evict", "fill", "go-back", "forget", "away")
+STEPS = {
+    "close": rb'HSETNX.*"is_closing":true',
+    "active": rb'HSETNX.*"role":"active"',
+    "former": rb'HSETNX.*"role":"former"',
+    "standby": rb'HSETNX.*"role":"standby"',
+    "fence": rb"\nKILL\r",
+    "mark": rb"\nMARK\r|gossamer-standby-role",
+    "open": rb"PROTECTION\s+\S+\s+off|DELUSER.*gossamer-standby-saved",
+    "protect": rb"PROTECTION\s+\S+\s+on|SETUSER.*gossamer-standby-saved",
+    "checkpoint": rb"HSET(\s+\S+){3}\s+saved\r",
+    "switched": rb"MULTI.*\nswitched\r",
+    "stream": rb"PSYNC",
+    "write": rb"\n(key|first):",
+    "snapshot": rb"BGSAVE",
+}
+ROUNDS = 10
+REPAIRED = "another client has written"  # the status shows that for ten minutes
+
+
+class Sites(Scenario):
+    """A is active at first, and B its standby. `run` is a service, which is started again when it ends.
+
+    The replicas are down from the first snapshots on, until a failover needs them.
+    """
+
+    victims = ("a0", "b0")
+    server_faults = ("crash", "kill", "freeze", "failover")
+    key_faults = KEY_FAULTS
+    steps = tuple(STEPS)
+    repeats = 1
+
+    @classmethod
+    def faults_at(cls, step):
+        """The usual faults concern the server of the step, and those of the keys either site."""
+        name, what = step.split()[:2]
+        if not is_request(step):
+            return [Fault("crash", name, step)] if what == "after" else []
+        faults = [Fault(kind, "", step) for kind in cls.tool_faults if not what.startswith("later")]
+        faults += [Fault(kind, name, step) for kind in cls.server_faults]
+        return faults + [
+            Fault(kind, victim, step) for victim in cls.victims or [name] for kind in cls.key_faults
+        ]
+
+    def step_in(self, data):
+        """Heartbeats, reports and logins are left out: nothing depends on their order."""
+        found = next((name for name in self.steps if re.search(STEPS[name], data, re.DOTALL)), "")
+        return found if found and change_in(data) else ""
+
+    def pause(self, server, name):
+        """A step between two commands. Returns whether a fault has happened there."""
+        count = len(self.injector.pending)
+        self.injector.record(server, name)
+        self.injector.wait_until_over()
+        return len(self.injector.pending) < count
+
+    def new_site(self, name):
+        return Replicated(self.world, 1, name, **self.settings())
+
+    def settings(self):
+        return {"hz": 4, "repl_diskless_sync_delay": 0} if self.world.is_simulated else {}
+
+    def build(self):
+        self.a, self.b = self.watch(self.new_site("a")), self.watch(self.new_site("b"))
+        self.names = {name_of(site): site for site in self.systems}
+        self.both = " ".join(self.names)
+        self.applications = Applications(self.a, self.b)
+        self.service = None
+        self.advised_from = {}  # by run: how much it had printed at the last promotion
+        for server in self.world.servers.values():
+            sites.keep_files(server, "original")
+        self.a.route([["SET", f"first:{number}", "x"] for number in range(4)])
+        self.prepare()
+
+    def prepare(self):
+        assert self.serve().wait_for_text("follows"), self.service
+        self.keep_snapshots()
+        self.applications.write()
+
+    def keep_snapshots(self):
+        for site in self.systems:
+            site.save()
+            for server in site.servers:
+                sites.keep_files(server, "old")
+            if site.replicas:
+                site.servers[1].kill()
+
+    # -- the faults -----------------------------------------------------------------------------------------
+
+    def site_of(self, server):
+        return self.a if server in self.a.servers else self.b
+
+    def fault_crash(self, server):
+        self.applications.endanger(self.site_of(server), 1, is_restart=True)
+        self.injector.fault_crash(server)
+
+    def fault_kill(self, server):
+        self.applications.endanger(self.site_of(server), 1, is_restart=True)
+        self.injector.fault_kill(server)
+
+    def fault_go_back(self, server):
+        self.fault_crash(server)
+        sites.go_back(server)
+
+    def fault_forget(self, server):
+        self.applications.both_open_until_s = math.inf
+        self.fault_go_back(server)
+        sites.forget(server)
+
+    def fault_flush(self, server):
+        """By an application, so a standby refuses it."""
+        if server.call("FLUSHALL") == b"OK":
+            self.applications.endanger(self.site_of(server), 0, is_copied=True)
+
+    def fault_evict(self, server):
+        site = self.site_of(server)
+        self.applications.endanger(site, RESTART_S, is_copied=self.is_source(site))
+        self.world.spawn(lambda: sites.evict(server)).join()
+
+    def is_source(self, site):
+        return site is self.applications.chosen
+
+    def fault_fill(self, server):
+        self.injector.last_for(3, lambda: server.call("CONFIG", "SET", "maxmemory", 0))
+        server.call("CONFIG", "SET", "maxmemory", 1)
+
+    def fault_failover(self, server):
+        def fail_over():
+            if not self.injector.down and (site := self.site_of(server)).primary():
+                for each in site.servers:
+                    each.start()
+                self.world.until(lambda: not site.problem(), 10, 0.1)
+                self.injector.fault_failover(server)
+
+        if server.kind != "gossamer" and server in self.a.servers:  # its replica does not take over its users
+            self.applications.both_open_until_s = math.inf
+        self.injector.last_for(1)
+        self.world.spawn(fail_over).join()
+
+    def fault_away(self, server):
+        """A failover to a replica that has missed everything since the snapshots."""
+        site = self.site_of(server)
+        if not self.injector.down and (primary := site.primary()):
+            (replica,) = set(site.servers) - {primary}
+            self.applications.endanger(site, 1)
+            if site is self.a:  # that replica is not protected
+                self.applications.both_open_until_s = math.inf
+            self.injector.down.append(primary)
+            self.injector.last_for(3)
+            self.world.spawn(lambda: sites.fail_over_to_absent(primary, replica)).join()
+
+    # -- the operator ---------------------------------------------------------------------------------------
+
+    def serve(self):
+        if self.service is None or self.service.has_ended:
+            self.service = self.world.start(f"standby run {self.both}")
+        return self.service
+
+    def execute(self, line):
+        words, applications = line.split(), self.applications
+        if words[1] == "promote":
+            self.check_advice()
+            applications.is_divided &= applications.chosen is self.names[words[2]]
+            applications.choose(self.names[words[2]])
+        run = self.world.start(line)
+        while (
+            not self.world.scheduler.wait(lambda: run.has_ended, 8) and self.injector and self.injector.down
+        ):
+            self.bring_back()
+        if run.wait().status == 0 and words[1] == "promote":
+            applications.is_divided = True
+            self.advised_from = {each: len(each.text) for each in [self.service, *self.world.runs]}
+        if run.status == 0 and words[1] == "switchover":
+            applications.is_divided = False
+            if applications.chosen is not self.b and applications.both_open_until_s:
+                applications.choose(self.b)
+            applications.chosen = self.b
+        return run
+
+    def bring_back(self):
+        self.injector.wait_until_over()
+        while self.injector.down:
+            self.world.note(f"!! {self.injector.down[-1].name} returns")
+            self.injector.down.pop().start()
+
+    def problems(self):
+        lines = [self.service.text.strip().rpartition("\n")[2]] if self.service.has_ended else []
+        for name in self.names:
+            run = self.world.run(f"standby status {name}")
+            found = re.findall(r"^problem: +(.*)", run.text, re.MULTILINE) if run.status != 1 else [run.text]
+            lines += [line for line in found if REPAIRED not in line]
+        return lines
+
+    def reach_health(self):
+        """Follow the advice that two checks in a row have given. Returns the problems that remain."""
+        earlier = []
+        for number in range(ROUNDS):
+            self.bring_back()
+            self.serve()
+            self.world.sleep(min(0.3 + 0.9 * number, 1.5 * self.world.failure_s))
+            if not (problems := self.problems()) and self.injector.over_at_s < self.world.now():
+                if not self.injector.down:
+                    return []
+            chosen = self.applications.chosen
+            advice = [re.findall(r"`gossamer (standby (?:promote|rejoin) [^`]+)`", line) for line in problems]
+            lines = next((each for each in advice if each and each in earlier), [])
+            earlier = [] if lines else advice
+            for line in lines:
+                line = re.sub(
+                    r"[\d.]+:(\d+)", lambda at: name_of(self.site_of(self.world.server_at(int(at[1])))), line
+                )
+                line = line.replace("OTHER", name_of(self.applications.other(chosen)))
+                self.execute(line.replace("SITE", name_of(chosen)))
+        return problems
+
+    def operate(self):
+        self.last = self.execute(self.command())
+
+    def recover(self):
+        for _ in range(3):
+            if self.last.status != 0:
+                if self.reach_health():
+                    break
+                self.operate()
+
+    def play(self):
+        def prompt(sock, data):
+            self.applications.is_prompted |= len(self.injector.steps) > len(known)
+            known[:] = self.injector.steps
+
+        known = []
+        self.world.before_request.append(prompt)
+        self.applications.start()
+        self.operate()
+        steps = list(self.injector.steps)
+        self.recover()
+        problems = self.reach_health()
+        self.injector.is_armed = False
+        self.applications.stop()
+        self.check_advice()
+        if problems or (self.last and self.last.status):
+            self.world.violate("dead end", (problems or self.last.text.strip().split("\n")[-1:])[0])
+        else:
+            self.check()
+        return steps
+
+    # -- the rules ------------------------------------------------------------------------------------------
+
+    def check_advice(self):
+        wrong = f"standby rejoin {self.applications.chosen.servers[0]} "
+        for run in [self.service, *self.world.runs] if self.applications.is_divided else ():
+            if wrong in run.text[self.advised_from.get(run, 0) :]:
+                self.world.violate("unsafe advice", f"{run.words[1]} advises {wrong}")
+
+    def check(self):
+        chosen = self.applications.chosen
+        for site in self.systems:
+            if problem := site.settle():
+                self.world.violate("unhealthy", problem)
+        if not accepts_writes(chosen) or accepts_writes(self.applications.other(chosen)):
+            self.world.violate("reverted", f"{chosen} is not the one site that accepts writes")
+        self.applications.check()
+        for model in self.bystanders:
+            self.check_keys(model)
+
+
+class FirstRun(Sites):
+    name = "standby-run"
+    subcommands = ("standby run",)
+
+    def prepare(self):
+        self.keep_snapshots()
+        self.applications.unknown = self.b
+
+    def operate(self):
+        self.last = self.serve()
+        self.last.wait_for_text("follows", 5 * self.world.failure_s)
+        self.world.sleep(0.3)
+
+    def recover(self):
+        self.last = None  # a healthy pair is the whole goal
+
+
+class Outages(Sites):
+    """A is silent for a while. Later, `run` is down while A is restarted."""
+
+    name = "standby-outages"
+    steps = ()
+
+    def operate(self):
+        source, target = self.a.servers[0], self.b.servers[0]
+        self.world.sleep(sites.PROVABLE_S + 0.5)
+        source.cut_from_tools()
+        if self.pause(target, "later-silent") and not self.world.until(lambda: not accepts_writes(self.b), 3):
+            self.world.violate("unprotected", "the standby accepts writes")
+        source.cut_from_tools(False)
+        self.world.sleep(1.2)
+        self.service.kill()
+        self.pause(source, "later-down")
+        if source.is_running:
+            source.restart()
+            self.a.call("DEL", "probe")  # so that its statistics prove no loss
+
+    def recover(self):
+        pass
+
+
+class Switchover(Sites):
+    name = "standby-switchover"
+    subcommands = ("standby switchover",)
+
+    def command(self):
+        return f"standby switchover {self.both} --to {name_of(self.b)}"
+
+    def check(self):
+        super().check()
+        is_undisturbed = not self.applications.events and self.world.is_simulated
+        if is_undisturbed and sum(
+            run.text.count("keys copied") for run in {self.service, *self.world.runs}
+        ) > len(sites.primaries(self.a)):
+            self.world.violate("copied again", "no site has lost anything")
+
+    def is_source(self, site):
+        has_switched = any(" switched" in step for step in self.injector.steps)
+        return has_switched or super().is_source(site)
+
+
+class SwitchoverOfClusters(Switchover):
+    """The shards of the two sites differ."""
+
+    name = "standby-clusters"
+    victims = ()  # only the server of the step
+    tool_faults = ("kill-tool", "lose-reply")
+    server_faults = ("crash",)
+    key_faults = ("flush", "evict", "fill", "forget")
+    steps = ("close", "protect", "switched", "standby", "active", "open")
+
+    def new_site(self, name):
+        return Cluster(self.world, (8192, 8192) if name == "a" else (4384, 12000), 0, name, **self.settings())
+
+
+class Promotion(Sites):
+    """The tools cannot reach A, whose applications go on. It returns after the promotion."""
+
+    name = "standby-promote"
+    subcommands = ("standby promote",)
+
+    def prepare(self):
+        super().prepare()
+        self.cut_off(True)
+
+    def cut_off(self, is_cut):
+        for server in self.a.servers:
+            server.cut_from_tools(is_cut)
+
+    def command(self):
+        is_advised = self.last is not None and "--allow-loss" in self.last.text
+        return f"standby promote {name_of(self.b)}{' --allow-loss' if is_advised else ''}"
+
+    def operate(self):
+        for _ in range(4):
+            super().operate()
+            if self.last.status == 0:
+                break
+            self.bring_back()
+        self.world.sleep(1.1)
+        if (
+            self.pause(self.b.servers[0], "later")
+            and not self.injector.pending
+            and not self.service.has_ended
+        ):
+            if self.b.primary() and not self.world.until(lambda: accepts_writes(self.b), 15):
+                self.world.violate("closed", "the promoted site refuses writes")
+        self.cut_off(False)
+
+
+class Rejoin(Sites):
+    """The disaster has also ended `run`."""
+
+    name = "standby-rejoin"
+    subcommands = ("standby rejoin",)
+
+    def prepare(self):
+        super().prepare()
+        self.service.kill()
+        assert self.execute(f"standby promote {name_of(self.b)}").status == 0
+        self.applications.write()
+
+    def command(self):
+        return f"standby rejoin {self.both}"
+
+    def operate(self):
+        if not self.pause(self.b.servers[0], "later"):  # otherwise a new `run` comes first
+            super().operate()
+
+    def recover(self):
+        self.last = None  # `status` advises the command again
