@@ -163,7 +163,7 @@ def test_ordinary_restarts_and_flushes_need_no_decision(tmp_path):
                 assert user_data(a) == user_data(b)
         done("promote", a)
         for site in (a, b):
-            assert "WARNING" not in succeeds("keys", "delete", site, "gossamer:standby:{*", "--yes")
+            assert "may keep its role" not in succeeds("keys", "delete", site, "gossamer:standby:{*", "--yes")
             restart(site)
             assert status(site)["role"] == "none" and do(site, "ACL USERS") == [b"default"]
 

@@ -3,8 +3,16 @@
 import math
 import re
 
+from gossamer.ops.standby import durability, full_memory, promotion
+from gossamer.ops.standby.copying import StandbyGuard
+from gossamer.ops.standby.keeper import SiteKeeper
+from gossamer.ops.standby.site import Site
+from gossamer.ops.standby.stamps import Stamps
+from sim.simulation import edit
 from sim.tools import sites
 from sim.tools.faults import RESTART_S, Fault, change_in, is_request
+from sim.tools.histories import Case
+from sim.tools.mutants import Mutant
 from sim.tools.scenario import Scenario
 from sim.tools.sites import Applications, accepts_writes, name_of
 from sim.tools.systems import Cluster, Replicated
@@ -325,10 +333,8 @@ class Switchover(Sites):
 
     def check(self):
         super().check()
-        is_undisturbed = not self.applications.events and self.world.is_simulated
-        if is_undisturbed and sum(
-            run.text.count("keys copied") for run in {self.service, *self.world.runs}
-        ) > len(sites.primaries(self.a)):
+        copies = sum(run.text.count("keys copied") for run in {self.service, *self.world.runs})
+        if self.world.is_simulated and not self.applications.events and copies > len(sites.primaries(self.a)):
             self.world.violate("copied again", "no site has lost anything")
 
     def is_source(self, site):
@@ -373,6 +379,8 @@ class Promotion(Sites):
             super().operate()
             if self.last.status == 0:
                 break
+            if "OOM" in self.last.text:
+                self.world.violate("full", "the standby cannot be promoted")
             self.bring_back()
         self.world.sleep(1.1)
         if (
@@ -401,8 +409,72 @@ class Rejoin(Sites):
         return f"standby rejoin {self.both}"
 
     def operate(self):
-        if not self.pause(self.b.servers[0], "later"):  # otherwise a new `run` comes first
+        if self.pause(self.b.servers[0], "later"):  # a new `run` comes first
+            self.serve().wait_for_text("follows", 1)
+        else:
             super().operate()
 
     def recover(self):
         self.last = None  # `status` advises the command again
+
+
+WITHOUT_STAMPS = edit(Stamps, "has_gone_back", "if slot in slots", "if False")
+MUTANTS = [
+    Mutant(
+        "standby-role-only-in-the-keys",
+        edit(Site, "adopt_marks", "protection.marks(self.live_nodes())", "{}"),
+        Case("standby-rejoin", ("go-back:b0@b0 later#1",)),
+        "overwritten",
+    ),
+    Mutant(
+        "standby-believes-a-snapshot",
+        edit(durability, "would_know_of_promotion", "bool(is_unchanged", "bool(True"),
+        Case("standby-rejoin", ("forget:b0@b0 later#1",)),
+        "overwritten",
+    ),
+    Mutant(
+        "standby-believes-an-absent-replica",
+        edit(durability, "would_know_of_promotion", "return False", "pass"),
+        Case("standby-rejoin", ("away:b0@b0 later#1",)),
+        "overwritten",
+    ),
+    Mutant(
+        "standby-stores-nothing-when-full",
+        edit(full_memory, "despite_limit", '("HSET", "HSETNX")', "()"),
+        Case("standby-promote", ("fill:b0@b0 active#1",)),
+        "full",
+    ),
+    Mutant(
+        "standby-opens-only-during-a-copy",
+        edit(SiteKeeper, "look_after", "=state.is_promoted", "=False"),
+        Case("standby-promote", ("away:b0@b0 later#1",)),
+        "closed",
+    ),
+    Mutant(
+        "standby-protects-only-during-a-copy",
+        edit(SiteKeeper, "look_after", "elif not is_doubtful:", "elif copy and not copy.stop.is_set():"),
+        Case("standby-outages", ("forget:b0@b0 later-silent#1",)),
+        "unprotected",
+    ),
+    Mutant(
+        "standby-forgets-a-refusal",
+        [*WITHOUT_STAMPS, *edit(StandbyGuard, "remember_refusal", "True", "False")],
+        Case("standby-outages", ("crash:a0@b0 later-silent#1",)),
+        "lost",
+    ),
+    Mutant(
+        "standby-misses-two-restarts",
+        WITHOUT_STAMPS,
+        Case("standby-outages", ("crash:a0@a0 later-down#1",)),
+        "lost",
+    ),
+    Mutant(
+        "standby-rejoins-a-restarted-site",
+        [
+            *edit(Site, "set_admitted", "if processes and", "if False and"),
+            *edit(promotion, "rejoin", "node.is_protected is None", "False"),
+        ],
+        Case("standby-rejoin", ("kill:a0@a0 protect#1",)),
+        "lost",
+    ),
+]
