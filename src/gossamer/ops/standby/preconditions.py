@@ -33,11 +33,11 @@ from gossamer.resp.reply_reader import ErrorReply
 # Examples of the requests. KEY stands for a record's.
 RECORDS: Final = ("HSETNX KEY f v", "HSET KEY f v", "HDEL KEY f", "CLIENT SETNAME n", "CLIENT LIST")
 FENCING: Final = ("CLIENT KILL ID 1",)
-COPYING: Final = ("CLIENT ID",)
-RECEIVING: Final = (*COPYING, "SET KEY v", "DEL KEY", "MULTI", "EXEC")
-COMPARING: Final = ("SCAN 0", "DUMP KEY")
+RECEIVING: Final = ("CLIENT ID", "DEL KEY")
+TRANSACTIONS: Final = ("MULTI", "EXEC")
+SAVING: Final = ("DUMP KEY",)
 BY_SERVER: Final = ("REPLCONF WRITE-PROTECTION ON", "ACL SETUSER u")
-BY_ACL: Final = ("ACL SETUSER u", "ACL DELUSER u", "MULTI", "EXEC", "COMMAND")
+BY_ACL: Final = ("ACL SETUSER u", "ACL DELUSER u", "COMMAND", *TRANSACTIONS)
 RELEASING: Final = ("CLIENT UNBLOCK 1",)
 ANY_HISTORY: Final = "0" * 40
 # The answers of a server that has begun to run the PSYNC of `replication_denial`.
@@ -48,18 +48,18 @@ def check_run(pair: Pair, print_line: PrintLine) -> None:
     """Nothing may keep `run` from closing a replaced site, or from ending an interrupted switchover."""
     if pair.is_new() or not (pair.is_divided() or pair.is_switching()):
         check_replication(pair.active)
-        check_site(pair.active, COPYING, is_written=pair.is_new())
+        check_site(pair.active, (), is_written=pair.is_new())
         check_site(pair.standby, RECEIVING, print_line, is_written=pair.is_new())
     if pair.is_new():
-        check_room(pair)
+        check_target_databases(pair)
 
 
 def check_switchover(pair: Pair, allows_loss: bool, print_line: PrintLine) -> None:
     check_replication(pair.active)
     check_replication(pair.standby, needs_primaries=True)
-    check_site(pair.active, RECEIVING + COMPARING, print_line, must_close=True, is_written=True)
-    check_site(pair.standby, RECEIVING + COMPARING)
-    check_room(pair)
+    check_site(pair.active, RECEIVING, print_line, must_close=True, is_written=True)
+    check_site(pair.standby, RECEIVING + TRANSACTIONS)
+    check_target_databases(pair)
     losses = pair.standby.anchor().report().losses
     if not allows_loss and not all(map(is_of_keys, losses)):  # another difference may only be the copy's lag
         if lines := remaining_losses(pair.active.router, pair.standby.router, losses, lambda: None).values():
@@ -72,9 +72,9 @@ def check_promotion(site: Site, print_line: PrintLine) -> None:
 
 def check_rejoin(pair: Pair, directory: str, print_line: PrintLine) -> None:
     check_replication(pair.active, history="?")  # its user need not be allowed to continue a stream
-    check_site(pair.active, COMPARING)
-    check_site(pair.standby, COMPARING, print_line)
-    check_room(pair)
+    check_site(pair.active, ())
+    check_site(pair.standby, () if directory == NOWHERE else SAVING, print_line)
+    check_target_databases(pair)
     if directory not in ("", NOWHERE):
         existing = os.path.abspath(directory)
         while not os.path.exists(existing) and existing != os.path.dirname(existing):
@@ -87,7 +87,7 @@ def unmet(reason: str) -> PairError:
     return PairError(f"{reason.rstrip('. ')}. Nothing was changed")
 
 
-def check_room(pair: Pair) -> None:
+def check_target_databases(pair: Pair) -> None:
     try:
         check_databases(pair.standby.router, Scope(), InfoSnapshot(pair.active.router).databases())
     except NoDatabase as error:
@@ -196,7 +196,7 @@ def first_denial(acl: AclProtection, reading: Reading, requests: Sequence[str]) 
     trials = []
     for request in requests:
         words = request.replace("KEY", text_of(record_key(ANCHOR))).split()
-        is_restricted = "KEY" in request and SAVED + acl.login in reading.users and request not in COMPARING
+        is_restricted = "KEY" in request and SAVED + acl.login in reading.users and request not in SAVING
         trials.append(["ACL", "DRYRUN", SAVED + acl.login if is_restricted else acl.login, *words])
     replies = acl.connection.call_each([list(map(encoded, each)) for each in trials])
     for (_, _, user, *words), reply in zip(trials, replies, strict=True):
