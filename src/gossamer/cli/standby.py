@@ -224,7 +224,11 @@ SUBCOMMANDS: Final = (
         switchover,
         [
             *BOTH_SITES,
-            Option("--to", metavar="SITE", help="A or B; do nothing if it is active already"),
+            Option(
+                "--to",
+                metavar="SITE",
+                help="A or B; if it is active already, only disconnect the other's clients",
+            ),
             ALLOW_LOSS,
             SAVE_REMOVED,
             JSON,
