@@ -32,7 +32,7 @@ SOURCE_HELP: Final = "STORE, STORE/NAME, RDB files, a data directory, or a live 
 # Values that are too large for one RESTORE are built by the commands of their types.
 WRITE_COMMANDS: Final = (
     "set restore exists del function|load rename renamenx pexpireat append strlen rpush llen zadd zcard "
-    "@set @hash @stream"
+    "@set @hash @stream wait"
 )
 
 

@@ -64,6 +64,7 @@ from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.data.server_clock import warn_of_clocks
 from gossamer.ops.data.standby_site import TargetSite
 from gossamer.ops.data.surplus import Keys, beyond, delete_keys, held_keys, prune_definitions, prune_libraries
+from gossamer.ops.data.system_ids import may_be_other_system, system_ids
 from gossamer.ops.data.writer import TrialWriter
 from gossamer.ops.topology.tracking import tracker_of
 from gossamer.rdb.transfer.conversion import Losses
@@ -95,6 +96,8 @@ class ServerRestore:
         self.before: KeyCounts = {}
         self.saved: KeyLog | None = None  # the keys that were saved before the first write, if most were
         self.markers: set[bytes] = set()  # the values that this run has set
+        self.systems: dict[str, Any] = {}  # the IDs of the source and of the target
+        self.is_recognized = True  # both are those of the interrupted run, if there was one
         self.site = TargetSite(self.router)
         self.marks = not self.options.dry_run
         self.marker_db = max(self.scope.in_target().db, 0)
@@ -118,7 +121,7 @@ class ServerRestore:
         if self.marks:
             before = [[*name, count] for name, count in self.before.items()]
             state = {"done": done, "was_empty": self.was_empty, "version": self.version, "before": before}
-            value = json.dumps(self.plan | state).encode()
+            value = json.dumps(self.plan | state | self.systems).encode()
             self.markers.add(value)
             self.on_marker("SET", value)
 
@@ -150,6 +153,10 @@ class ServerRestore:
             self.site.check_writable()
         marker = self.on_marker("GET")
         self.before = key_counts(info_snapshot, marker)
+        self.systems = {
+            "source": self.parts[0].system_ids,
+            "target": system_ids(self.router.system, info_snapshot.nodes.values()),
+        }
         is_unfinished = False  # the target's keys are from a partial restore, so --if-empty ignores them
         if isinstance(marker, bytes):
             marker_state = marked(marker)
@@ -184,8 +191,15 @@ class ServerRestore:
     def resume(self, marker_state: dict[str, Any]) -> None:
         options = self.options
         self.is_resumed = True
-        self.replaces = self.replaces or not options.is_selective()
-        if all(part.taken_ms for part in self.parts) and not options.is_exact:
+        for side, ids in self.systems.items():
+            if may_be_other_system(marker_state.get(side), ids):
+                self.is_recognized, self.systems[side] = False, marker_state[side]
+                consequence = "" if options.replaces else ", so no key is overwritten"
+                self.print_line(
+                    f"warning: the {side} has restarted since the interrupted run, or is another system{consequence}"
+                )
+        self.replaces |= self.is_recognized and not options.is_selective()
+        if self.is_recognized and all(part.taken_ms for part in self.parts) and not options.is_exact:
             self.done = marker_state["done"]
         self.was_empty = bool(marker_state.get("was_empty", not options.is_selective()))
         current, self.version = self.version, marker_state.get("version", [])
@@ -301,17 +315,20 @@ class ServerRestore:
             resources.callback(destination.close)
             self.write(destination)
             if not destination.has_failed_over and not (self.done and LOST_MISSING in tally.losses.counts):
-                break
+                tally.check_balance()
+                self.unmark()
+                destination.check_failover()  # a marker that came back would let a later run overwrite keys
+                if not destination.has_failed_over:
+                    break
             self.done, self.is_resumed = 0, True
-            self.replaces |= self.was_empty  # much cheaper than reading back the keys of the last pass
+            # Much cheaper than reading back the keys of the last pass.
+            self.replaces |= self.was_empty and self.is_recognized
             if self.replaces and self.parts[0].is_live:
                 self.earlier.append(destination.stored)
             self.mark(0)
             if attempt == PASSES or not all(part.is_repeatable for part in self.parts):
                 raise DataError(f"{self.target}: a failover may have dropped writes; run the restore again")
             self.print_line(f"{self.target}: a failover or restart may have dropped writes; restoring again")
-        tally.check_balance()
-        self.unmark()
         tally.held -= self.marks
         return tally
 

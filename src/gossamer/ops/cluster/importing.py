@@ -1,7 +1,7 @@
 """`cluster import`: copies the data of a single server into a cluster and, unless --copy, removes it there.
 
 Invariant: a key is deleted from the source only after everything was copied and checked, and only if the
-cluster has received its last value.
+cluster has received its last value, also on a replica.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Address, Target, Tls
-from gossamer.ops.data.dataset import DataError, KeyTally, Name, Part, Scope, key_text, loss_lines
+from gossamer.ops.data.dataset import DataError, KeyTally, Name, Part, Scope, key_text, label, loss_lines
 from gossamer.ops.data.destination import Destination, load_libraries
 from gossamer.ops.data.digest import digest_of
 from gossamer.ops.data.expiry import write_with_ttls
@@ -41,6 +41,9 @@ from gossamer.ops.topology.failover_check import FailoverCheck
 
 BATCH_KEYS: Final = 100
 ATTEMPTS: Final = 20
+VANISHED: Final = (
+    "keys stay in the cluster, although something else has deleted them from the source meanwhile"
+)
 
 
 def run_import(session: Session, source: Target, copies: bool, replaces: bool) -> int:
@@ -63,7 +66,7 @@ def run_import(session: Session, source: Target, copies: bool, replaces: bool) -
             KeyTable() as copied,
         ):
             scope = Scope((), source.database, 0) if source.names_database else Scope()
-            Import(session, reading, writing, scope, copied, copies, replaces).run(failover)
+            Import(session, reading, writing, scope, copied, copies, replaces, failover).run()
     except Unreachable as error:
         session.print_error_for(error)
         return 1
@@ -110,13 +113,16 @@ class Import:
     copied: KeyTable  # the digest of each key when it was copied
     copies: bool  # the source keeps its keys
     replaces: bool
+    source_failover: Callable[[], str]  # see `watch_source`
 
     def __post_init__(self) -> None:
         self.source = self.reading.link(self.reading.owners[0])
         self.tally = KeyTally()  # counts what happened to each key
         self.left_out = ""  # why the other databases were not imported
+        self.connections: list[object] = []  # to the cluster's primaries, when they were last checked
+        self.checked_source: object = None  # likewise
 
-    def run(self, failover: Callable[[], str]) -> None:
+    def run(self) -> None:
         session, options = self.session, self.session.options
         TargetSite.read(self.writing).check_writable()
         self.plan()
@@ -124,20 +130,19 @@ class Import:
             if options.dry_run:
                 destination.writer = TrialWriter(self.writing, self.tally, self.replaces)
             self.copy(destination)
-            if reason := failover():
+            self.connections = self.open_connections()
+            if reason := self.source_failover():
                 raise DataError(f"in the source, {reason}; no key was deleted, run the import again")
             for batch in () if options.dry_run else destination.stored.batches(BATCH_KEYS):
                 for _, names in groupby(batch, lambda name: name[0]) if not self.copies else ():
-                    self.remove(list(names))
+                    self.remove(list(names), destination)
                 for _, key in batch:
                     session.print_line(
                         f"Migrating {text_of(key)} to {format_address(self.writing.owner_of(key))}: OK"
                     )
-        if reason := failover():
-            raise DataError(
-                f"in the source, {reason}; the new primary may still have the keys, or newer values: "
-                "import from it again"
-            )
+            if not self.copies and not options.dry_run:
+                self.check_cluster(destination)
+        self.check_source()
         for line in loss_lines(self.tally.notes):
             session.print_line(f"*** {line}")
         if self.left_out:
@@ -146,6 +151,30 @@ class Import:
         if not self.copies and not options.dry_run and (left := sum(self.databases().values())):
             session.print_line(
                 f"[WARNING] The source has {left:,} keys that were created or expired meanwhile."
+            )
+
+    def check_source(self) -> None:
+        self.checked_source = self.source.connection
+        if reason := self.source_failover():
+            raise DataError(
+                f"in the source, {reason}; the new primary may still have the keys, or newer values: "
+                "import from it again"
+            )
+
+    def open_connections(self) -> list[object]:
+        return [self.writing.link(address).connection for address in self.writing.addresses]
+
+    def check_cluster(self, destination: Destination) -> None:
+        """Raise DataError unless the primaries that got the keys have kept them, and passed them on."""
+        destination.check_failover()
+        self.connections = self.open_connections()
+        if destination.has_failed_over:
+            destination.find_missing()
+            if lost := "; ".join(loss_lines(self.tally.losses)):
+                lost = f": {lost}. Those that are no longer in the source need a backup"
+            raise DataError(
+                f"a primary of the cluster has failed over or restarted{lost}; "
+                "run the import again for the remaining keys"
             )
 
     def databases(self) -> dict[int, int]:
@@ -209,33 +238,40 @@ class Import:
         if self.tally.losses.counts:
             raise DataError(f"{'; '.join(loss_lines(self.tally.losses))}. The source is unchanged")
 
-    def remove(self, names: list[Name]) -> None:
+    def remove(self, names: list[Name], destination: Destination) -> None:
         """Delete keys of one database from the source together, or one by one if a client changes any meanwhile."""
-        for name in () if self.try_remove(names) else names:
-            if not any(self.try_remove([name]) for _ in range(ATTEMPTS)):
+        for name in () if self.try_remove(names, destination) else names:
+            if not any(self.try_remove([name], destination) for _ in range(ATTEMPTS)):
                 raise DataError(f"key {key_text(name[1])} keeps changing; use `gossamer restore --follow`")
 
-    def try_remove(self, names: list[Name]) -> bool:
+    def try_remove(self, names: list[Name], destination: Destination) -> bool:
         """Update the keys in the cluster and delete them from the source. False if a client changed one meanwhile."""
         db_index, keys = self.scope.source_db(names[0][0]), [key for _, key in names]
         self.reading.call(db_index, b"", "WATCH", *keys)
         watching = self.source.open()  # a new connection would have no WATCH
-        self.update(names, db_index)
+        if self.update(names, db_index) or self.open_connections() != self.connections:
+            self.check_cluster(destination)
         watching.call("MULTI")
         watching.call("DEL", *keys)
         return isinstance(watching.call("EXEC"), list)
 
-    def update(self, names: list[Name], source_db: int) -> None:
-        """Copy to the cluster the keys that have changed in the source since they were first copied."""
-        writer = KeyWriter(self.writing, KeyTally(), True)
+    def update(self, names: list[Name], source_db: int) -> bool:
+        """Copy the keys that have changed in the source since they were first copied. False if none has."""
+        writer, has_written = KeyWriter(self.writing, KeyTally(), True), False
         ours = KeyReader(self.reading).read([(source_db, key) for _, key in names])
         absent = set(KeyReader(self.writing).absent(names))
         for name, (_, entry) in zip(names, ours, strict=True):
-            if entry is not None and (name in absent or digest_of(entry) != self.copied.pop(name)):
+            if entry is None:
+                if name not in absent:  # after an eviction or another import, the cluster has the only copy
+                    self.tally.notes.add(VANISHED, label(*name))
+            elif name in absent or digest_of(entry) != self.copied.pop(name):
+                if self.source.connection is not self.checked_source:
+                    self.check_source()  # after a restart, its value may be the older one
                 if not recover_rules(self.reading, entry):
                     writer.tally.losses.add(RULES.decode(), entry.key)
-                entry.db_index = name[0]
+                entry.db_index, has_written = name[0], True
                 write_with_ttls(writer, [entry], self.reading)
         writer.flush()
         if writer.tally.losses.counts:
             raise DataError("; ".join(loss_lines(writer.tally.losses)))
+        return has_written

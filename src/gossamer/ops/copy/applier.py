@@ -17,12 +17,13 @@ received them. So while another shard has keys of a slot, a deletion in that slo
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Final
 
 from gossamer.ops.common import runtime
-from gossamer.ops.common.client import Refused
+from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.targets import Address
 from gossamer.ops.copy.change_log import ChangeLog
@@ -32,7 +33,9 @@ from gossamer.ops.data.dataset import DataError, Name, Scope, key_text
 from gossamer.ops.data.destination import check_databases
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.indexes import is_definition
-from gossamer.ops.data.router import Pipeline, Router, is_transient
+from gossamer.ops.data.router import Pipeline, Router, SystemRouter, is_transient
+from gossamer.ops.data.shards import SlotsMoved
+from gossamer.ops.data.surplus import held_keys
 from gossamer.rdb.transfer.conversion import Losses
 from gossamer.replication.early_expiry import Field
 from gossamer.replication.forwarding import Forwarder, NodeBatch
@@ -96,7 +99,7 @@ class Applier:
     The threads of all source shards share one instance. `lock` guards its state and its two routers.
     """
 
-    def __init__(self, source: Router, target: Router, scope: Scope) -> None:
+    def __init__(self, source: Router, target: SystemRouter, scope: Scope) -> None:
         try:
             self.finder = KeyFinder(source)
         except Refused:
@@ -123,6 +126,7 @@ class Applier:
         self.watchers: list[set[Name]] = []  # each collects the keys that change
         self.change_logs: list[ChangeLog] = []
         self.is_skipping = False  # the writes being applied may be in the target already
+        self.flushes: Counter[int] = Counter()  # those that were forwarded, by database; -1: all
         self.repair_reasons: list[str] = []
         self.has_new_libraries = False
         self.definitions = CopiedDefinitions(target, scope)
@@ -298,12 +302,10 @@ class Applier:
         elif name == b"FUNCTION":
             self.has_new_libraries = True
         elif name in SWEEPING or (name == b"CLUSTER" and argv[1].upper() == b"FLUSHSLOT"):
-            self.request_repair(f"the source has run {key_text(b' '.join(argv[:3]))}")
-            if self.is_mirror and name in (b"FLUSHALL", b"FLUSHDB") and not self.is_skipping:
-                self.stale.update(self.settling, self.ahead)
-                with suppress(Refused):  # only a short cut: the repair deletes the keys one by one
-                    self.prepare_broadcast()
-                    self.recorder.flush_target(self.target, db_index, argv)
+            if name == b"FLUSHDB" and not self.scope.covers_db(db_index):
+                return
+            if not self.forward_flush(db_index, argv):
+                self.request_repair(f"the source has run {key_text(b' '.join(argv[:3]))}")
             if name == b"FLUSHALL" or (name == b"FLUSHDB" and db_index == 0):
                 if self.has_all_definitions(self.is_defining):
                     self.flush()
@@ -315,6 +317,27 @@ class Applier:
                 if self.is_skipping and not error.is_denial():  # such as an index that exists by now
                     return
                 raise DataError(f"cannot copy the write {key_text(b' '.join(argv[:4]))}: {error}") from None
+
+    def forward_flush(self, db_index: int, argv: list[bytes]) -> bool:
+        """Flush the target too, if that has the same effect there. Returns whether it was done."""
+        if not self.is_mirror or self.is_skipping or argv[0] not in (b"FLUSHALL", b"FLUSHDB"):
+            return False
+        flushed = db_index if argv[0] == b"FLUSHDB" else -1
+        self.flushes[flushed] += 1
+        self.stale.update(self.settling, self.ahead)
+        try:
+            self.prepare_broadcast()
+            self.recorder.flush_target(self.target, db_index, argv)
+            # A key may have moved to a node that was flushed earlier.
+            for index, keys in held_keys(self.target, Scope((), flushed)) if self.target.is_cluster() else ():
+                self.mark_stale((index, key) for key in keys)
+        except (
+            Refused,
+            Unreachable,
+            SlotsMoved,
+        ):  # a repair deletes the keys one by one, or reports the error
+            return False
+        return True
 
     def has_all_definitions(self, is_defining: bool) -> bool:
         """Whether the definitions of a shard stand for those of the whole source."""

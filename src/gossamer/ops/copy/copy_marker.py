@@ -1,9 +1,10 @@
 """The marker: a key in the target that says that a live copy (live_copy.py) is writing there.
 
-Its value changes twice a second, so a running copy can be told from an interrupted one. The value has seven lines:
+Its value changes twice a second, so a running copy can be told from an interrupted one. The value has eight lines:
 the source, a time, the replication IDs and offsets that were copied (`source_guard.py`), the names of the target's
 own libraries and indexes (`copy_leftovers.py`), the part of the target that the copy writes, the source's
-database, and a checkpoint (`copy_checkpoint.py`). Earlier releases wrote fewer lines.
+database, a checkpoint (`copy_checkpoint.py`), and the IDs of both systems (`data/system_ids.py`). Earlier releases
+wrote fewer lines.
 """
 
 from __future__ import annotations
@@ -21,12 +22,13 @@ from gossamer.ops.common.scanning import scan
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import MARKER, DataError, Scope
 from gossamer.ops.data.destination import InfoSnapshot
+from gossamer.ops.data.replicated_writes import await_replicas
 from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.topology.tracking import tracker_of
 
 HEARTBEAT_S: Final = 0.5
 MISSED_HEARTBEATS: Final = 6
-LINES: Final = 7
+LINES: Final = 8
 
 
 def select(connection: Connection, db_index: int) -> None:
@@ -47,6 +49,7 @@ class CopyMarker:
         self.own_names = b""
         self.source_db = self.found_source_db = -1  # all, or unknown
         self.checkpoint = b""  # that of an interrupted copy, until this one has its own
+        self.systems: dict[str, list[str]] = {}  # likewise: the IDs of the source and of the target
 
     def call(self, command: str, *words: bytes) -> object:
         return self.router.call(self.db_index, MARKER, command, MARKER, *words)
@@ -61,6 +64,7 @@ class CopyMarker:
             scope,
             b"%d" % self.source_db,
             self.checkpoint,
+            json.dumps(self.systems).encode(),
         ]
         return b"\n".join(lines)
 
@@ -78,7 +82,9 @@ class CopyMarker:
                 f"{self.router.target}: a restore, or a copy of another source, is unfinished there"
             )
         lines = found.split(b"\n") + [b""] * LINES
-        self.found_record, self.own_names, scope, source_db, self.checkpoint = lines[2:LINES]
+        self.found_record, self.own_names, scope, source_db, self.checkpoint, systems = lines[2:LINES]
+        with suppress(ValueError, TypeError):
+            self.systems = dict(json.loads(systems))
         self.source_db = self.found_source_db = int(source_db) if source_db.isdigit() else -1
         with suppress(ValueError, TypeError):
             db_index, patterns = json.loads(scope)
@@ -129,8 +135,18 @@ class CopyMarker:
                     else:
                         self.call("SET", self.value())
                 raise
-            self.router.refresh()  # a replaced primary may have accepted the heartbeats
+            self.remove()
+
+    def remove(self) -> None:
+        """A marker that came back in a failover would let a later run with --replace discard the clients' writes."""
+        self.router.refresh()  # a replaced primary may have accepted the heartbeats
+        while True:
+            before = InfoSnapshot(self.router)
             self.call("DEL")
+            await_replicas(self.router)
+            self.router.refresh()
+            if not InfoSnapshot(self.router).has_failed_over_since(before):
+                return
 
     @contextmanager
     def heartbeat(self) -> Iterator[None]:

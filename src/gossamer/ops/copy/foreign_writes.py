@@ -32,10 +32,13 @@ def checked_differences(
     """
     if not comparison.sift(reads_again=True):
         return
+    flushes = applier.flushes.copy()
     with applier.watching() as watcher:
         synchronize()
         comparison.sift(reads_again=True)
         synchronize()
         touched = applier.pop_touched(watcher)
+    flushed = applier.flushes.copy() - flushes
     for name, what in comparison.differing_keys():
-        yield name, what, what != OTHER_BOOKKEEPING and applier.scope.in_source(name) not in touched
+        is_explained = applier.scope.in_source(name) in touched or name[0] in flushed or -1 in flushed
+        yield name, what, what != OTHER_BOOKKEEPING and not is_explained

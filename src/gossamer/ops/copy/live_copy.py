@@ -34,15 +34,18 @@ from gossamer.ops.data.destination import InfoSnapshot, check_databases
 from gossamer.ops.data.live_source import check_followable
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.replica_target import refusal_text, unnamed_primary
-from gossamer.ops.data.router import SystemRouter
+from gossamer.ops.data.replicated_writes import await_replicas
+from gossamer.ops.data.router import Router, SystemRouter
 from gossamer.ops.data.server_clock import warn_of_clocks
 from gossamer.ops.data.sides import live_side
 from gossamer.ops.data.standby_site import TargetSite
+from gossamer.ops.data.system_ids import may_be_other_system, system_ids
 from gossamer.ops.topology.failover_check import FailoverInProgress
 from gossamer.rdb.transfer.conversion import Losses
 
 PAUSE_MS: Final = 60_000
 SWITCH_ROUNDS: Final = 8
+CONFIRMATION_S: Final = 2.0  # how long the target's replicas may be silent during the pause
 
 
 class MarkerRecorder(Recorder):
@@ -54,6 +57,15 @@ class MarkerRecorder(Recorder):
     def record(self) -> None:
         checkpoint = replace(self.mirror.checkpoint(), target=sorted(self.mirror.info_snapshot.processes()))
         self.marker.checkpoint = checkpoint.encode()
+        mirror = self.mirror
+        self.marker.systems = {
+            "source": system_ids(mirror.reading.system, mirror.shards.infos.values()),
+            "target": system_ids(mirror.writing.system, mirror.info_snapshot.nodes.values()),
+        }
+
+    def flush_target(self, target: Router, db_index: int, argv: list[bytes]) -> None:
+        super().flush_target(target, db_index, argv)
+        target.call(self.marker.db_index, MARKER, "SET", MARKER, self.marker.value())
 
 
 class LiveCopy(CopyJob):
@@ -89,8 +101,7 @@ class LiveCopy(CopyJob):
             self.applier.recorder = MarkerRecorder(marker, self.mirror)
             with marker.held(is_restart, shards.record), closing(shards):
                 shards.start_resumed()
-                conclusion = self.follow(switch)
-            self.print_line(conclusion)
+                self.print_line(self.follow(switch))  # at once, because the pause is running
 
     # -- before the first write -----------------------------------------------------------------------------
 
@@ -130,14 +141,19 @@ class LiveCopy(CopyJob):
         for router in (self.reading, self.writing):
             router.call(0, MARKER, "DUMP", MARKER)
         self.guard = SourceGuard(self)
+        systems = {
+            "source": system_ids(self.reading.system, source.nodes.values()),
+            "target": system_ids(self.writing.system, target.nodes.values()),
+        }
         if is_restart and not self.options.allows_shrink:
             self.guard.dropped = recorded(marker.found_record, self.reading.system)
             try:
-                self.guard.check()
+                self.guard.check_restart(self.unrecognized_side(marker, systems, source))
             except SourceLostData:
                 if not self.options.dry_run:
                     marker.replace_record(record_of(self.guard.dropped))
                 raise
+        marker.systems = systems
         if self.source.read_only:
             self.print_line(
                 f"warning: {self.source} is read-only, so its writes cannot be paused for a switch"
@@ -149,6 +165,22 @@ class LiveCopy(CopyJob):
                 f"would copy {which}{count:,} keys of {self.source} into {self.target}, and follow its writes"
             )
         return not self.options.dry_run
+
+    def unrecognized_side(
+        self, marker: CopyMarker, systems: dict[str, list[str]], source: InfoSnapshot
+    ) -> str:
+        """The side that may not be the one of the interrupted copy; empty if there is none."""
+        if marker.systems:
+            return next(
+                (side for side, ids in systems.items() if may_be_other_system(marker.systems.get(side), ids)),
+                "",
+            )
+        # Earlier releases recorded only the source's replication histories.
+        known = [each for each in self.guard.dropped if each.history.replication_id]
+        continues = any(
+            each.is_continued_by(info.history()) for each in known for info in source.nodes.values()
+        )
+        return "source" if known and not continues else ""
 
     def choose_database(self, source: InfoSnapshot, is_restart: bool, marker: CopyMarker) -> None:
         """If only the target's database is named, a restart keeps the source database of the interrupted copy."""
@@ -273,12 +305,14 @@ class LiveCopy(CopyJob):
             repaired: set[Name] = set()
             for attempt in range(SWITCH_ROUNDS):
                 paused = InfoSnapshot(self.reading)  # a restart ends a pause
+                deadline_s = runtime.monotonic() + PAUSE_MS / 2000  # the clients need the other half
                 self.pause_successors(self.members())
                 self.reading.on_primaries(lambda link: link.call("CLIENT", "PAUSE", PAUSE_MS, "WRITE"))
                 self.mirror.synchronize()
                 touched = self.applier.pop_touched(watcher)
                 if attempt and not touched and not self.applier.needs_repair and self.keeps_primaries(paused):
-                    break
+                    if runtime.monotonic() < deadline_s:
+                        break
                 comparison.suspect((self.scope.target_db(db_index), key) for db_index, key in touched)
                 self.repair(comparison, repaired)
             else:
@@ -302,6 +336,7 @@ class LiveCopy(CopyJob):
         If a failover is in progress, the pause is lifted until the failover ends, as a pause also blocks the Sentinels.
         """
         try:
+            await_replicas(self.writing, CONFIRMATION_S)
             self.reading.settle(waits=False)
             self.writing.settle(waits=False)
         except FailoverInProgress:
@@ -318,6 +353,7 @@ class LiveCopy(CopyJob):
     def wait_for_failovers(self) -> None:
         """Wait until neither side has a failover in progress, then copy again what a failover has dropped."""
         try:
+            await_replicas(self.writing)
             self.reading.settle()
             self.writing.settle()
         except FailoverInProgress as error:

@@ -2,7 +2,7 @@
 
 The live copy (live_copy.py) normally forwards the source's replication stream. This module copies function libraries
 and stale keys: those whose writes could not be forwarded (applier.py). It compares all keys when it is unknown which
-ones differ: after a gap in a stream, a flush, or a failover of the target.
+ones differ: after a gap in a stream, a flush that cannot be forwarded, or a failover of the target.
 
 Each call of `synchronize` ends with a checkpoint (copy_checkpoint.py).
 """

@@ -110,6 +110,7 @@ class SourceGuard:
         self.directory = ""  # for the keys that it saves; by default, the temporary one
         # The shards whose streams have ended. Cleared once every shard is followed again.
         self.dropped: list[ShardPosition] = []
+        self.unrecognized = ""  # the side of a restarted copy that may be another system by now
         # The last check that passed: number of dropped shards, source processes.
         self.accepted: tuple[int, set[str]] = (0, set())
 
@@ -136,6 +137,25 @@ class SourceGuard:
                                 raise
             self.accepted = len(self.dropped), source.processes()
 
+    def check_restart(self, unrecognized: str) -> None:
+        """Like `check`. The marker alone does not permit discarding keys if it is about another system."""
+        self.unrecognized = unrecognized
+        self.check()
+        if unrecognized:
+            changed = Losses()
+            with closing(self.job.compare()) as comparison:
+                for name, _ in endangered(comparison, set(range(SLOTS))):
+                    changed.add("keys of the target would be deleted or overwritten", label(*name))
+            self.refuse_unrecognized(changed)
+        self.unrecognized = ""
+
+    def refuse_unrecognized(self, changed: Losses) -> None:
+        if self.unrecognized and changed.counts:
+            raise self.refusal(
+                f"the {self.unrecognized} has restarted since the interrupted copy, or is another system: "
+                + "; ".join(loss_lines(changed))
+            )
+
     def remember_refusal(self, copied: ShardPosition) -> None:
         copied.is_refused = True
 
@@ -160,6 +180,7 @@ class SourceGuard:
                 raise self.refusal(f"{address} has lost data in a restart: {keys}")
             if copied.is_refused:
                 raise self.refusal(f"{address} has lost data earlier: {keys}")
+            self.refuse_unrecognized(changed)
             text = f"warning: {address} has a new replication history, and may have lost writes: {keys}"
             if not is_dry_run():
                 path = self.save(name for name, _ in endangered(comparison, slots))

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final
 
 from gossamer.ops.common.client import Refused, text_of, unless_denied
+from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.inquiries import counted_info_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.replication import ReplicationStatus
@@ -21,6 +22,7 @@ from gossamer.ops.common.targets import Address
 from gossamer.ops.data.conflicts import absent_keys
 from gossamer.ops.data.dataset import DataError, KeyTally, Scope, key_text, label, library_name, loss_lines
 from gossamer.ops.data.partitions import KeyLog
+from gossamer.ops.data.replicated_writes import await_replicas
 from gossamer.ops.data.router import NoDatabase, Router, RouterLink, SystemRouter, is_transient
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS
 from gossamer.ops.data.server_info import libraries_of
@@ -242,8 +244,10 @@ class Destination:
             self.tally.losses.add("target out of memory", evictions.encode())
 
     def check_failover(self) -> InfoSnapshot:
-        """Wait for a failover that is in progress, and update `has_failed_over`. Returns the primaries' INFO."""
+        """Wait for the replicas and for any failover, and update `has_failed_over`. Returns the primaries' INFO."""
         try:
+            if not is_dry_run():
+                await_replicas(self.router)
             self.router.settle()
         except FailoverInProgress as error:
             raise DataError(f"{error}; the written keys may be lost, so run the command again") from None

@@ -35,6 +35,7 @@ from gossamer.ops.data.shards import (
     refuse_unconfirmed,
     status_if_reachable,
 )
+from gossamer.ops.data.system_ids import system_ids
 from gossamer.ops.stores.stores import WriteAgain
 
 READ_FAILURES: Final = (Unreachable, Refused, SnapshotRefused, CorruptError, DataError)
@@ -278,6 +279,7 @@ class LiveSource:
         if (counts := fields.database_counts()) is not None:
             part.databases, part.key_estimate = set(counts), sum(counts.values())
         part.identifiers, part.expired_keys = identifiers_in(fields), fields.number("expired_keys")
+        part.system_ids = system_ids(self.layout.system, [fields])
         return part
 
     def parts(self) -> list[Part]:

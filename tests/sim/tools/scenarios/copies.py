@@ -1,0 +1,302 @@
+"""The tools that copy data between systems: `restore`, its live copy, and `cluster import`."""
+
+import re
+
+from gossamer.ops.data.dataset import MARKER
+from gossamer.resp.reply_reader import ErrorReply
+from sim.tools.model import ACKNOWLEDGED, CONFIRMATION_MS, UNKNOWN, Model, Write
+from sim.tools.scenario import Scenario
+from sim.tools.systems import Cluster, Replicated, keys_in
+from sim.tools.world import HOST
+
+MOVED_SLOT = 6000  # of the second of three shards
+SAFE = "it is safe to switch"
+
+
+class CountingModel(Model):
+    """Its clients also send INCR and RPUSH, which must not be applied twice."""
+
+    def __init__(self, system, keys):
+        super().__init__(system, keys)
+        self.additions = {
+            (name, f"{key}:{name}"): [] for key in (keys[0], keys[-1]) for name in ("INCR", "RPUSH")
+        }
+        self.has_switched = lambda: False
+
+    def level_of(self, reply, confirmed):
+        """What the source acknowledges after the clients were told to leave it need not be copied."""
+        return UNKNOWN if self.thread and self.has_switched() else super().level_of(reply, confirmed)
+
+    def write(self, count):
+        super().write(count)
+        element, now_s = b"%d" % self.count, self.world.now()
+        requests = [[name, key, element] if name == "RPUSH" else [name, key] for name, key in self.additions]
+        replies = self.system.route(requests, [["WAIT", self.system.replicas, CONFIRMATION_MS]])
+        for writes, each in zip(self.additions.values(), replies, strict=True):
+            if (level := self.level_of(*each)) is not None:
+                writes.append(Write(element, level, now_s))
+
+    def values_in(self, system):
+        reads = [["GET", key] if name == "INCR" else ["LRANGE", key, 0, -1] for name, key in self.additions]
+        return [value for (value,) in system.route(reads + [["GET", key] for key in self.writes])]
+
+    def must_last(self, write):
+        return write.level >= max(
+            [ACKNOWLEDGED, *(level for level, until_s in self.risks if write.at_s <= until_s)]
+        )
+
+    def differences(self):
+        found = super().differences()
+        for ((_, key), writes), value in zip(
+            self.additions.items(), self.values_in(self.system), strict=False
+        ):
+            needed = {write.value for write in writes if self.must_last(write)}
+            if isinstance(value, ErrorReply):
+                faults = {"unserved": True}
+            elif isinstance(value, list):
+                faults = {"lost": needed - set(value), "doubled": len(set(value)) < len(value)}
+            else:
+                faults = {"lost": int(value or 0) < len(needed), "doubled": int(value or 0) > len(writes)}
+            for kind in filter(faults.get, faults):
+                found.setdefault(kind, []).append(key)
+        return found
+
+
+class Copying(Scenario):
+    """`copied` is the model of the keys that must arrive in `target`. Steps that concern the marker say so."""
+
+    subcommands = ("restore",)
+    options = ""
+    advised_options = ()  # patterns of messages; their group is what the operator adds to the command
+    is_target_emptied = (
+        False  # by a crash that loses the keys of any client, after the tool has done its work
+    )
+
+    def __init__(self, world):
+        super().__init__(world)
+        self.last_primaries = {}  # of the pairs, after a failover
+
+    def fault_failover(self, server):
+        self.injector.fault_failover(server)
+        self.last_primaries = {each: each.primary() for each in self.systems if isinstance(each, Replicated)}
+
+    def replicated(self, name, replicas=1):
+        return self.watch(
+            Replicated(self.world, replicas, name, **{"hz": 2} if self.world.is_simulated else {})
+        )
+
+    def step_in(self, data):
+        step = "EXEC" if data == b"*1\r\n$4\r\nEXEC\r\n" else super().step_in(data)
+        return f"{step} marker" if step and MARKER in data else step
+
+    def follow_advice(self, run):
+        super().follow_advice(run)
+        for pattern in self.advised_options:
+            if match := re.search(pattern, run.text):
+                self.options = " ".join(dict.fromkeys(f"{self.options} {match[1]}".split()))
+
+    def has_delivered(self):
+        return any(run.status == 0 for run in self.world.runs)
+
+    def keeps_a_copy(self, crashed):
+        """Nothing replaces the primary of a plain pair, so its replica copies what it has restarted with."""
+        pairs = [system for system in self.systems if isinstance(system, Replicated)]
+        is_pairs_primary = any(
+            crashed[-1] is self.last_primaries.get(pair, pair.servers[0]) for pair in pairs
+        )
+        keeps = super().keeps_a_copy(crashed) and not is_pairs_primary
+        if not keeps and crashed[-1] in self.target.servers:
+            self.empty_target()
+        return keeps
+
+    def fault_crash(self, server):
+        """See `Injector.lose_memory`."""
+        if server.kind != "gossamer" and server in self.target.servers:
+            self.empty_target()
+        self.injector.fault_crash(server)
+
+    def empty_target(self):
+        self.is_target_emptied |= self.has_delivered()
+
+    def unmet_goal(self):
+        return (
+            "the marker remains" if self.target.call("EXISTS", MARKER) and not self.is_target_emptied else ""
+        )
+
+    def check(self):
+        super().check()
+        self.copied.system = self.target
+        if self.last.status == 0 and not self.is_target_emptied:
+            self.models.append(self.copied)
+            self.check_keys(self.copied)
+
+
+class RestoreBackup(Copying):
+    name = "restore-backup"
+    victims = ("a0",)
+    advised_options = ("(--replace) overwrites",)
+
+    def build(self):
+        source = Replicated(self.world, 0)
+        self.copied = Model(source, keys_in([0, 1], 4))
+        self.world.succeed(f"backup {source} store")
+        source.servers[0].kill()
+        self.target = self.watch(Cluster(self.world))
+
+    def command(self):
+        return f"restore store {self.target} {self.options}"
+
+
+class RestoreExact(Copying):
+    """Clients change other keys of the source meanwhile."""
+
+    name = "restore-exact"
+    victims = ("s1", "t0")  # a replica gives the snapshot
+    options = "--exact"
+
+    def build(self):
+        self.source, self.target = self.replicated("s"), self.replicated("t")
+        self.target.route([["MSET", "key:0", "old", "key:1", "old", "own", 1]], [["WAIT", 1, 1000]])
+        self.target.save()
+        self.copied = Model(self.source, [f"key:{number}" for number in range(4)])
+        self.models.append(Model(self.source, ["a", "b", "c", "d"]))
+
+    def command(self):
+        source, target = (each.primary() or each.servers[0] for each in (self.source, self.target))
+        return f"restore {source} {target} {self.options}"
+
+    def unmet_goal(self):
+        is_wrong = self.target.call("EXISTS", "own") == ("--exact" in self.options)
+        return (
+            "the target's own key is wrong"
+            if is_wrong and not self.is_target_emptied
+            else super().unmet_goal()
+        )
+
+
+class RestoreReplace(RestoreExact):
+    name = "restore-replace"
+    victims = ("s0",)
+    options = "--replace --scan"
+
+
+class Import(Copying):
+    """A client changes a key of the source between its copy and its deletion. The cluster has clients too."""
+
+    name = "import"
+    subcommands = ("cluster import",)
+    victims = ("s0", "a0")
+    advised_options = ("(--replace) overwrites",)
+
+    def build(self):
+        self.source = self.replicated("s")
+        self.target = self.watch(Cluster(self.world), keys_in([2], 4))
+        self.copied = Model(self.source, keys_in([0, 1], 3))
+        self.world.before_request.append(self.change_key)
+
+    def change_key(self, sock, data):
+        if b"\nWATCH\r" in data and not self.copied.count:
+            self.world.spawn(lambda: self.copied.write(1)).join()
+
+    def play(self):
+        endanger = self.injector.endanger
+
+        def endanger_copied(server, level):
+            endanger(server, level)
+            if server in self.source.servers:
+                self.copied.allow_loss(level)
+
+        self.injector.endanger = endanger_copied
+        return super().play()
+
+    def empty_target(self):
+        super().empty_target()
+        self.admits = (("lost", "no longer in the source"),)
+
+    def command(self):
+        source = self.source.primary() or self.source.servers[0]
+        return f"cluster import {self.target} --from {source} --yes {self.options}"
+
+    def unmet_goal(self):
+        return f"the source has {count} keys" if (count := self.source.call("DBSIZE")) else ""
+
+
+class Follow(Copying):
+    """The copy must become equal by itself, because the switch would repair a doubled write."""
+
+    name = "follow"
+    repeats = 1
+    victims = ("s0", "t0")
+    advised_options = ("(--replace) restarts", "again with (--replace --allow-shrink)")
+
+    def build(self):
+        self.source, self.target = self.replicated("s"), self.replicated("t")
+        self.add_clients([f"key:{number}" for number in range(6)])
+
+    def add_clients(self, keys):
+        self.copied = CountingModel(self.source, keys)
+        self.copied.has_switched = self.has_delivered
+        self.models.append(self.copied)
+        self.source_name = str(self.source)
+
+    def command(self):
+        target = self.target.primary() or self.target.servers[0]
+        return f"restore {self.source_name} {target} --follow {self.options}"
+
+    def has_delivered(self):
+        return self.last is not None and SAFE in self.last.text
+
+    def meanwhile(self):
+        self.world.sleep(0.6)
+
+    def is_equal(self):
+        return self.last.has_ended or self.copied.values_in(self.source) == self.copied.values_in(self.target)
+
+    def operate(self):
+        run = self.last = self.world.start(self.command())
+        if run.wait_for_text(" follows ", 300):
+            self.meanwhile()
+            self.copied.stop()
+            if not self.world.until(self.is_equal, 200, 0.5):
+                self.world.violate("diverged", str(self.copied.values_in(self.target)))
+            self.copied.start()
+            run.signal("SIGUSR1")
+        run.wait()
+        if self.has_delivered():  # the operator switches the clients, whatever becomes of the tool
+            self.copied.stop()
+            self.models.clear()
+            self.has_finished, run.status = run.status == 0, 0
+            for server in self.source.answering():
+                server.call("CLIENT", "UNPAUSE")
+
+    def unmet_goal(self):
+        return super().unmet_goal() if self.has_finished else ""
+
+
+class FollowCluster(Follow):
+    """Someone moves a slot of the source meanwhile. All keys go to one shard of the target."""
+
+    name = "follow-cluster"
+    victims = ("sa0", "ta0")
+    has_moved = False
+
+    def build(self):
+        self.source = self.watch(Cluster(self.world, name="s"))
+        self.target = self.watch(Cluster(self.world, (16382, 1, 1), name="t"))
+        self.add_clients(keys_in([0, MOVED_SLOT], 4))
+
+    def command(self):
+        return f"restore {self.source_name} {self.target} --follow {self.options}"
+
+    def meanwhile(self):
+        if self.has_moved:
+            return
+        self.has_moved = True
+        old, new = (shard[0] for shard in self.source.shards[1:])
+        new.value("CLUSTER", "SETSLOT", MOVED_SLOT, "IMPORTING", old.id)
+        old.value("CLUSTER", "SETSLOT", MOVED_SLOT, "MIGRATING", new.id)
+        while keys := old.value("CLUSTER", "GETKEYSINSLOT", MOVED_SLOT, 3):
+            old.call("MIGRATE", HOST, new.port, "", 0, 5000, "KEYS", *keys)
+            self.world.sleep(0.2)
+        for server in (new, old):
+            server.value("CLUSTER", "SETSLOT", MOVED_SLOT, "NODE", new.id)
