@@ -45,6 +45,8 @@ def test_each_subcommand_tries_what_it_needs_first():
         check_needs(world, f"switchover {a} {b}", a, "psync", "replconf")
         check_needs(world, f"switchover {a} {b}", b, "psync", "replconf")
         check_needs(world, f"promote {b}", b, "replconf", "hdel")
+        b.value("CONFIG", "SET", "maxmemory", 1)
+        check_needs(world, f"promote {b}", b, "eval")
 
         b.value("ACL", "SETUSER", "default", "-psync", "-acl|dryrun", "-client|kill", "-config")
         world.succeed(f"standby promote {b}")

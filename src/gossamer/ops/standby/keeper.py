@@ -20,7 +20,7 @@ from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import Target
 from gossamer.ops.standby.copying import StandbyCopy
 from gossamer.ops.standby.durability import doubt_about_role
-from gossamer.ops.standby.findings import Findings, restart_warnings
+from gossamer.ops.standby.findings import Findings, node_warnings, restart_warnings
 from gossamer.ops.standby.full_memory import write_record
 from gossamer.ops.standby.marks import Observations
 from gossamer.ops.standby.pair import COPY_FIELDS, open_site
@@ -181,7 +181,7 @@ class SiteKeeper:
         site.set_admitted(False)
         site.adopt_marks(site.protection)
         site.renew_marks()
-        self.findings.set_warnings(f"protection {self.target}", [])
+        self.findings.set_warnings(f"protection {self.target}", node_warnings(nodes))
         self.findings.set_problems(f"protection {self.target}", [])
         if all(node.is_protected is False or node.problem for node in nodes.values()):
             self.opening_s = runtime.monotonic() + ACTIVE_PERIOD_S
@@ -193,6 +193,7 @@ class SiteKeeper:
         site.renew_marks()
         writable = {address: node.problem for address, node in nodes.items() if node.is_protected is False}
         if site.known_state.role == FORMER:
+            findings.set_warnings(subject, node_warnings(nodes))
             findings.set_problems(subject, [f"{at} accepts writes: {why}" for at, why in writable.items()])
             return
         lines = [
@@ -200,7 +201,7 @@ class SiteKeeper:
             for address, problem in writable.items()
         ]
         findings.set_problems(subject, [])
-        findings.set_warnings(subject, lines + restart_warnings(nodes))
+        findings.set_warnings(subject, lines + restart_warnings(nodes) + node_warnings(nodes))
         primaries = [node for address, node in nodes.items() if address in site.router.addresses]
         if any(node.was_changed or node.is_protected is False for node in primaries):
             findings.needs_audit, findings.writable_s = True, runtime.monotonic()

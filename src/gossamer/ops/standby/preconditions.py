@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from typing import Final
 
-from gossamer.ops.common.client import Connection, Refused, text_of, unless_denied
+from gossamer.ops.common.client import Refused, text_of, unless_denied
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import DataError, PrintLine, Scope
@@ -57,7 +57,7 @@ def check_run(pair: Pair, print_line: PrintLine) -> None:
 def check_switchover(pair: Pair, allows_loss: bool, print_line: PrintLine) -> None:
     check_replication(pair.active)
     check_replication(pair.standby, needs_primaries=True)
-    check_site(pair.active, RECEIVING, print_line, must_close=True, is_written=True)
+    check_site(pair.active, RECEIVING, print_line, must_close=True)
     check_site(pair.standby, RECEIVING + TRANSACTIONS)
     check_target_databases(pair)
     losses = pair.standby.anchor().report().losses
@@ -120,9 +120,9 @@ def check_site(
     requests: Sequence[str],
     print_line: PrintLine | None = None,
     must_close: bool = False,
-    is_written: bool = False,
+    is_written: bool = True,
 ) -> None:
-    """With `print_line`, it warns of what saving the users does. `is_written`: it must accept ordinary writes."""
+    """With `print_line`, it warns of what saving the users does. `is_written`: its records must be writable now."""
 
     def check_node(node: ServerProtection, reading: Reading) -> NodeProtection:
         problem = closing_problem(node, reading) if must_close else ""
@@ -136,7 +136,7 @@ def check_site(
                 problem or first_denial(node.acl, reading, needed) or fencing_problem(site, node, reading)
             )
             if is_written:
-                problem = problem or writing_problem(node.connection, reading)
+                problem = problem or writing_problem(node.acl, reading)
         return NodeProtection(False, problem)
 
     answering = site.inspector.marks(
@@ -177,7 +177,8 @@ def fencing_problem(site: Site, node: ServerProtection, reading: Reading) -> str
     return ""
 
 
-def writing_problem(connection: Connection, reading: Reading) -> str:
+def writing_problem(acl: AclProtection, reading: Reading) -> str:
+    connection = acl.connection
     if reading.info.get("min_slaves_good_slaves") == "0" and not reading.is_locked():
         return "refuses writes, because it has fewer replicas than min-replicas-to-write"
     if "err" in map(reading.info.get, ("rdb_last_bgsave_status", "aof_last_write_status")):
@@ -187,7 +188,8 @@ def writing_problem(connection: Connection, reading: Reading) -> str:
     memory = info_of(connection, "memory")
     used, exempt, limit = map(memory.number, ("used_memory", "mem_not_counted_for_evict", "maxmemory"))
     if used and limit and used - (exempt or 0) > limit and memory.get("maxmemory_policy") == "noeviction":
-        return "refuses writes, because it is out of memory"
+        if denial := first_denial(acl, reading, ["EVAL script 0"]):  # see full_memory.py
+            return f"is out of memory, and {denial}; allow that, or raise its maxmemory"
     return ""
 
 
