@@ -365,6 +365,34 @@ def test_a_planted_call_past_the_runtime_is_caught(source: str) -> None:
     assert len(calls_past_the_runtime(source)) == 1
 
 
+def sends_promotion(source: str) -> bool:
+    """Whether it builds a request that promotes a server. Advice that is only printed does not count."""
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Call) and getattr(node.func, "id", "") != "cli_command":
+            items = node.args
+        else:
+            items = getattr(node, "elts", [])
+        values = [each.value for each in items if isinstance(each, ast.Constant)]
+        words = {each.decode("latin-1") if isinstance(each, bytes) else each for each in values}
+        if "DRYRUN" not in words and any(
+            each <= words for each in ({"FAILOVER"}, {"NO", "ONE"}, {"QUORUM", "FORCE"})
+        ):
+            return True
+    return False
+
+
+def test_only_the_topology_package_promotes_a_server() -> None:
+    texts = {
+        module: path.read_text(encoding="utf-8")
+        for module, path in module_names(SOURCES).items()
+        if module.startswith(("gossamer.ops.", "gossamer.cli.", "gossamer.web."))
+    }
+    found = {
+        m for m, text in texts.items() if re.search('"(FAILOVER|ONE|FORCE)"', text) and sends_promotion(text)
+    }
+    assert found == {"gossamer.ops.topology.promotion", "gossamer.ops.topology.sentinel_promotion"}
+
+
 def imported_names(source: str) -> Iterator[str]:
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Import):

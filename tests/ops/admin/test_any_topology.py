@@ -2,24 +2,19 @@
 
 from __future__ import annotations
 
-import contextlib
 import getpass
 import json
 import tempfile
-import threading
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
-import redis
-import redis.sentinel
 
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.session import Session
 from gossamer.ops.common.targets import Access, Address
 from support.servers import ServerProcess, free_port, program_of, wait_until
 from support.systems.clusters import ClusterOfProcesses
-from support.systems.sentinels import SentinelGroup
 from support.tools.manager import run_tool
 from support.tools.ssh import ssh_server
 
@@ -50,14 +45,13 @@ class ServerWithFile(ServerProcess):
 
 
 @pytest.fixture
-def group(request: pytest.FixtureRequest) -> Iterator[list[ServerWithFile]]:
+def group() -> Iterator[list[ServerWithFile]]:
     """A primary and two replicas that have its data."""
-    kind = getattr(request, "param", "redis-server")
     servers: list[ServerWithFile] = []
     try:
         for index in range(3):
             lines = [f"replicaof 127.0.0.1 {servers[0].port}"] if index else ["repl-diskless-sync-delay 0"]
-            servers.append(ServerWithFile(kind, lines))
+            servers.append(ServerWithFile("redis-server", lines))
         wait_until(
             lambda: servers[0].ask("INFO", "replication").count("state=online") == 2, 60, "two replicas"
         )
@@ -67,7 +61,6 @@ def group(request: pytest.FixtureRequest) -> Iterator[list[ServerWithFile]]:
             server.stop()
 
 
-@pytest.mark.parametrize("group", ["redis-server", "gossamer"], indirect=True)
 def test_a_failover_reconfigures_the_other_replicas_and_survives_restarts(
     group: list[ServerWithFile],
 ) -> None:
@@ -105,47 +98,6 @@ def test_a_primary_that_is_gone_is_replaced_on_demand_only(
     assert run_tool(["failover", "@group", "--yes", "--force", "--to", str(third)])[0] == 0
     assert (second.role(), third.role()) == ("slave", "master")
     assert f"master_port:{third.port}" in second.ask("INFO", "replication")
-
-
-@pytest.mark.timing
-def test_sentinels_perform_the_failover_where_they_monitor() -> None:
-    with SentinelGroup(["gossamer"] * 3) as watched:
-        primary = watched.sentinels[0].primary_port()
-        seeds = [("127.0.0.1", sentinel.port) for sentinel in watched.sentinels]
-        client = redis.sentinel.Sentinel(seeds).master_for("mymaster")
-        answered: list[int] = []
-        is_over = threading.Event()
-
-        def write() -> None:
-            while not is_over.is_set():
-                with contextlib.suppress(redis.RedisError):
-                    client.rpush("written", len(answered))
-                    answered.append(len(answered))
-
-        writer = threading.Thread(target=write, daemon=True)
-        writer.start()
-        status, output, errors = run_tool(["failover", f"127.0.0.1:{primary}", "--yes"])
-        is_over.set()
-        writer.join()
-        kept = set(map(int, client.lrange("written", 0, -1)))
-        assert answered and set(answered) <= kept, "Sentinels alone do not wait for the replica"
-        assert (status, errors) == (0, ""), output
-        assert "Sentinels watch" in output
-        wait_until(lambda: watched.sentinels[0].primary_port() != primary, 60, "the others' word")
-        status, output, _ = run_tool(
-            ["doctor", f"sentinel://127.0.0.1:{watched.sentinels[0].port}/mymaster", "--json"]
-        )
-        kinds = {finding["kind"] for finding in json.loads(output)["findings"]}
-        assert status == 3 and "no-maxmemory" in kinds and "no-quorum" not in kinds
-        for sentinel in watched.sentinels[1:]:
-            sentinel.crash()
-
-        def is_alone() -> bool:
-            return b"NOQUORUM" in watched.sentinels[0].call("SENTINEL", "CKQUORUM", "mymaster").raw
-
-        wait_until(is_alone, 60, "a Sentinel that misses the others")
-        _, output, _ = run_tool(["doctor", f"sentinel://127.0.0.1:{watched.sentinels[0].port}/mymaster"])
-        assert "critical: The Sentinels cannot agree on a failover [no-quorum]" in output
 
 
 def test_a_setting_is_changed_everywhere_or_nowhere(group: list[ServerWithFile]) -> None:

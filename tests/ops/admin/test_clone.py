@@ -208,7 +208,8 @@ def test_the_new_group_has_the_latest_copy_and_its_own_identity(original, moment
     assert state_of(original) == before
 
 
-@pytest.mark.processes
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_copies_made_during_writes_have_every_write_from_before():
     with (
         GroupOfProcesses(arguments=STEADY) as busy,
@@ -232,7 +233,8 @@ def test_copies_made_during_writes_have_every_write_from_before():
         assert len(digests(staging)) == 1
 
 
-@pytest.mark.processes
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_a_clone_waits_beside_a_group_with_other_data_and_doctor_says_why(copy):
     with GroupOfProcesses(arguments=STEADY) as group:
         do(group.primary(), "SET other 1")
@@ -251,7 +253,8 @@ def test_a_clone_waits_beside_a_group_with_other_data_and_doctor_says_why(copy):
         )
 
 
-@pytest.mark.processes
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_doctor_leads_from_leftover_snapshots_to_a_restored_backup(tmp_path):
     with GroupOfProcesses(arguments=[*STEADY, "--save", "3600 1"]) as group:
         do(group.primary(), "SET saved 1")

@@ -1,37 +1,21 @@
-"""Single steps of `gossamer failover`; test_any_topology.py has whole ones."""
+"""`gossamer failover` in special situations, and the advice to use it. The sweep has the ordinary ones."""
 
-from types import SimpleNamespace
-from typing import Any
+import json
 
 import pytest
 
-from gossamer.ops.admin.failover import send_with_retry
-from gossamer.ops.common.client import Connection
-from gossamer.ops.common.targets import Access, Address
-from support.servers import start_gossamer, wait_until
+from sim.tools.histories import check
+from sim.tools.kit import KitWorld
+from sim.tools.systems import Replicated, Sentinels
+from support.servers import wait_until
+from support.systems.quorum import Writer
 from support.systems.sentinels import NAME, SentinelGroup
 from support.tools.data_path import succeeds
-
-pytestmark = pytest.mark.processes
-
-
-def test_the_old_primary_is_demoted_although_a_sentinel_closes_the_connection() -> None:
-    with start_gossamer() as server, server.client() as sentinel:
-        made: list[Connection] = []
-
-        def connect(address: Address, access: Access) -> Connection:
-            made.append(Connection(address, access, 10.0))
-            if len(made) == 1:
-                made[0].call("PING")
-                sentinel.call("CLIENT", "KILL", "TYPE", "normal")
-            return made[-1]
-
-        session: Any = SimpleNamespace(connect=connect)
-        target: Any = SimpleNamespace(access=Access())
-        send_with_retry(session, target, Address("127.0.0.1", server.port), "SET", "told", 1)
-        assert sentinel.call("GET", "told").plain() == b"1"
+from support.tools.manager import run_tool
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_it_waits_until_the_sentinel_has_found_a_new_replica() -> None:
     with SentinelGroup(["gossamer"], ["gossamer"], quorum=1, down_after_ms=30_000, quick=False) as made:
         sentinel = made.sentinels[0]
@@ -45,6 +29,8 @@ def test_it_waits_until_the_sentinel_has_found_a_new_replica() -> None:
         assert sentinel.primary_port() == replica.port
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_a_replica_without_a_link_neither_holds_up_a_failover_nor_is_promoted() -> None:
     with SentinelGroup(["gossamer"], ["gossamer"] * 3, quorum=1, down_after_ms=30_000) as made:
         made.wait_ready()
@@ -63,7 +49,8 @@ def test_a_replica_without_a_link_neither_holds_up_a_failover_nor_is_promoted() 
             assert client.call("GET", "late").plain() == b"1"
 
 
-@pytest.mark.timing
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_a_sentinel_logs_in_again_after_its_login_was_refused() -> None:
     lines = [f"auth-user {NAME} watcher", f"auth-pass {NAME} secret"]
     arguments = ["--requirepass", "admin"]
@@ -74,3 +61,93 @@ def test_a_sentinel_logs_in_again_after_its_login_was_refused() -> None:
             client.call("AUTH", "admin")
             client.call("ACL", "SETUSER", "watcher", "on", ">secret", "+@all", "&*")
         wait_until(lambda: "s_down" not in sentinel.state("SENTINEL", "MASTER", NAME)["flags"])
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
+def test_sentinels_perform_the_failover_where_they_monitor() -> None:
+    with SentinelGroup(["gossamer"] * 3, ["gossamer"] * 3) as watched:
+        primary = watched.sentinels[0].primary_port()
+        with Writer(watched.servers) as writer:
+            status, output, errors = run_tool(["failover", f"127.0.0.1:{primary}", "--yes"])
+        assert (status, errors) == (0, ""), output
+        assert "Sentinels watch" in output
+        wait_until(lambda: watched.sentinels[0].primary_port() != primary, 60, "the others' word")
+        assert not writer.lost_on(watched.server_at(watched.sentinels[0].primary_port()))
+        status, output, _ = run_tool(
+            ["doctor", f"sentinel://127.0.0.1:{watched.sentinels[0].port}/mymaster", "--json"]
+        )
+        kinds = {finding["kind"] for finding in json.loads(output)["findings"]}
+        assert status == 3 and "no-maxmemory" in kinds and "no-quorum" not in kinds
+        for sentinel in watched.sentinels[1:]:
+            sentinel.crash()
+
+        def is_alone() -> bool:
+            return b"NOQUORUM" in watched.sentinels[0].call("SENTINEL", "CKQUORUM", "mymaster").raw
+
+        wait_until(is_alone, 60, "a Sentinel that misses the others")
+        _, output, _ = run_tool(["doctor", f"sentinel://127.0.0.1:{watched.sentinels[0].port}/mymaster"])
+        assert "critical: The Sentinels cannot agree on a failover [no-quorum]" in output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("scenario", "fault"),
+    [
+        ("failover-sentinel", "lose-reply@s0 CLIENT UNPAUSE#1"),  # a Sentinel may close all connections
+        ("failover", "crash:s2@s2 CONFIG REWRITE#1"),  # every server is a replica
+        ("failover", "crash:s0@s0 CONFIG REWRITE#1"),  # two primaries
+        ("quorum-remove", "kill-tool@g1 CONFIG REWRITE#1"),
+        ("config-password", "kill-tool@s1 CONFIG SET requirepass#1"),
+        ("keys-delete", "isolate:a0@a0 UNLINK#1"),
+    ],
+)
+def test_an_interrupted_task_is_finished(scenario, fault):
+    check(scenario, fault)
+
+
+@pytest.mark.slow
+def test_sentinels_promote_a_marked_replica_only_if_it_is_named():
+    with KitWorld() as world:
+        system = Sentinels(world, replica_priority=0)
+        marked = system.servers[1]
+        assert "replica-priority 0" in world.run(f"failover {system.sentinels[0]} --yes").text
+        world.succeed(f"failover {system.sentinels[0]} --to {marked} --yes")
+        assert (marked.info()["role"], marked.value("CONFIG", "GET", "replica-priority")[1]) == (
+            "master",
+            b"0",
+        )
+
+
+@pytest.mark.slow
+def test_the_doctor_examines_every_named_replica_and_passes_over_a_marked_one():
+    with KitWorld() as world:
+        primary, marked, other = Replicated(world, 2).servers
+        marked.value("CONFIG", "SET", "replica-priority", 0)
+        primary.call_each([["SET", "key", 1], ["WAIT", 2, 1000]])
+        primary.kill()
+        found = world.run(f"doctor {marked},{other} --json").json()["findings"]
+        remedy = next(each["remedy"] for each in found if each["kind"] == "down")
+        assert f"failover {marked},{other} --force" in remedy and f"{other} (1 keys)" in remedy
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_lost_a_key", [True, False])
+def test_the_doctor_interrupts_a_full_sync_only_if_it_loses_keys(has_lost_a_key):
+    with KitWorld() as world:
+        primary, replica = Replicated(world).servers
+        primary.call_each([["MSET", "a", 1, "b", 1], ["SAVE"], ["SET", "c", 1], ["WAIT", 1, 1000]])
+        if has_lost_a_key:
+            primary.kill()
+            primary.configure(repl_diskless_sync_delay=60).start()
+        else:
+            replica.freeze()
+            primary.value("CONFIG", "SET", "repl-diskless-sync-delay", 60, "repl-backlog-size", 16384)
+            primary.call_each(
+                [["CLIENT", "KILL", "TYPE", "replica"], *[["SET", "a", "x" * 100_000]] * 9, ["DEL", "c"]]
+            )
+            world.sleep(1)
+            replica.freeze(False)
+        assert world.until(lambda: "wait_bgsave" in primary.info().get("slave0", ""), 5)
+        found = world.run(f"doctor {replica} --json").json()["findings"]
+        assert any("REPLICAOF NO ONE" in each["remedy"] for each in found) == has_lost_a_key, found

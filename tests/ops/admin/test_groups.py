@@ -1,8 +1,6 @@
 """The tools on a self-electing group (`group-members`), from the address of any member."""
 
 import json
-import subprocess
-import sys
 from contextlib import ExitStack, closing
 
 import pytest
@@ -14,7 +12,7 @@ from gossamer.ops.common.targets import parse_address, parse_target
 from gossamer.ops.data.replica_feed import ReplicaFeed
 from ops.admin.readings import findings, reading_of
 from support.network.links import Link
-from support.servers import ServerProcess, free_port, server_environment, wait_until
+from support.servers import ServerProcess, free_port, wait_until
 from support.systems.groups import GroupOfProcesses
 from support.systems.quorum import lose_disk
 from support.systems.sentinels import SentinelGroup
@@ -26,8 +24,6 @@ from support.tools.manager import run_tool
 from support.tools.paced_writer import PacedWriter
 from support.tools.tool_runs import Server
 from support.web.browse import Browse, cell
-
-pytestmark = pytest.mark.processes
 
 ELECTION_TIMEOUT_MS = 3000
 STEADY = ["--repl-diskless-sync-delay", "0", *NO_SLOW_LOG]
@@ -42,7 +38,11 @@ def shared():
 
 
 @pytest.fixture
-def group(shared):
+def group(request, stack):
+    if "simulated" in request.fixturenames:
+        shared = stack.enter_context(GroupOfProcesses(arguments=STEADY))
+    else:
+        shared = request.getfixturevalue("shared")
     shared.start()
     do(shared.primary(), "FLUSHALL", *(f"RPUSH list:{number} a b" for number in range(20)), "SET text old")
     return shared
@@ -66,16 +66,17 @@ def problems(server):
     return {kind: each for kind, each in findings(server).items() if kind not in OF_THIS_HOST}
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_members_without_files_lose_only_the_settings_that_they_do_not_share(group):
     member = group.followers()[0]
     wait_until(lambda: all(each.info()["group_shared_version"] != "0" for each in group.followers()))
     assert "will lose" not in succeeds("config", "set", member, "lfu-log-factor", "11", "--yes")
     output = fails("config", "set", member, "lfu-log-factor", "10", "slowlog-max-len", "99", "--yes")
     assert "3 could not save them" in output
-    for each in group.members:  # later tests restart some of them, and compare their settings
-        do(each, "CONFIG SET slowlog-max-len 128")
 
 
+@pytest.mark.processes
 def test_discovery_finds_each_member_once_and_its_connections_stay_there(group):
     primary, (first, second) = group.primary(), group.followers()
     second.crash()
@@ -102,6 +103,8 @@ def test_discovery_finds_each_member_once_and_its_connections_stay_there(group):
     assert first.value("GET", "text") == b"old"
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_backups_and_comparisons_read_the_member_that_they_mean(group, tmp_path, stack):
     primary, (follower, other) = group.primary(), group.followers()
     wanted = data(primary)
@@ -122,6 +125,8 @@ def test_backups_and_comparisons_read_the_member_that_they_mean(group, tmp_path,
     assert {"cmdstat_psync", "cmdstat_dump"} <= set(follower.info("commandstats"))
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_a_restore_replaces_keys_through_a_follower_while_a_member_is_down(group, tmp_path):
     primary, (follower, other) = group.primary(), group.followers()
     wanted = data(primary)
@@ -135,6 +140,8 @@ def test_a_restore_replaces_keys_through_a_follower_while_a_member_is_down(group
     assert f"{at(other)} does not answer" in fails("config", "set", follower, "hz", 12, "--yes")
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_keys_stat_and_config_work_through_a_follower_as_their_users(group):
     primary, (follower, _) = group.primary(), group.followers()
 
@@ -167,6 +174,7 @@ def test_keys_stat_and_config_work_through_a_follower_as_their_users(group):
     assert group.primary() is follower
 
 
+@pytest.mark.processes
 def test_the_browser_follows_a_handover(group):
     follower = group.followers()[0]
     with Browse(at(follower), "--allow-actions") as page:
@@ -178,8 +186,9 @@ def test_the_browser_follows_a_handover(group):
     assert follower.value("GET", "text") == b"new"
 
 
-@pytest.mark.timing
-def test_failover_hands_over_or_waits_for_the_election(group):
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
+def test_failover_hands_over_or_waits_for_the_election(group, simulated):
     old, (first, second) = group.primary(), group.followers()
     with PacedWriter([first, second]) as writer:
         succeeds("failover", first, "--dry-run")
@@ -196,21 +205,19 @@ def test_failover_hands_over_or_waits_for_the_election(group):
             do(member, "CONFIG SET group-election-timeout 600000")
         primary.crash()
         assert "waiting for the members" in fails("failover", survivor, "--yes", "--wait", 0.2)
-        waiting = subprocess.Popen(
-            [sys.executable, "-u", "-m", "gossamer", "failover", at(survivor)],
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True, env=server_environment(),
-        )  # fmt: skip
-        with waiting:
-            assert "waiting for the members" in waiting.stdout.readline()
-            for member in (survivor, other):
-                do(member, f"CONFIG SET group-election-timeout {ELECTION_TIMEOUT_MS}")
-            assert "the members have elected it" in waiting.stdout.read()
+        waiting = simulated.start(["failover", at(survivor)])
+        assert waiting.wait_for_text("waiting for the members")
+        for member in (survivor, other):
+            do(member, f"CONFIG SET group-election-timeout {ELECTION_TIMEOUT_MS}")
+        assert "the members have elected it" in waiting.wait().text
         writer.await_more()
-    assert waiting.returncode == 0 and not writer.lost_on(survivor)
+    assert waiting.status == 0 and not writer.lost_on(survivor)
     other.crash()
     assert "gossamer quorum force" in fails("failover", survivor, "--yes")
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_a_stream_continues_after_two_failovers_that_it_missed(group):
     target = parse_target(at(group.primary()))
     with closing(ReplicaFeed(lambda: discover(target).nodes(), target.access)) as feed:
@@ -226,6 +233,7 @@ def test_a_stream_continues_after_two_failovers_that_it_missed(group):
         wait_until(lambda: received.extend(feed.read(0.1)) or b"missed" in received)
 
 
+@pytest.mark.processes
 @pytest.mark.timing
 def test_an_archive_and_a_live_copy_continue_through_failovers(group, tmp_path, stack):
     follower = group.followers()[0]
@@ -250,6 +258,7 @@ def test_an_archive_and_a_live_copy_continue_through_failovers(group, tmp_path, 
     assert not writer.lost_on(restored) and data(restored) == data(copy) == data(group.primary())
 
 
+@pytest.mark.processes
 def test_the_pause_of_a_switch_outlasts_the_primary(stack):
     group = stack.enter_context(GroupOfProcesses(arguments=STEADY))
     copy, follower = stack.enter_context(ServerProcess("gossamer")), group.followers()[0]
@@ -264,6 +273,7 @@ def test_the_pause_of_a_switch_outlasts_the_primary(stack):
         assert primary.value("KEYS", "*") == copy.value("KEYS", "*") == [b"early"]
 
 
+@pytest.mark.processes
 @pytest.mark.timing
 def test_a_live_copy_into_a_group_continues_through_failovers(group, stack):
     source, follower = stack.enter_context(ServerProcess("gossamer", STEADY)), group.followers()[0]
@@ -280,7 +290,8 @@ def test_a_live_copy_into_a_group_continues_through_failovers(group, stack):
     assert not writer.lost_on(primary) and data(primary) == data(source)
 
 
-@pytest.mark.timing
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_the_doctor_is_silent_until_members_differ_or_fail(group):
     primary, (first, second) = group.primary(), group.followers()
     for member in group.members:
@@ -320,6 +331,8 @@ def test_the_doctor_is_silent_until_members_differ_or_fail(group):
     assert "lacks durability quorum" not in report
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_members_are_added_removed_and_forced(stack):
     group = stack.enter_context(GroupOfProcesses(arguments=STEADY))
     primary, (first, second) = group.primary(), group.followers()
@@ -363,23 +376,6 @@ def test_members_are_added_removed_and_forced(stack):
     assert not writer.lost_on(spare)
 
 
-@pytest.mark.timing
-def test_force_continues_from_the_longest_log_of_several_survivors(stack):
-    group = stack.enter_context(GroupOfProcesses(5, STEADY))
-    primary, (behind, ahead, *others) = group.primary(), group.followers()
-    behind.crash()
-    do(primary, "SET late 1")
-    wait_until(lambda: group.own_value(ahead, "GET", "late") == b"1")
-    for member in (primary, *others):
-        lose_disk(member)
-    behind.start()
-    wait_until(lambda: ahead.info()["group_state"] == "seeking")
-    assert f"{at(ahead)} founds" in succeeds("quorum", "force", behind, "--yes")
-    primary.start()
-    ahead.wait_for_info(quorum_state="serving", quorum_members_online=3)
-    assert behind.value("GET", "late") == b"1"
-
-
 def convert(seed, servers, writer):
     """Turn servers into a group, and check that it survives its primary."""
     output = succeeds("config", "set", seed, "group-members", listed(*servers), "--yes")
@@ -390,6 +386,7 @@ def convert(seed, servers, writer):
     return output
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("target_kind", ["redis-server", "valkey-server"])
 @pytest.mark.peers
 def test_running_servers_become_a_group_and_move_on_without_loss(stack, target_kind):
@@ -426,6 +423,8 @@ def test_running_servers_become_a_group_and_move_on_without_loss(stack, target_k
     assert not writer.lost_on(target)
 
 
+@pytest.mark.processes
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("kind", ["gossamer", pytest.param("redis-server", marks=pytest.mark.peers)])
 def test_a_sentinel_group_becomes_a_group(stack, kind):
     watched = stack.enter_context(SentinelGroup([kind], ["gossamer"] * 3, 1, 30_000, server_arguments=STEADY))
@@ -442,6 +441,8 @@ def test_a_sentinel_group_becomes_a_group(stack, kind):
     assert not writer.lost_on(servers[2])
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_a_conversion_that_one_server_refuses_is_undone(stack):
     servers = [stack.enter_context(Server("gossamer", STEADY)) for _ in range(2)]
     servers.append(
@@ -458,6 +459,8 @@ def test_a_conversion_that_one_server_refuses_is_undone(stack):
     assert do(servers[0], "INCR kept") == 2
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_members_with_only_requirepass_are_healthy_and_need_masterauth_to_leave(stack):
     group = stack.enter_context(GroupOfProcesses(arguments=STEADY, password="secret"))
     primary, (follower, _) = group.primary(), group.followers()

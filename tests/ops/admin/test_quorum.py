@@ -44,7 +44,8 @@ def metrics(reading, server):
     return {name: float(value) for name, value in lines}
 
 
-@pytest.mark.processes
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_the_tools_follow_a_group_that_loses_its_members(servers):
     primary, first, second = servers.group((*QUORUM, *NO_SLOW_LOG))
     assert "serving, 3 of 3 members online, term 1" in succeeds("quorum", "status", second)
@@ -78,7 +79,8 @@ def test_the_tools_follow_a_group_that_loses_its_members(servers):
     assert primary.info()["quorum_state"] == "stalled"
 
 
-@pytest.mark.processes
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_the_doctor_reports_a_dead_primary_that_it_knows_only_from_a_replica(servers):
     primary, replica = with_files(servers, count=2)
     primary.crash()
@@ -94,7 +96,8 @@ def test_the_doctor_suggests_forgetting_a_dead_node_only_in_a_cluster(kind):
     assert ("cluster forget b:1 a:1" in remedy) == (kind == "cluster")
 
 
-@pytest.mark.processes
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_the_doctor_finds_settings_that_undermine_the_quorum(servers):
     primary, first, _ = servers.group()
     plain, switched = servers.start(AOF, primary), servers.start(AOF, primary)
@@ -113,7 +116,8 @@ def test_the_doctor_finds_settings_that_undermine_the_quorum(servers):
     }
 
 
-@pytest.mark.processes
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_a_pending_and_a_conflicting_primary_are_reported(servers):
     primary, *replicas = with_files(servers, *AOF)
     primary.value("CONFIG", "SET", "durability", "quorum")
@@ -132,7 +136,8 @@ def test_a_pending_and_a_conflicting_primary_are_reported(servers):
     assert replicas[1].value("KEYS", "*") == [b"ours"] and other.value("DBSIZE") != 0
 
 
-@pytest.mark.processes
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_failover_ends_with_a_serving_member_whether_the_primary_is_up_or_down(servers):
     old, first, second = group = servers.group()
     outsider = servers.start(AOF, old)
@@ -152,7 +157,8 @@ def test_failover_ends_with_a_serving_member_whether_the_primary_is_up_or_down(s
     assert not writer.lost_on(second)
 
 
-@pytest.mark.processes
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_failover_completes_a_promotion_that_the_others_do_not_know_of(servers):
     old, first, _ = servers.group()
     old.value("SET", "kept", 1)
@@ -165,7 +171,8 @@ def test_failover_completes_a_promotion_that_the_others_do_not_know_of(servers):
     assert "two-primaries" not in [alert.kind for alert in reading_of(old).alerts]
 
 
-@pytest.mark.processes
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_failover_under_sentinel_passes_over_a_replica_that_is_no_member():
     with SentinelGroup(["gossamer"], ["gossamer"] * 4, 1, 30_000, server_arguments=AOF) as group:
         *members, outsider = group.servers
@@ -209,7 +216,8 @@ def test_config_set_switches_on_and_off_under_writes(servers):
     assert not writer.lost_on(redis)
 
 
-@pytest.mark.processes
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_remove_takes_only_a_stopped_member_of_more_than_three(servers):
     primary, first, second, third = servers.group(members=4)
     assert "stop it first" in fails("quorum", "remove", primary, third, "--yes")
@@ -223,7 +231,8 @@ def test_remove_takes_only_a_stopped_member_of_more_than_three(servers):
     assert primary.value("SET", "a", 1) == b"OK"  # two of four would be no majority
 
 
-@pytest.mark.processes
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_force_asks_first_and_keeps_the_longest_log(servers):
     primary, behind, ahead, *others = servers.group(members=5)
     assert "nothing needs to be forced" in fails("quorum", "force", primary, "--yes")
@@ -245,7 +254,8 @@ def test_force_asks_first_and_keeps_the_longest_log(servers):
     assert tool("quorum", "status", behind)[0] == 0
 
 
-@pytest.mark.processes
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_the_doctor_finds_logins_that_would_fail_after_a_failover(servers, monkeypatch):
     monkeypatch.setattr("gossamer.ops.diagnosis.doctor.SAMPLE_INTERVAL_S", 0)
     group = primary, *replicas = servers.group()

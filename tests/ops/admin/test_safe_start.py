@@ -9,8 +9,6 @@ from support.systems.quorum import Servers, lose_disk
 from support.tools.data_path import at, data, do, fails, succeeds
 from support.tools.manager import run_tool
 
-pytestmark = pytest.mark.processes
-
 GUARD = ("--safe-start-guard", "yes", "--safe-start-delay", "0", "--save", "")
 
 
@@ -40,6 +38,8 @@ def await_refusal(replica):
     wait_until(lambda: "master_sync_refused" in replica.info(), 60, "the refusal")
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_a_primary_that_restarted_empty_is_reported_and_replaced(servers):
     primary, replica = filled_pair(servers)
     wanted = data(replica)
@@ -64,6 +64,8 @@ def test_a_primary_that_restarted_empty_is_reported_and_replaced(servers):
     assert replica.info()["role"] == "master" and data(primary) == data(replica) == wanted
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_a_refused_primary_is_replaced_only_if_it_has_no_keys_of_its_own(servers):
     _, replica = filled_pair(servers)
     wanted = data(replica)

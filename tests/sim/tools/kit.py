@@ -45,6 +45,8 @@ class SimulatedMigrationTargets(MigrationTargets):
 
 
 class KitServer(Server):
+    file, directives = CONFIG_FILE, b""  # with the file "-", it has only the directives
+
     def __init__(self, *arguments):
         super().__init__(*arguments)
         self.instance = self.process = None
@@ -60,9 +62,9 @@ class KitServer(Server):
             return self
         runtime, directory = self.world.runtime, Directory(str(self.directory))
         if self.is_sentinel:
-            instance = SentinelInstance(runtime, directory, CONFIG_FILE)
+            instance = SentinelInstance(runtime, directory, self.file)
         else:
-            instance = DataInstance(runtime, b"", self.world.compat, directory, CONFIG_FILE)
+            instance = DataInstance(runtime, self.directives, self.world.compat, directory, self.file)
             targets = SimulatedMigrationTargets(self.world, instance.poller)
             instance.server.engine.backends.migration_targets = targets
         self.instance, self.process, self.is_frozen = runtime.add_instance(instance), Process(), False

@@ -9,7 +9,8 @@ restarted in between would start empty.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict
+from contextlib import suppress
+from dataclasses import asdict, replace
 from fnmatch import fnmatchcase
 from itertools import product
 from typing import Final
@@ -21,14 +22,18 @@ from gossamer.ops.admin.config_losses import Losses, amount
 from gossamer.ops.admin.durability import DurabilitySwitch
 from gossamer.ops.admin.group_files import MemberFiles, member_files, report_files
 from gossamer.ops.admin.group_members import GROUP_MEMBERS, GroupSwitch
+from gossamer.ops.admin.named_servers import add_named
 from gossamer.ops.admin.replication_login import stale_logins
 from gossamer.ops.admin.served_certificates import ServedCertificates
-from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
+from gossamer.ops.common.discovery import Connect
+from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.reports import NO_INFO, Report
 from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, open_system
-from gossamer.ops.common.targets import Target
+from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.monitor.monitor import NO_PASSWORD_SET
 
@@ -135,9 +140,34 @@ def run_diff(session: Session, targets: Sequence[Target], with_own: bool) -> int
 # -- a change -----------------------------------------------------------------------------------------------
 
 
+def with_either_password(connect: Connect, new_password: str) -> Connect:
+    """After an interrupted change of `requirepass`, some servers accept only the new one."""
+
+    def connect_with_either(address: Address, access: Access) -> Connection:
+        try:
+            connection = connect(address, access)
+            if not access.password:
+                with cleanup_on_error(connection.close):
+                    info_of(connection, "server")  # shows whether a login is required
+            return connection
+        except Refused as error:
+            if isinstance(error, LoginRefused) or error.code() == "NOAUTH":
+                with suppress(Refused):  # the first refusal is reported
+                    return connect(address, replace(access, password=new_password))
+            raise
+
+    return connect_with_either
+
+
 def run_set(session: Session, target: Target, wanted: Settings, allows_eviction: bool = False) -> int:
-    with open_system(target, session.connect) as opened:
+    connect = session.connect
+    if "requirepass" in wanted and target.access.user in ("", "default"):
+        connect = with_either_password(connect, wanted["requirepass"])
+    with open_system(target, connect) as opened:
         opened.refuse_absent()
+        if opened.system.kind in ("single", "replication") and not opened.system.is_self_electing:
+            for address in add_named(connect, target.access, opened, target.seeds):
+                warn(session, [f"{address} does not answer: run the same command again when it is back."])
         group = GroupSwitch(session, target, opened, wanted) if GROUP_MEMBERS in wanted else None
         has_switch = "durability" in wanted and not (group and group.is_on)
         switch = DurabilitySwitch(session, opened, wanted) if has_switch else None
@@ -296,7 +326,11 @@ def change_all(
         except (Refused, Unreachable) as error:
             touched.sort(key=lambda each: not each.is_primary)  # undo on primaries first; see durability.py
             is_undone = all([undo(session, other, before[str(other)]) for other in touched])
-            outcome = "nothing was changed" if is_undone else "the rollback is incomplete"
+            outcome = (
+                "nothing was changed"
+                if is_undone
+                else "the rollback is incomplete (the same command completes the change)"
+            )
             if reloaded := [
                 str(each) for each in touched if each is not server and reloads(before[str(each)], wanted)
             ]:

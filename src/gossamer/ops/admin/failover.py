@@ -7,6 +7,7 @@ must do the failover: they would undo one that they did not start.
 
 In a FailoverRequest, `to` names the new primary. With `steps_down`, the server that the user addressed will not be a
 primary any more. If the roles are already as requested, nothing happens, so the same command can be repeated.
+A run first finishes what an interrupted one has left (`failover_journal.py`).
 
 Under `durability quorum`, a majority of a shard's servers (its members) must acknowledge each write. See
 docs/reference/durability.md. With `group-members`, the servers follow the new primary and replace a dead one by
@@ -15,15 +16,18 @@ themselves.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
 from gossamer.config.group import MEMBERS_MIN
+from gossamer.ops.admin.failover_journal import Attempt, FailoverJournal
+from gossamer.ops.admin.named_servers import add_named, follows
 from gossamer.ops.admin.quorum_group import QuorumGroup, groups_in
 from gossamer.ops.cluster.best_copy import refuse_worse_copy, why_worse_than
+from gossamer.ops.cluster.plan import RESUME
 from gossamer.ops.cluster.quorum_checks import quorum_of, refuse_non_member, wait_until_serving
 from gossamer.ops.cluster.takeover import (
     Replica,
@@ -35,19 +39,17 @@ from gossamer.ops.cluster.takeover import (
 )
 from gossamer.ops.cluster.view import Member, settled_view
 from gossamer.ops.common import runtime
-from gossamer.ops.common.client import Connection, Refused, Unreachable, address_in, pairs, text_of
+from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import (
     HELLO_CHANNEL,
     DiscoveredNode,
     System,
-    as_list,
     discover,
     next_hello,
 )
-from gossamer.ops.common.inquiries import ServerInfo
 from gossamer.ops.common.membership import status_at
 from gossamer.ops.common.replication import status_of
-from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.system_nodes import (
     InspectedServer,
     OpenSystem,
@@ -56,9 +58,19 @@ from gossamer.ops.common.system_nodes import (
     open_system,
 )
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.common.waiting import attempts, retry_refused, wait_for
+from gossamer.ops.common.waiting import attempts, wait_for
+from gossamer.ops.monitor.alert import cli_command, typed
+from gossamer.ops.topology.promotion import hand_over_directly, promote_alone, wait_for_handover
+from gossamer.ops.topology.sentinel_promotion import (
+    SentinelPromotion,
+    monitored_primary,
+    preferring,
+    primary_by,
+)
 from gossamer.ops.topology.successor import (
+    candidate_of,
     choose_successor,
+    lacks_writes,
 )
 
 COMMANDS: Final = (  # what it sends beyond discovery, for `gossamer acl`
@@ -66,10 +78,6 @@ COMMANDS: Final = (  # what it sends beyond discovery, for `gossamer acl`
     f"cluster|info config|get acl|users acl|dryrun subscribe &{HELLO_CHANNEL}"
 )
 NAMING: Final = "A marked replica is promoted only if --to names it."
-RETRY_S: Final = 1.0
-ATTEMPTS: Final = 5
-CATCH_UP_S: Final = 10.0
-NOT_YET: Final = ("NOGOODSLAVE", "INPROG")  # after a failover, Sentinels first check the replicas again
 
 
 @dataclass(frozen=True)
@@ -82,56 +90,42 @@ class FailoverRequest:
 
 
 def run_failover(session: Session, target: Target, request: FailoverRequest) -> int:
-    if request.steps_down and is_replica(session, target):
-        session.print_line(f"[OK] {target.seeds[0]} is a replica: there is nothing to hand over.")
+    is_resuming = FailoverJournal(session, target).read() is not None
+    if not is_resuming and has_stepped_down(session, target, request):
         return 0
     system = find_system(target, session.connect)
     if request.to is not None:
         request = replace(
             request, to=address_named(request.to, [node.address for node in system.nodes()]) or request.to
         )
+    if is_resuming and (system.kind == "cluster" or system.is_self_electing):  # the journal is outdated
+        FailoverJournal(session, target).end()
+        if has_stepped_down(session, target, request):
+            return 0
     if system.kind == "cluster":
         return in_cluster(session, target, request)
     if system.is_self_electing:
         return in_group(session, target, system, request)
     if system.kind == "sentinel":
-        return by_sentinels(
-            session,
-            replace(target, seeds=tuple(system.sentinels), sentinel_name=system.sentinel_name),
-            request,
-        )
-    with open_system(target, session.connect) as opened:
-        address = opened.system.shards[0].primary.address
-        if opened.servers and quorum_of(opened.servers[0]).state not in ("", "serving", "pending"):
-            group = groups_in(session, target, opened)[0]
-            if group.best().status.group:
-                return by_election(session, target, group, request)
-        primary = opened.find(address)
-        if primary is None:
-            opened.refuse_absent()
-            raise Stop(f"[ERR] {address} does not answer.")
-        add_named(session, target, opened, request)
-        if not primary.is_primary:
-            return without_primary(session, opened, request)
-        is_outdated = has_lost_data(primary, opened)
-        if request.to == primary.address and not is_outdated:
-            session.print_line(f"[OK] {primary} is the primary.")
-            return 0
-        watcher = sentinel_of(session, target, primary)
-        if watcher is not None:
-            return by_sentinels(session, watcher, request)
-        if is_outdated:
-            return without_primary(session, opened, request)
-        successor = chosen(session, opened, request)
-        refuse_guarded(primary, successor)
-        if request.force and not rejected_writes(successor):
-            session.print_error(f"warning: --force has no effect: {primary} answers")
-        return direct_failover(session, opened, primary, successor)
+        watcher = replace(target, seeds=tuple(system.sentinels), sentinel_name=system.sentinel_name)
+        return by_sentinels(session, target, watcher, request)
+    return in_replication(session, target, request)
 
 
-def is_replica(session: Session, target: Target) -> bool:
+def has_stepped_down(session: Session, target: Target, request: FailoverRequest) -> bool:
+    if not request.steps_down:
+        return False
     with session.connect(target.seeds[0], target.access) as connection:
-        return status_of(connection).is_replica
+        is_replica = status_of(connection).is_replica
+    if is_replica:
+        session.print_line(f"[OK] {target.seeds[0]} is a replica: there is nothing to hand over.")
+    return is_replica
+
+
+def report_primary(session: Session, primary: object) -> int:
+    session.print_line(f"[OK] {primary} is the primary.")
+    session.document["primary"] = str(primary)
+    return 0
 
 
 def agreed(session: Session, plan: str) -> bool:
@@ -146,6 +140,111 @@ def declined(session: Session) -> int:
 
 
 # -- a primary and its replicas -----------------------------------------------------------------------------
+
+
+def in_replication(session: Session, target: Target, request: FailoverRequest) -> int:
+    journal = FailoverJournal(session, target)
+    earlier = journal.read()
+    if earlier:
+        with suppress(Unreachable), session.connect(earlier.primary, target.access) as connection:
+            if earlier.concerns(status_of(connection, "replication")):
+                wait_for_handover(session, connection, earlier.successor)
+    with open_system(target, session.connect) as opened:
+        address = opened.system.shards[0].primary.address
+        if opened.servers and quorum_of(opened.servers[0]).state not in ("", "serving", "pending"):
+            group = groups_in(session, target, opened)[0]
+            if group.best().status.group:
+                return by_election(session, target, group, request)
+        if opened.find(address) is None:
+            opened.refuse_absent()
+            raise Stop(f"[ERR] {address} does not answer.")
+        named = [*target.seeds, *([request.to] if request.to else [])]
+        named += [earlier.successor, *earlier.followers] if earlier else []
+        silent = add_named(session.connect, target.access, opened, named)
+        if not opened.primaries():
+            return without_primary(session, target, opened, request)
+        primary, *rivals = opened.primaries()
+        is_outdated = has_lost_data(primary, opened)
+        if request.to == primary.address and not (is_outdated or earlier or rivals or request.force):
+            return report_primary(session, primary)
+        if (watcher := sentinel_of(session, target, primary)) is not None:
+            return by_sentinels(session, target, watcher, request)
+        if earlier and not any(earlier.concerns(status_of(server)) for server in opened.servers):
+            earlier = None
+        refuse_two_primaries(opened, earlier.successor if earlier else request.to)
+        if is_outdated:
+            return without_primary(session, target, opened, request)
+        if earlier and earlier.primary == primary.address:
+            earlier = None  # it has changed nothing
+        left = left_behind(opened, primary, earlier, request)
+        if not (earlier or left):
+            journal.end()
+            if request.to == primary.address:
+                return report_primary(session, primary)
+            if has_stepped_down(session, target, request):
+                return 0
+            successor = chosen(session, opened, request)
+            refuse_guarded(primary, successor)
+            if request.force and not rejected_writes(successor):
+                session.print_error(f"warning: --force has no effect: {primary} answers")
+            return direct_failover(session, target, opened, primary, successor)
+        if not agreed(session, f"Finishing an earlier failover to {primary}"):
+            return declined(session)
+        follow(session, primary, left)
+        for each in silent:
+            report_absent(session, each, primary)
+        journal.end()
+        is_leaving = request.steps_down and opened.find(target.seeds[0]) is primary
+        if not is_leaving and (request.to is None or opened.find(request.to) is primary):
+            return report_primary(session, primary)
+    return in_replication(session, replace(target, seeds=(primary.address,)), request)
+
+
+def refuse_two_primaries(opened: OpenSystem, preferred: Address | None) -> None:
+    """A primary that restarts before it has saved its new role is a primary again."""
+    if len(primaries := opened.primaries()) > 1:
+        kept = opened.find(preferred) if preferred else None
+        if kept is None or kept not in primaries or why_worse_than(kept, primaries):
+            kept = choose_successor(primaries, read_candidate).best
+        other = next(each for each in primaries if each is not kept)
+        raise Stop(
+            f"[ERR] {kept} and {other} are both primaries. To keep {kept}, copy the keys that you need from the other "
+            f"one, which loses its data with {following(other.address, kept)}. Then run the same command again."
+        )
+
+
+def following(address: Address, primary: InspectedServer) -> str:
+    return cli_command(str(address), "REPLICAOF", primary.address.host, primary.address.port)
+
+
+def report_absent(session: Session, address: Address | str, primary: InspectedServer) -> None:
+    directive = f"replicaof {primary.address.host} {primary.address.port}"
+    session.print_line(f"*** {address} does not answer: start it with `{directive}`, not as a primary.")
+
+
+def left_behind(
+    opened: OpenSystem, primary: InspectedServer, earlier: Attempt | None, request: FailoverRequest
+) -> list[InspectedServer]:
+    """The servers that an interrupted failover should have made replicas of this primary. Raises Stop."""
+    left = []
+    for server in opened.servers:
+        status = status_of(server)
+        is_orphan = status.is_link_down and status.primary is not None and not opened.find(status.primary)
+        is_planned = earlier is not None and server.address in (earlier.successor, *earlier.followers)
+        if server is primary or not (
+            is_planned or (is_orphan and (request.force or server is opened.servers[0]))
+        ):
+            continue
+        left.append(server)
+        if is_orphan and lacks_writes(read_candidate(primary), candidate_of(status)):
+            if not (request.force and request.to == primary.address):
+                raise Stop(
+                    f"[ERR] {server} has writes that {primary} lacks. To keep them and lose the primary's "
+                    f"data, run {following(primary.address, server)}, and then the same command again. To discard "
+                    f"them, pass --force --to {primary}."
+                )
+            refuse_worse_copy(primary, [server])
+    return left
 
 
 def check_rejections(session: Session, successor: InspectedServer | Member, request: FailoverRequest) -> None:
@@ -205,7 +304,7 @@ def chosen(session: Session, opened: OpenSystem, request: FailoverRequest) -> In
 
 
 def direct_failover(
-    session: Session, opened: OpenSystem, primary: InspectedServer, successor: InspectedServer
+    session: Session, target: Target, opened: OpenSystem, primary: InspectedServer, successor: InspectedServer
 ) -> int:
     """Send FAILOVER: the primary waits until the successor has all data, and then hands over."""
     at = str(primary.address)  # replicas of replicas keep their primary
@@ -217,26 +316,21 @@ def direct_failover(
     ):
         return declined(session)
     started_s = runtime.monotonic()
-    address = successor.address
-    try:
-        timeout_ms = int(session.options.wait_s * 1000)
-        primary.call("FAILOVER", "TO", address.host, address.port, "TIMEOUT", timeout_ms)
-    except Refused as error:
-        if error.is_denial():
-            reason = "that needs Redis 6.2 or later, and the right to send FAILOVER"
-            raise Stop(f"[ERR] {primary} cannot hand over: {reason} ({error})") from None
-        raise
-    wait_for(lambda: not status_of(primary).is_handing_over, session.options.wait_s + RETRY_S)
-    if not status_of(successor).is_primary:
-        raise Stop(
-            f"[ERR] {successor} did not catch up within {session.options.wait_s:.0f} s: nothing has changed."
+    journal = FailoverJournal(session, target)
+    if not opened.system.is_self_electing:
+        addresses = [each.address for each in (primary, *others)]
+        journal.write(
+            Attempt(status_of(primary).replication_id, primary.address, successor.address, addresses)
         )
-    if quorum_of(successor).group:
-        for other in others:  # the successor needs their votes
-            send_replicaof(other, address)
-        wait_until_serving(session, successor)
+    with stop_on(Unreachable, suffix=RESUME):
+        hand_over_directly(session, primary, successor)
+        if quorum_of(successor).group:
+            for other in others:  # the successor needs their votes
+                send_replicaof(other, successor.address)
+            wait_until_serving(session, successor)
     session.print_line(f"[OK] {successor} is the primary, after {runtime.monotonic() - started_s:.1f} s.")
     follow(session, successor, [primary, *others])
+    journal.end()
     for node, _ in opened.absent:
         outcome = "rejoins by itself" if opened.system.is_self_electing else f"still follows {primary}"
         session.print_line(f"*** {node.address} does not answer: it {outcome}.")
@@ -244,16 +338,18 @@ def direct_failover(
 
 
 def send_replicaof(server: InspectedServer, primary: Address) -> None:
-    """Make a server follow a primary, unless it does so by itself."""
-    if not quorum_of(server).is_self_electing:
+    """Make a server follow a primary, unless it does so already or by itself."""
+    status = status_of(server, "replication")
+    if not status.quorum.is_self_electing and status.primary != primary:
         server.call("REPLICAOF", primary.host, primary.port)
 
 
 def follow(session: Session, successor: InspectedServer, others: list[InspectedServer]) -> None:
-    """Make all others replicas of the new primary. Each server then writes its role to its file."""
-    address = successor.address
-    for other in others:
-        send_replicaof(other, address)
+    """Make all others replicas of the new primary. Each saves its role at once, because a restart would undo it."""
+
+    def require_primary() -> None:
+        if not status_of(successor, "replication").is_primary:
+            raise Stop(f"[ERR] {successor} is not the primary any more{RESUME}")
 
     def is_following(other: InspectedServer) -> bool:
         status = status_of(other)
@@ -261,10 +357,17 @@ def follow(session: Session, successor: InspectedServer, others: list[InspectedS
             return False  # it may still be linked to the former primary
         return status.is_linked
 
-    if not wait_for(lambda: all(map(is_following, others)), session.options.wait_s):
-        raise Stop(f"[ERR] {successor} is the primary, but not all others have reached it: see their logs.")
-    for server in [successor, *others]:
-        save_role(session, server)
+    with stop_on(Unreachable, prefix="[ERR] Not every server has saved its new role: ", suffix=RESUME):
+        save_role(session, successor)
+        for other in others:
+            require_primary()
+            send_replicaof(other, successor.address)
+            save_role(session, other)
+        if not wait_for(lambda: all(map(is_following, others)), session.options.wait_s, require_primary):
+            raise Stop(
+                f"[ERR] {successor} is the primary, but not all others have reached it: see their logs."
+            )
+        require_primary()
     session.document["primary"] = str(successor)
     if others:
         session.print_line(f"[OK] {', '.join(map(str, others))} follow{'s' if len(others) == 1 else ''} it.")
@@ -291,7 +394,7 @@ def by_election(session: Session, target: Target, group: QuorumGroup, request: F
     members = group.members()
     require_majority(group)
     if (watcher := sentinel_of(session, target, members[0].server)) is not None:
-        return by_sentinels(session, watcher, request)
+        return by_sentinels(session, target, watcher, request)
     if request.to is not None:
         named = group.find(request.to)
         if named is None or named not in members:
@@ -307,14 +410,17 @@ def by_election(session: Session, target: Target, group: QuorumGroup, request: F
     ):
         return declined(session)
     started_s = runtime.monotonic()
+    journal, status = FailoverJournal(session, target), status_of(successor)
+    if status.primary:
+        addresses = [each.server.address for each in group.participants]
+        journal.write(Attempt(status.replication_id, status.primary, successor.address, addresses))
     others = group.point_at(successor)
     wait_until_serving(session, successor)
     session.print_line(f"[OK] {successor} is the primary, after {runtime.monotonic() - started_s:.1f} s.")
     follow(session, successor, others)
+    journal.end()
     for member in group.missing():
-        session.print_line(
-            f"*** {member.address} does not answer: make it a replica of {successor} when it returns."
-        )
+        report_absent(session, member.address, successor)
     return 0
 
 
@@ -327,44 +433,31 @@ def has_lost_data(primary: InspectedServer, opened: OpenSystem) -> bool:
     return not status.copy.keys and not status.quorum.group and bool(why_worse_than(primary, unlinked))
 
 
-def add_named(session: Session, target: Target, opened: OpenSystem, request: FailoverRequest) -> None:
-    """Add the replicas that the user named and discovery missed: no server lists a replica that has no link."""
-    primary = status_of(opened.servers[0]).primary or opened.servers[0].address
-    for address in (*target.seeds, request.to):
-        if address is not None and opened.find(address) is None:
-            with suppress(Unreachable, Refused), ExitStack() as unless_added:
-                connection = unless_added.enter_context(session.connect(address, target.access))
-                is_listed = opened.primaries() and status_of(connection).is_linked  # under another address
-                if not is_listed and is_replica_of(connection, primary):
-                    node = DiscoveredNode(address, "replica", primary=str(primary))
-                    opened.servers.append(InspectedServer(node, connection))
-                    unless_added.pop_all()
-
-
-def is_replica_of(server: ServerInfo, primary: Address) -> bool:
-    followed = status_of(server).primary
-    return followed is not None and address_named(followed, [primary]) is not None
-
-
-def without_primary(session: Session, opened: OpenSystem, request: FailoverRequest) -> int:
+def without_primary(session: Session, target: Target, opened: OpenSystem, request: FailoverRequest) -> int:
     """Promote a replica of a primary that is down or has lost data. Writes that it had not sent are lost."""
-    name = status_of(opened.servers[0]).primary or opened.servers[0].address
     old = opened.primaries()
+    name = old[0].address if old else status_of(opened.servers[0]).primary or opened.servers[0].address
     problem = f"The primary {name} {'has less data than a replica' if old else 'does not answer'}"
+    if not old and opened.find(name):
+        problem = "Every server is a replica"
     if old and (guard := status_of(old[0]).guard):
         problem += f" (safe-start-guard: {guard})"
-    orphans = [server for server in opened.servers if is_replica_of(server, name)]
+    statuses = [(server, status_of(server)) for server in opened.servers]
+    orphans = [server for server, status in statuses if status.is_link_down or follows(status, name)]
+    forced = ("failover", ",".join(map(str, [*orphans, *old])), "--force")
     if not orphans:
         raise Stop(f"[ERR] {problem}. Name its replicas: `gossamer failover REPLICA,REPLICA --force`.")
     if not request.force:
-        raise Stop(f"[ERR] {problem}: unreplicated writes would be lost. --force promotes a replica.")
+        raise Stop(
+            f"[ERR] {problem}: unreplicated writes would be lost. --force promotes a replica: {typed(*forced)}."
+        )
     if request.to:
         successor = opened.find(request.to)
     else:
         choice = choose_successor(orphans, read_candidate)
-        command = f"gossamer failover {','.join(map(str, orphans))} --force --to {choice.best}"
+        command = typed(*forced, "--to", choice.best)
         successor = accept_choice(
-            session, choice, f"Name the replica whose data you want to keep: `{command}`."
+            session, choice, f"Name the replica whose data you want to keep: {command}."
         )
     if successor is None or successor not in orphans:
         raise Stop(f"[ERR] {request.to} is not a reachable replica of {name}.")
@@ -372,14 +465,22 @@ def without_primary(session: Session, opened: OpenSystem, request: FailoverReque
     refuse_worse_copy(successor, followers)
     if reason := status_of(successor).divergence:  # named with --to: it may be the only copy left
         session.print_line(f"*** {successor} has diverged from {name}: {reason}")
+    for other in orphans if request.to else ():
+        if other is not successor and lacks_writes(read_candidate(successor), read_candidate(other)):
+            session.print_line(f"*** {other} has writes that {successor} lacks, and will lose them.")
     how = f"of {name}, which has less data" if old else f"without {name}"
     if not agreed(session, f"{successor} becomes the primary {how}; unreplicated writes are lost"):
         return declined(session)
     if old and not has_lost_data(old[0], opened):
         raise Stop(f"[ERR] {name} has accepted writes meanwhile: nothing has changed.")
-    successor.call("REPLICAOF", "NO", "ONE")
+    journal = FailoverJournal(session, target)
+    addresses = [each.address for each in followers]
+    journal.write(Attempt(status_of(successor).replication_id, name, successor.address, addresses))
+    with stop_on(Unreachable, suffix=RESUME):
+        promote_alone(successor)
     session.print_line(f"[OK] {successor} is the primary. Do not restart {name} as a primary.")
     follow(session, successor, followers)
+    journal.end()
     return 0
 
 
@@ -417,7 +518,7 @@ def in_group(session: Session, target: Target, system: System, request: Failover
                 session.print_error(
                     "warning: --force has no effect: the members replace a dead primary by themselves"
                 )
-            return direct_failover(session, opened, primary, chosen(session, opened, request))
+            return direct_failover(session, target, opened, primary, chosen(session, opened, request))
     raise Stop("[ERR] The members have elected no primary in time (--wait): see `gossamer doctor`.")
 
 
@@ -462,14 +563,6 @@ def misses_replicas(session: Session, target: Target, address: Address) -> bool:
         return bool(status_of(primary, "replication").replicas)
 
 
-def monitored_primary(opened: OpenSystem, address: Address) -> InspectedServer:
-    primary = opened.find(address)
-    if primary is None or status_of(primary).guard == "outdated":
-        problem = "is outdated (safe-start-guard)" if primary else "does not answer"
-        raise Stop(f"[ERR] The primary {problem}: the Sentinels replace it by themselves.")
-    return primary
-
-
 def chosen_in_sync(session: Session, opened: OpenSystem, request: FailoverRequest) -> InspectedServer:
     """The replica to promote, once it is in sync. Writes are not paused meanwhile."""
     shard = opened.system.shards[0]
@@ -483,158 +576,79 @@ def chosen_in_sync(session: Session, opened: OpenSystem, request: FailoverReques
     return replica
 
 
-def by_sentinels(session: Session, target: Target, request: FailoverRequest) -> int:
-    name = target.sentinel_name
-    with session.connect(target.seeds[0], target.access) as sentinel:
-        before = primary_by(sentinel, name)
-        if request.to == before:
-            session.print_line(f"[OK] {before} is the primary.")
-            return 0
-        wait_for(lambda: not misses_replicas(session, target, before), session.options.wait_s)
-        with open_system(target, session.connect) as opened:
-            replica = chosen_in_sync(session, opened, request)
-            successor = replica.address
-            if request.force and not rejected_writes(replica):
-                session.print_error(
-                    "warning: --force has no effect: the Sentinels replace a dead primary by themselves"
-                )
-            replicas = [server for server in opened.servers if not server.is_primary]
-            priorities = {server.address: status_of(server).priority for server in replicas}
-            members = eligible(replicas, opened.primaries())
-            unpromotable = [s.address for s in replicas if s not in members or not status_of(s).is_in_sync]
-        # The Sentinels also promote a replica without a link, or outside the quorum, if it ranks higher.
-        needs_preference = request.to is not None or any(priorities[address] for address in unpromotable)
-        if request.to is not None and not priorities[successor]:
-            raise Stop(f"[ERR] {successor} has replica-priority 0: the Sentinels never promote it.")
-        plan = f"promote {successor}, which" if request.to else f"choose a replica of {name} that"
-        if not agreed(session, f"The Sentinels {plan} takes over from {before}"):
+def by_sentinels(session: Session, target: Target, watcher: Target, request: FailoverRequest) -> int:
+    """`target` is what the user has named, and `watcher` has its Sentinels."""
+    promotion, journal = SentinelPromotion(session, watcher), FailoverJournal(session, target)
+    is_done = False
+    if earlier := journal.read():
+        if not agreed(
+            session, f"Ending the pause and the priorities of an earlier failover from {earlier.primary}"
+        ):
             return declined(session)
-        started_s = runtime.monotonic()
-        with preferred(session, target, sentinel, priorities, successor if needs_preference else None):
-            after = switch(session, target, sentinel, before)
-        if request.to is not None and after != successor:
-            raise Stop(
-                f"[ERR] The Sentinels promoted {after} instead of {successor}: see the log of {sentinel.address}."
+        is_done = finish_with_sentinels(session, promotion, earlier)
+        journal.end()
+        if has_stepped_down(session, target, request):
+            return 0
+    before = promotion.primary()
+    if request.to == before or (is_done and request.to is None and not request.steps_down):
+        return report_primary(session, before)
+    wait_for(lambda: not misses_replicas(session, watcher, before), session.options.wait_s)
+    with open_system(watcher, session.connect) as opened:
+        replica = chosen_in_sync(session, opened, request)
+        successor, history = replica.address, status_of(replica).replication_id
+        if request.force and not rejected_writes(replica):
+            session.print_error(
+                "warning: --force has no effect: the Sentinels replace a dead primary by themselves"
             )
-        with_retry(session, target, after, lambda server: wait_until_serving(session, server))
-        session.print_line(f"[OK] {after} is the primary, after {runtime.monotonic() - started_s:.1f} s.")
-        session.document["primary"] = str(after)
-        old_status = partial(status_at, before, target.access, session.connect)
-        if not wait_for(lambda: old_status().is_linked, session.options.wait_s):
-            raise Stop(f"[ERR] {before} does not follow it yet: its log says why.")
-        session.print_line(f"[OK] {before} follows it.")
-        return 0
+        replicas = [server for server in opened.servers if not server.is_primary]
+        priorities = {server.address: status_of(server).priority for server in replicas}
+        members = eligible(replicas, opened.primaries())
+        unpromotable = [s.address for s in replicas if s not in members or not status_of(s).is_in_sync]
+    if successor not in priorities:
+        raise Stop(f"[ERR] Another failover has promoted {successor} meanwhile.")
+    # The Sentinels also promote a replica without a link, or outside the quorum, if it ranks higher.
+    needs_preference = request.to is not None or any(priorities[address] for address in unpromotable)
+    changes = preferring(successor, priorities) if needs_preference else {}
+    plan = f"promote {successor}, which" if request.to else f"choose a replica of {promotion.name} that"
+    if not agreed(session, f"The Sentinels {plan} takes over from {before}"):
+        return declined(session)
+    started_s = runtime.monotonic()
+    journal.write(Attempt(history, before, successor, priorities=changes))
+    with stop_on(Unreachable, suffix=RESUME), ExitStack() as afterwards:
+        for address, values in changes.items():
+            afterwards.callback(promotion.restore_priority, address, *values)
+        promotion.set_priorities(priorities, changes)
+        after = promotion.replace(before)
+    journal.end()
+    if request.to is not None and after != successor:
+        raise Stop(
+            f"[ERR] The Sentinels promoted {after} instead of {successor}: see the log of {promotion.sentinel}."
+        )
+    promotion.on(
+        after, lambda link: wait_until_serving(session, InspectedServer(DiscoveredNode(after), link))
+    )
+    session.print_line(f"[OK] {after} is the primary, after {runtime.monotonic() - started_s:.1f} s.")
+    session.document["primary"] = str(after)
+    old_status = partial(status_at, before, watcher.access, session.connect)
+    if not wait_for(lambda: old_status().is_linked, session.options.wait_s):
+        raise Stop(f"[ERR] {before} does not follow it yet: its log says why.")
+    session.print_line(f"[OK] {before} follows it.")
+    return 0
 
 
-@contextmanager
-def preferred(
-    session: Session,
-    target: Target,
-    sentinel: Connection,
-    priorities: dict[Address, int],
-    successor: Address | None,
-) -> Iterator[None]:
-    """Give the successor the best replica-priority during the block, and wait until the Sentinel has seen that.
-
-    No replica is set to 0, so automatic failover still works if this run is killed.
-    """
-    wanted = dict(priorities)
-    if successor is not None and any(
-        0 < value <= priorities[successor] for address, value in priorities.items() if address != successor
-    ):
-        wanted = {
-            address: 1 if address == successor else 2 if value == 1 else value
-            for address, value in priorities.items()
-        }
-
-    def is_known() -> bool:
-        entries = [pairs(each) for each in as_list(sentinel.call("SENTINEL", "SLAVES", target.sentinel_name))]
-        seen = {
-            address_in(each.get("ip"), each.get("port")): text_of(each.get("slave-priority"))
-            for each in entries
-        }
-        return all(seen.get(address) == str(value) for address, value in wanted.items())
-
-    def put_back(address: Address) -> None:
-        send_with_retry(session, target, address, "CONFIG", "SET", "replica-priority", priorities[address])
-        with suppress(Refused):  # if REWRITE is refused, the temporary priority cannot be in the file either
-            send_with_retry(session, target, address, "CONFIG", "REWRITE")
-
-    with ExitStack() as stack:
-        for address, value in wanted.items():
-            if value != priorities[address]:
-                send_with_retry(session, target, address, "CONFIG", "SET", "replica-priority", value)
-                stack.callback(put_back, address)
-        if not wait_for(is_known, session.options.wait_s):
-            raise Stop(f"[ERR] {sentinel.address} has not read the replicas' priorities in time (--wait).")
-        yield
-
-
-def switch(session: Session, target: Target, sentinel: Connection, before: Address) -> Address:
-    """Let the Sentinels do the failover while writes are paused. Returns the new primary."""
-    name = target.sentinel_name
-
-    def attempt() -> Address:
-        with writes_held(session, target, before):
-            sentinel.call("SENTINEL", "FAILOVER", name)
-            if not wait_for(lambda: primary_by(sentinel, name) != before, session.options.wait_s):
-                raise Stop(f"[ERR] {before} is still the primary: the log of {sentinel.address} says why.")
-            after = primary_by(sentinel, name)
-            # Otherwise the old primary would accept the paused writes.
-            send_with_retry(session, target, before, "REPLICAOF", after.host, after.port)
-            return after
-
-    return retry_refused(attempt, lambda error: error.code() in NOT_YET, session.options.wait_s, RETRY_S)
-
-
-@contextmanager
-def writes_held(session: Session, target: Target, address: Address) -> Iterator[None]:
-    """Pause writes, and wait until the replicas that are in sync have all data: Sentinels do not do this."""
-    with open_system(target, session.connect) as opened:
-        primary = monitored_primary(opened, address)
-        replicas = [
-            server for server in opened.servers if server is not primary and status_of(server).is_in_sync
-        ]
-        if not replicas:
-            raise Stop(f"[ERR] No replica of {primary} is in sync: nothing has changed.")
-        limit_s = min(CATCH_UP_S, session.options.wait_s)
-        primary.call("CLIENT", "PAUSE", int(1000 * (limit_s + session.options.wait_s)), "WRITE")
-        try:
-
-            def have_all() -> bool:
-                offset = status_of(primary).offset
-                return all(status_of(replica).offset >= offset for replica in replicas)
-
-            if not wait_for(have_all, limit_s):
-                raise Stop(f"[ERR] The replicas of {primary} did not catch up within {limit_s:.0f} s.")
-            yield
-        finally:
-            send_with_retry(session, target, address, "CLIENT", "UNPAUSE")
-
-
-def with_retry(
-    session: Session, target: Target, address: Address, job: Callable[[InspectedServer], object]
-) -> None:
-    """Run a job on a new connection. Retries if that is lost: a Sentinel may close all connections at any time."""
-    for attempt in range(1, ATTEMPTS + 1):
-        try:
-            with session.connect(address, target.access) as connection:
-                job(InspectedServer(DiscoveredNode(address), connection))
-            return
-        except Unreachable:
-            if attempt == ATTEMPTS:
-                raise
-
-
-def send_with_retry(session: Session, target: Target, address: Address, *words: str | int) -> None:
-    with_retry(session, target, address, lambda server: server.call(*words))
-
-
-def primary_by(sentinel: Connection, name: str) -> Address:
-    reply = sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
-    if not isinstance(reply, list):
-        raise Stop(f"[ERR] {sentinel.address} does not monitor {name}.")
-    return Address(text_of(reply[0]), int(text_of(reply[1])))
+def finish_with_sentinels(session: Session, promotion: SentinelPromotion, earlier: Attempt) -> bool:
+    """Undo the temporary changes of an interrupted run. Returns whether its failover is the latest one."""
+    with open_system(promotion.target, session.connect) as opened:
+        answering = [server.address for server in opened.servers]
+    if earlier.primary in answering:
+        promotion.release(earlier.primary)
+    for address, (own, temporary) in earlier.priorities.items():
+        if address in answering:
+            promotion.restore_priority(address, own, temporary)
+        else:
+            session.print_line(f"*** {address} does not answer: start it with `replica-priority {own}`.")
+    primary = promotion.primary()
+    return primary != earlier.primary and earlier.concerns(promotion.on(primary, status_of))
 
 
 # -- a cluster ----------------------------------------------------------------------------------------------

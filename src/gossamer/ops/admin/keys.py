@@ -17,9 +17,10 @@ from itertools import product
 from typing import Final
 
 from gossamer.ops.common import runtime
-from gossamer.ops.common.client import Refused, Reply
+from gossamer.ops.common.client import Refused, Reply, unless_denied
 from gossamer.ops.common.inquiries import databases_of
 from gossamer.ops.common.key_names import name_text
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.scanning import SlotsKeepMoving, passes, scan
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, find_system, open_system
@@ -36,6 +37,7 @@ from gossamer.resp.reply_reader import ErrorReply
 SCAN_COUNT: Final = 500
 SHARE: Final = 0.25  # the largest fraction of a server's time that the tool uses
 REST_MAX_S: Final = 1.0
+REPLICA_WAIT_S: Final = 2.0
 EXAMPLES: Final = 5
 REPORT_EVERY_S: Final = 5.0
 
@@ -205,6 +207,17 @@ def apply(server: InspectedServer, job: KeysJob, keys: list[bytes]) -> list[Repl
     ]
 
 
+def wait_for_replica(session: Session, server: InspectedServer) -> None:
+    """A primary that is cut off accepts changes until it is replaced, and then discards them."""
+    limit_ms = max(int(1000 * min(REPLICA_WAIT_S, session.options.wait_s / 2 or REPLICA_WAIT_S)), 1)
+    with unless_denied():
+        has_replica = any(is_online for _, is_online in status_of(server, "replication").replicas)
+        if has_replica and server.call("WAIT", 1, limit_ms) == 0:
+            session.print_line(
+                f"[WARNING] No replica of {server} has confirmed the changes. If it fails over, run the command again."
+            )
+
+
 def change(
     session: Session,
     each_pass: Iterable[Servers],
@@ -229,6 +242,8 @@ def change(
             if runtime.monotonic() - reported_s > REPORT_EVERY_S:
                 reported_s = runtime.monotonic()
                 session.print_error(f"{done} keys so far")
+        for server in servers:
+            wait_for_replica(session, server)
     if reason := failover():
         raise Stop(f"[ERR] The changes may have been lost, because {reason}. Run the command again.")
     word = "deleted" if job.verb == "delete" else "will expire"

@@ -13,14 +13,14 @@ from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.admin.failover import agreed, declined, save_role
 from gossamer.ops.admin.group_members import GROUP_NAME, connect_member, set_list, wait_until_online
 from gossamer.ops.admin.quorum_group import Participant, QuorumGroup, groups_in
+from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, require_status, wait_for_status
-from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.quorum import LAST_RESORT, QuorumMember, QuorumStatus
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, address_named, open_system
 from gossamer.ops.common.targets import Address, Target, TargetError, parse_address
 from gossamer.ops.common.waiting import attempts
-from gossamer.ops.topology.promotion import promote_in_cluster
+from gossamer.ops.topology.promotion import force_quorum, promote_in_cluster
 
 UNHEALTHY: Final = 3
 
@@ -121,12 +121,13 @@ def report_group(session: Session, group: QuorumGroup) -> dict[str, object]:
 # -- add and remove -----------------------------------------------------------------------------------------
 
 
-def leader_of(group: QuorumGroup) -> Participant:
+def leader_of(session: Session, group: QuorumGroup) -> Participant:
     """The primary of a self-electing group. After `quorum force` it leads, but may not serve yet."""
-    leaders = [each for each in group.participants if each.status.is_leading]
-    if not leaders:
-        raise Stop("[ERR] The group has no primary: see `gossamer quorum status`.")
-    return leaders[0]
+    for _ in attempts(session.options.wait_s if group.has_majority() else 0):  # an election may be running
+        for each in group.participants:
+            if (status := quorum_of(each.server)).is_leading:
+                return Participant(each.server, status)
+    raise Stop("[ERR] The group has no primary: see `gossamer quorum status`.")
 
 
 def run_add(session: Session, target: Target, address: Address) -> int:
@@ -136,10 +137,11 @@ def run_add(session: Session, target: Target, address: Address) -> int:
             raise Stop(
                 f"[ERR] {target} has no group-members: a replica with durability quorum joins by itself."
             )
-        primary = leader_of(group)
+        primary = leader_of(session, group)
         listed = primary.status.listed()
         address = address_named(address, listed) or address
-        listed += [address] * (address not in listed)
+        if address not in listed:
+            listed.append(address)
         server = connect_member(session, target, opened, primary.server, address)
         if not agreed(session, f"{address} joins; group-members becomes {','.join(map(str, listed))}"):
             return declined(session)
@@ -167,11 +169,20 @@ def run_remove(session: Session, target: Target, name: str) -> int:
         primaries = [group.best() for group in find_groups(session, target, opened)]
         named = [(each, m) for each in primaries for m in each.status.members if is_named(m, name)]
         listed = primaries[0].status.listed()
-        if not named and (kept := [each for each in listed if not is_at(each, name)]) != listed:
+        journal = Journal("quorum-remove", [*map(str, target.seeds), name], session.options.journal)
+        begun = str(journal.read().get("address", ""))
+        kept = [each for each in listed if not is_at(each, begun or name)]
+        if not named and begun and not listed:
+            journal.end()
+            session.print_line(f"[OK] An earlier run has removed {name}.")
+            return 0
+        if not named and (begun or kept != listed):
             # It never joined, a forced group left it behind, or an earlier run was killed.
             if not agreed(session, f"{name} is no member, and is removed from group-members"):
                 return declined(session)
+            journal.write({"address": begun or name})
             set_list(session, opened, kept)
+            journal.end()
             session.print_line(f"[OK] group-members is {','.join(map(str, kept))}")
             return 0
         if len(named) != 1:
@@ -189,6 +200,7 @@ def run_remove(session: Session, target: Target, name: str) -> int:
             raise Stop(f"[ERR] Three members must remain: {step} first.")
         if not agreed(session, f"{primary.server} removes {member.address}; {left} members remain"):
             return declined(session)
+        journal.write({"address": member.address})
         primary.server.call("REPLCONF", "QUORUM", "REMOVE", member.member_id)
         offset = quorum_of(primary.server).position[1]
 
@@ -204,6 +216,7 @@ def run_remove(session: Session, target: Target, name: str) -> int:
                 if each and each != member.parsed_address()
             ]
             set_list(session, opened, kept)
+        journal.end()
         session.document["removed"] = member.member_id
         session.print_line(f"[OK] {primary.server}: {describe_quorum(primary.server)}")
         return 0
@@ -214,18 +227,43 @@ def run_remove(session: Session, target: Target, name: str) -> int:
 
 def run_force(session: Session, target: Target) -> int:
     with open_system(target, session.connect) as opened:
+        journal = Journal("quorum-force", [*map(str, target.seeds)], session.options.journal)
+        is_cluster = opened.system.kind == "cluster"
+        found = find_groups(session, target, opened)
+        forced = already_forced(found, journal)
         groups = [
             group
-            for group in find_groups(session, target, opened)
+            for group in found
             if group.best().status.group and not group.best().status.is_serving and not group.has_majority()
         ]
+        if forced and not groups:
+            if not agreed(session, f"An earlier run has founded the quorum of {forced.best().server}"):
+                return declined(session)
+            finish_force(session, forced, forced.best().server, is_cluster)
+            journal.end()
+            return 0
         if not groups:
             raise Stop(
                 "[ERR] No shard has lost the majority of its members, so nothing needs to be forced. "
                 "`gossamer failover` replaces a primary without loss."
             )
-        is_cluster = opened.system.kind == "cluster"
-        return max(force_group(session, group, is_cluster) for group in groups)
+        return max(force_group(session, group, is_cluster, journal) for group in groups)
+
+
+def already_forced(groups: list[QuorumGroup], journal: Journal) -> QuorumGroup | None:
+    """The group that an interrupted run has founded. Raises Stop if the server with its log does not answer now."""
+    begun = journal.read()
+    for group in groups if begun else ():
+        holder = next((each for each in group.participants if str(each.server) == begun.get("holder")), None)
+        if holder and holder.status.group != begun.get("group"):
+            return group
+        is_missed = any(is_named(member, str(begun.get("holder"))) for member in group.missing())
+        if not holder and is_missed and not group.has_majority():
+            raise Stop(
+                f"[ERR] An earlier run found the longest log on {begun.get('holder')}, which does not answer. Start "
+                f"it, and run the same command again. If it is gone for good too, first delete {journal.path}."
+            )
+    return None
 
 
 def choose_survivor(group: QuorumGroup) -> Participant:
@@ -243,7 +281,7 @@ def choose_survivor(group: QuorumGroup) -> Participant:
     return max(primaries, key=lambda each: (each.server.is_primary, each.status.position), default=best)
 
 
-def force_group(session: Session, group: QuorumGroup, is_cluster: bool) -> int:
+def force_group(session: Session, group: QuorumGroup, is_cluster: bool, journal: Journal) -> int:
     longest = group.best().status
     survivor = choose_survivor(group).server
     missing = [member.address for member in group.missing()]
@@ -256,7 +294,9 @@ def force_group(session: Session, group: QuorumGroup, is_cluster: bool) -> int:
     session.print_line("*** They must stay down: if they still run, they go on accepting writes.")
     if not agreed(session, f"{survivor} founds a new quorum with that log"):
         return declined(session)
-    others = [] if is_cluster or longest.is_self_electing else group.point_at(survivor)
+    journal.write({"group": longest.group, "holder": str(group.best().server)})
+    if not is_cluster and not longest.is_self_electing:
+        group.point_at(survivor)
     if is_cluster and quorum_of(survivor).is_follower:
         promote_in_cluster(survivor, "TAKEOVER")
 
@@ -265,9 +305,15 @@ def force_group(session: Session, group: QuorumGroup, is_cluster: bool) -> int:
 
     if not wait_for_status(session, survivor, is_ready):
         raise Stop(f"[ERR] {survivor} has not received the longest log, and nothing was forced: see its log.")
-    session.print_line(f">>> {send_force(session, survivor)}")
-    for server in [] if is_cluster else [survivor, *others]:
-        save_role(session, server)
+    session.print_line(f">>> {force_quorum(session, survivor)}")
+    finish_force(session, group, survivor, is_cluster)
+    journal.end()
+    return 0
+
+
+def finish_force(session: Session, group: QuorumGroup, survivor: InspectedServer, is_cluster: bool) -> None:
+    for participant in [] if is_cluster else group.participants:
+        save_role(session, participant.server)
     count = sum(bool(each.status.state) for each in group.participants)
 
     def have_joined(status: QuorumStatus) -> bool:
@@ -276,7 +322,7 @@ def force_group(session: Session, group: QuorumGroup, is_cluster: bool) -> int:
     require_status(session, survivor, have_joined, "The group is founded, but not all survivors have joined")
     if count >= MEMBERS_MIN:
         session.print_line(f"[OK] {survivor}: {describe_quorum(survivor)}")
-    elif longest.is_self_electing:
+    elif group.best().status.is_self_electing:
         session.print_line(
             f"[OK] {survivor} leads a new group. It serves once it has three members: start empty servers at the "
             "listed addresses, or add others with `gossamer quorum add`."
@@ -286,15 +332,3 @@ def force_group(session: Session, group: QuorumGroup, is_cluster: bool) -> int:
             f"[OK] {survivor} leads a new quorum. It serves once it has two replicas, or after "
             f"CONFIG SET durability async."
         )
-    return 0
-
-
-def send_force(session: Session, survivor: InspectedServer) -> str:
-    """Send REPLCONF QUORUM FORCE. It is repeated only after an error reply, which means that it did not run."""
-    for _ in attempts(session.options.wait_s):
-        try:
-            return text_of(survivor.call("REPLCONF", "QUORUM", "FORCE"))
-        except Refused as error:
-            if error.is_denial():
-                raise
-    raise Stop(f"[ERR] {survivor} is still fetching writes, and nothing was forced.")

@@ -17,6 +17,7 @@ from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, address_named
 from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.topology.promotion import promote_alone
 
 
 @dataclass
@@ -68,7 +69,7 @@ class QuorumGroup:
     def point_at(self, primary: InspectedServer) -> list[InspectedServer]:
         """Outside a cluster: make this server the primary, and the others its replicas. Returns the replicas."""
         others = [each.server for each in self.participants if each.server is not primary]
-        primary.call("REPLICAOF", "NO", "ONE")
+        promote_alone(primary)
         for other in others:
             other.call("REPLICAOF", primary.address.host, primary.address.port)
         return others

@@ -369,6 +369,8 @@ def read_replication(connection: Connection, access: Access, connect: Connect) -
         top, status = elected
     root = DiscoveredNode(top, "primary" if status.is_primary else "replica")
     shard = Shard(root, list(replicas_below(status, top, access, connect, CHAIN_MAX)))
+    if status.is_replica:  # servers that replicate each other in a loop were found repeatedly
+        shard.replicas = list({node.address: node for node in shard.replicas if node.address != top}.values())
     if seed not in [node.address for node in shard.nodes()]:
         shard.replicas.append(DiscoveredNode(seed, "replica", primary=str(top)))
     members = [address for each in status.quorum.members if (address := each.parsed_address())]

@@ -34,6 +34,7 @@ class ReplicationStatus:
         self.quorum = QuorumStatus(fields)
         self.replication_id = fields.identifier("master_replid")
         self.promoted_from = fields.identifier("master_replid2")  # its ID before its last promotion
+        self.history_ids = {each for each in (self.replication_id, self.promoted_from) if each}
         # A FAILOVER that it was sent has not ended.
         self.is_handing_over = fields.get("master_failover_state") not in (None, "no-failover")
 

@@ -153,7 +153,7 @@ class MonitoredPod(ReplicatedPod):
         output = io.StringIO()
         try:
             run_failover(
-                Session(SessionOptions(yes=True, wait_s=HANDOVER_STEP_S), connect, output),
+                Session(SessionOptions(yes=True, journal="none", wait_s=HANDOVER_STEP_S), connect, output),
                 target,
                 FailoverRequest(),
             )

@@ -16,6 +16,7 @@ import selectors
 from collections import Counter
 from collections.abc import Sequence
 from concurrent.futures import Future
+from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common import runtime
@@ -33,8 +34,8 @@ from gossamer.ops.common.client import (
     text_of,
 )
 from gossamer.ops.common.discovery import SeveralPrimaries, System, discover
-from gossamer.ops.common.membership import NOT_IN_LOG, NotAMember
-from gossamer.ops.common.parallel import GrowingPool
+from gossamer.ops.common.membership import NOT_IN_LOG, NotAMember, status_at
+from gossamer.ops.common.parallel import GrowingPool, in_parallel
 from gossamer.ops.common.passwords import RenewablePassword
 from gossamer.ops.common.refusals import is_denial
 from gossamer.ops.common.reports import NO_INFO, Info
@@ -251,6 +252,7 @@ class Monitor:
         self.systems: list[FollowedSystem] = []
         self.sites: dict[str, SiteWatch] = {}  # by the system's name
         self.copies: list[NotAMember] = []  # targets that are watched without the servers that they report
+        targets = list(targets)  # grows by the replicas that only their own address leads to
         discoveries = Discoveries(targets, self.pool, lambda target: discover(target, connect_leniently))
         for target in targets:
             if finds_others and any(self.knows(seed) for seed in target.seeds):
@@ -279,11 +281,25 @@ class Monitor:
             elif system.kind == "replication":
                 for known in self.systems:
                     known.add_replicas(system.shards[0])
+            if finds_others and system.kind in ("single", "replication"):
+                targets += self.unlinked_among(target)
         if not any(system.kind for system in self.systems):
             for problem in self.undiscovered.values():
                 if not is_thorough or isinstance(problem, SeveralPrimaries):
                     self.close()
                     raise problem
+
+    def unlinked_among(self, target: Target) -> list[Target]:
+        """The seeds that are replicas without a link. No server lists them, and they may have the best copy."""
+        seeds = [seed for seed in target.seeds[1:] if not self.knows(seed)]
+        found = in_parallel(
+            lambda seed: status_at(seed, target.access, connect_leniently), seeds, target.access
+        )
+        return [
+            replace(target, seeds=(seed,), name="")
+            for seed, status in zip(seeds, found, strict=True)
+            if status.is_link_down and not status.quorum.is_self_electing
+        ]
 
     def watch_sites(self, open_source: OpenSource, are_expected: bool) -> None:
         """Add the status of `gossamer standby` to the samples."""

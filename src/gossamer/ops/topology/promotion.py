@@ -5,14 +5,76 @@ Must not know which replica is the best (`successor.py`), or what the user has a
 
 from __future__ import annotations
 
+import errno
+import os
 from collections.abc import Callable, Iterable
 from typing import Final, Literal
 
+from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.inquiries import ServerInfo
 from gossamer.ops.common.replication import status_of
-from gossamer.ops.common.waiting import wait_for
+from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.system_nodes import InspectedServer
+from gossamer.ops.common.targets import Address
+from gossamer.ops.common.waiting import attempts, wait_for
 
 MANUAL_FAILOVER_S: Final = 6.0  # cluster nodes give up a manual failover after 5 s
+GRACE_S: Final = 1.0  # for a server to notice that its FAILOVER has timed out
+
+
+def promote_alone(replica: ServerInfo) -> None:
+    """Outside a cluster, and without the primary. Unless a quorum has them, the writes that it lacks are lost."""
+    replica.call("REPLICAOF", "NO", "ONE")
+
+
+def hand_over_directly(session: Session, primary: InspectedServer, successor: InspectedServer) -> None:
+    """FAILOVER: the primary pauses writes until the successor has them all, and then follows it. Raises Stop."""
+    address, wait_s = successor.address, session.options.wait_s
+    try:
+        primary.call("FAILOVER", "TO", address.host, address.port, "TIMEOUT", int(wait_s * 1000))
+    except Refused as error:
+        if error.is_denial():
+            reason = "that needs Redis 6.2 or later, and the right to send FAILOVER"
+            raise Stop(f"[ERR] {primary} cannot hand over: {reason} ({error})") from None
+        raise
+    wait_for_handover(session, primary, address)
+    if not status_of(successor).is_primary:
+        raise Stop(f"[ERR] {successor} did not catch up within {wait_s:.0f} s: nothing has changed.")
+
+
+def wait_for_handover(session: Session, primary: ServerInfo, successor: Address) -> None:
+    """Wait until a FAILOVER has ended. Raises Stop.
+
+    If the successor's process has ended, it is aborted: writes would stay paused, and that server could take over
+    with the older data of its files. One that is only slow may have the request already, and become a second primary.
+    """
+    connection = primary.open()
+    for _ in attempts(session.options.wait_s + GRACE_S):
+        if not status_of(primary, "replication").is_handing_over:
+            return
+        try:
+            session.connect(successor, connection.access.without_login()).close()
+        except Unreachable as error:
+            if error.reason == os.strerror(errno.ECONNREFUSED):
+                primary.call("FAILOVER", "ABORT")
+                raise Stop(
+                    f"[ERR] {successor} has stopped, so {connection.address} stays the primary."
+                ) from None
+    raise Stop(
+        f"[ERR] {connection.address} still waits for {successor}, and its writes are paused. Stop {successor}, or "
+        "repair its link. Then run the same command again."
+    )
+
+
+def force_quorum(session: Session, survivor: InspectedServer) -> str:
+    """Send REPLCONF QUORUM FORCE. It is repeated only after an error reply, which means that it did not run."""
+    for _ in attempts(session.options.wait_s):
+        try:
+            return text_of(survivor.call("REPLCONF", "QUORUM", "FORCE"))
+        except Refused as error:
+            if error.is_denial():
+                raise
+    raise Stop(f"[ERR] {survivor} is still fetching writes, and nothing was forced.")
 
 
 def promote_in_cluster(replica: ServerInfo, mode: Literal["", "FORCE", "TAKEOVER"] = "") -> None:
@@ -24,11 +86,15 @@ def promote_in_cluster(replica: ServerInfo, mode: Literal["", "FORCE", "TAKEOVER
     replica.call("CLUSTER", "FAILOVER", *([mode] if mode else []))
 
 
+def pause_writes(server: ServerInfo, pause_s: float) -> None:
+    server.call("CLIENT", "PAUSE", int(1000 * pause_s), "WRITE")
+
+
 def pause_until_replicated(
     primary: ServerInfo, replica_offsets: Callable[[], Iterable[int]], pause_s: float, limit_s: float
 ) -> bool:
     """Pause writes. Returns whether the replicas have them all within `limit_s`."""
-    primary.call("CLIENT", "PAUSE", int(1000 * pause_s), "WRITE")
+    pause_writes(primary, pause_s)
 
     def have_all() -> bool:
         end = status_of(primary, "replication").offset

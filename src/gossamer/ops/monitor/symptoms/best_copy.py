@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
-from gossamer.base.copies import CONTINUES, Copy, relation
+from gossamer.base.copies import CONTINUES, UNRELATED, Copy, relation
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.replication import would_lose
 from gossamer.ops.monitor.alert import Alert, cli_command, typed
@@ -83,6 +83,16 @@ def lacks_most_keys(source: NodeSample, holder: NodeSample) -> bool:
     return is_known and bool(would_lose(copy_of(source), copy_of(holder)))
 
 
+def has_restarted_behind(source: NodeSample, holder: NodeSample) -> bool:
+    """Whether a primary that no failover has promoted lacks writes of the holder."""
+    if source.info.get("total_net_repl_input_bytes") != "0" or source.status.is_loading:
+        return False
+    how = relation(copy_of(source), copy_of(holder))
+    if how == UNRELATED:  # also after a restart from a complete AOF, so only the key counts tell
+        return source.info.known_key_count() is not None and copy_of(source).keys < copy_of(holder).keys
+    return how != CONTINUES
+
+
 def is_member(node: NodeSample) -> bool:
     """The members of a quorum compare their copies themselves."""
     return node.status.quorum.is_member or node.status.quorum.is_self_electing
@@ -130,7 +140,12 @@ def worse_source(
         return next((each for each in sources if not has_all_writes(each, holder)), None)
     # Any failover may lose the last writes, and is often followed by a full synchronization.
     candidates = sources or sample.shards[holder.system, holder.shard]
-    return next((each for each in candidates if lacks_most_keys(each, holder)), None)
+    worse = (
+        each
+        for each in candidates
+        if lacks_most_keys(each, holder) or (sources and has_restarted_behind(each, holder))
+    )
+    return next(worse, None)
 
 
 def before_empty_failover(sample: Sample) -> dict[str, str]:

@@ -1,0 +1,57 @@
+"""What a run of `gossamer failover` is about to change, so that the next run on that target can finish it.
+
+The servers cannot tell a chain of replicas or a priority that an interrupted run has left from one that is intended.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any
+
+from gossamer.ops.cluster.plan import Journal
+from gossamer.ops.common.replication import ReplicationStatus
+from gossamer.ops.common.session import Session
+from gossamer.ops.common.targets import Address, Target, TargetError, parse_address
+from gossamer.ops.topology.sentinel_promotion import PriorityChanges
+
+
+@dataclass(frozen=True)
+class Attempt:
+    replication_id: str | None  # before the failover
+    primary: Address
+    successor: Address
+    followers: list[Address] = field(
+        default_factory=list
+    )  # without Sentinels: the successor's future replicas
+    priorities: PriorityChanges = field(default_factory=dict)
+
+    def concerns(self, status: ReplicationStatus) -> bool:
+        """False for another system at the same addresses, and after later failovers."""
+        return self.replication_id is not None and self.replication_id in status.history_ids
+
+
+class FailoverJournal:
+    def __init__(self, session: Session, target: Target) -> None:
+        self.file = Journal(
+            "failover", [*map(str, target.seeds), target.sentinel_name], session.options.journal
+        )
+        self.end = self.file.end
+
+    def read(self) -> Attempt | None:
+        """None if there is no journal, or it is damaged."""
+        content: dict[str, Any] = self.file.read()
+        try:
+            primary, successor, *followers = map(parse_address, content["servers"])
+            priorities = {parse_address(at): (int(own), int(new)) for at, own, new in content["priorities"]}
+            return Attempt(str(content["replication_id"]), primary, successor, followers, priorities)
+        except (KeyError, TypeError, ValueError, AttributeError, TargetError):
+            return None
+
+    def write(self, attempt: Attempt) -> None:
+        self.file.write(
+            {
+                "replication_id": attempt.replication_id,
+                "servers": [str(each) for each in (attempt.primary, attempt.successor, *attempt.followers)],
+                "priorities": [[str(address), *values] for address, values in attempt.priorities.items()],
+            }
+        )

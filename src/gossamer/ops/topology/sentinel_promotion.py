@@ -1,0 +1,177 @@
+"""Has Sentinels promote a replica without losing a write.
+
+SENTINEL FAILOVER neither stops the old primary's writes nor waits for a replica, so writes are paused around it.
+Invariant: the pause is ended only once the paused server is a replica, or the Sentinels are not replacing it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Final, TypeVar
+
+from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, address_in, pairs, text_of
+from gossamer.ops.common.discovery import as_list, read_sentinel
+from gossamer.ops.common.membership import status_at
+from gossamer.ops.common.replication import status_of
+from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, open_system
+from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.common.waiting import attempts, retry_refused, wait_for
+from gossamer.ops.topology.promotion import pause_until_replicated, pause_writes
+
+RETRY_S: Final = 1.0
+ATTEMPTS: Final = 5
+CATCH_UP_S: Final = 10.0
+DEMOTION_S: Final = 30.0  # after a failover, Sentinels need up to 20 s to make the old primary a replica
+NOT_YET: Final = ("NOGOODSLAVE", "INPROG")  # after a failover, Sentinels first check the replicas again
+REPLACING: Final = frozenset(("o_down", "failover_in_progress"))
+T = TypeVar("T")
+
+PriorityChanges = Mapping[Address, tuple[int, int]]  # a replica's own priority, and its temporary one
+
+
+def primary_by(sentinel: Connection, name: str) -> Address:
+    reply = sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
+    if not isinstance(reply, list):
+        raise Stop(f"[ERR] {sentinel.address} does not monitor {name}.")
+    return Address(text_of(reply[0]), int(text_of(reply[1])))
+
+
+def monitored_primary(opened: OpenSystem, address: Address) -> InspectedServer:
+    primary = opened.find(address)
+    if primary is None or status_of(primary).guard == "outdated":
+        problem = "is outdated (safe-start-guard)" if primary else "does not answer"
+        raise Stop(f"[ERR] The primary {problem}: the Sentinels replace it by themselves.")
+    return primary
+
+
+def preferring(successor: Address, priorities: Mapping[Address, int]) -> PriorityChanges:
+    """The changes that make Sentinels choose it. No replica gets 0, so automatic failover still works."""
+    own = priorities[successor]
+    rivals = {address: value for address, value in priorities.items() if value and address != successor}
+    if own and all(value > own for value in rivals.values()):
+        return {}
+    return {successor: (own, 1)} | {address: (1, 2) for address, value in rivals.items() if value == 1}
+
+
+class SentinelPromotion:
+    """The target's seeds are Sentinels; the first one performs the failover."""
+
+    def __init__(self, session: Session, target: Target) -> None:
+        self.session = session
+        self.target = target
+        self.name = target.sentinel_name
+        self.sentinel = target.seeds[0]
+        self.wait_s = session.options.wait_s
+        self.pause_s = CATCH_UP_S + max(self.wait_s, DEMOTION_S)
+
+    def on(self, address: Address, job: Callable[[Connection], T]) -> T:
+        """Run a job on a new connection. Retries if that is lost: a Sentinel may close all connections at any time."""
+        for _ in range(ATTEMPTS - 1):
+            with suppress(Unreachable), self.session.connect(address, self.target.access) as connection:
+                return job(connection)
+        with self.session.connect(address, self.target.access) as connection:
+            return job(connection)
+
+    def send(self, address: Address, *words: Word) -> None:
+        self.on(address, lambda connection: connection.call(*words))
+
+    def primary(self) -> Address:
+        return self.on(self.sentinel, lambda sentinel: primary_by(sentinel, self.name))
+
+    # -- priorities -----------------------------------------------------------------------------------------
+
+    def set_priorities(self, priorities: Mapping[Address, int], changes: PriorityChanges) -> None:
+        """Make the changes, and wait until the Sentinel knows every replica's priority."""
+        wanted = dict(priorities)
+        for address, (_, temporary) in changes.items():
+            wanted[address] = temporary
+            self.send(address, "CONFIG", "SET", "replica-priority", temporary)
+
+        def is_known(sentinel: Connection) -> bool:
+            seen = {
+                address_in(each.get("ip"), each.get("port")): text_of(each.get("slave-priority"))
+                for each in map(pairs, as_list(sentinel.call("SENTINEL", "SLAVES", self.name)))
+            }
+            return all(seen.get(address) == str(value) for address, value in wanted.items())
+
+        if not self.on(self.sentinel, lambda sentinel: wait_for(partial(is_known, sentinel), self.wait_s)):
+            raise Stop(f"[ERR] {self.sentinel} has not read the replicas' priorities in time (--wait).")
+
+    def restore_priority(self, address: Address, own: int, temporary: int) -> None:
+        """A priority that someone else has set since is kept."""
+        with suppress(Refused):  # the user may lack permission for CONFIG GET
+            reply = self.on(address, lambda server: server.call("CONFIG", "GET", "replica-priority"))
+            if any(text_of(value) not in (str(own), str(temporary)) for value in as_list(reply)[1:]):
+                return
+        self.send(address, "CONFIG", "SET", "replica-priority", own)
+        with suppress(Refused):  # if REWRITE is refused, the temporary priority cannot be in the file either
+            self.send(address, "CONFIG", "REWRITE")
+
+    # -- the failover ---------------------------------------------------------------------------------------
+
+    def replace(self, old: Address) -> Address:
+        """Returns the new primary. Raises Stop, Refused and Unreachable."""
+        new = retry_refused(
+            partial(self.attempt, old), lambda error: error.code() in NOT_YET, self.wait_s, RETRY_S
+        )
+        if new == old:
+            raise Stop(f"[ERR] {old} is still the primary: the log of {self.sentinel} says why.")
+        return new
+
+    def attempt(self, old: Address) -> Address:
+        if (current := self.primary()) != old:
+            return current
+        with open_system(self.target, self.session.connect) as opened:
+            primary = monitored_primary(opened, old)
+            replicas = [each for each in opened.servers if each is not primary and status_of(each).is_in_sync]
+            if not replicas:
+                raise Stop(f"[ERR] No replica of {primary} is in sync: nothing has changed.")
+
+            def offsets() -> list[int]:
+                return [status_of(replica, "replication").offset for replica in replicas]
+
+            limit_s = min(CATCH_UP_S, self.wait_s)
+            try:
+                for pause_s in (limit_s, self.pause_s):  # a run that is killed early leaves the short pause
+                    if not pause_until_replicated(primary, offsets, pause_s, limit_s):
+                        raise Stop(
+                            f"[ERR] The replicas of {primary} did not catch up within {limit_s:.0f} s."
+                        )
+                self.request(old)
+            finally:
+                new = self.release(old)
+            return new
+
+    def request(self, old: Address) -> None:
+        with self.session.connect(self.sentinel, self.target.access) as sentinel:
+            if primary_by(sentinel, self.name) != old:
+                return
+            sentinel.set_timeout(self.pause_s)  # a request that is given up could still arrive later
+            sentinel.call("SENTINEL", "FAILOVER", self.name)
+            replaced = read_sentinel(sentinel, self.name).shards[0].primary
+        if replaced.address != old and "failover_in_progress" in replaced.flags:
+            # Another failover came first, so the request applies to a primary that is not paused yet.
+            self.on(replaced.address, lambda server: pause_writes(server, self.pause_s))
+            self.release(replaced.address)
+
+    def outcome(self, sentinel: Connection, old: Address) -> Address:
+        """The primary, once the Sentinel has replaced `old` or is not about to. Raises Stop."""
+        for _ in attempts(self.wait_s):
+            is_replacing = REPLACING & read_sentinel(sentinel, self.name).shards[0].primary.flags
+            if (primary := primary_by(sentinel, self.name)) != old or not is_replacing:
+                return primary
+        raise Stop(
+            f"[ERR] The failover has not ended in time (--wait): see the log of {self.sentinel}. Writes on {old} "
+            f"stay paused for up to {self.pause_s:.0f} s, or they could be lost. Run the same command again."
+        )
+
+    def release(self, old: Address) -> Address:
+        """End the pause of a server that is or was the primary. Returns the primary."""
+        new = self.on(self.sentinel, lambda sentinel: self.outcome(sentinel, old))
+        if new != old and not status_at(old, self.target.access, self.session.connect).is_replica:
+            self.send(old, "REPLICAOF", new.host, new.port)  # or it would accept the paused writes
+        self.send(old, "CLIENT", "UNPAUSE")
+        return new

@@ -1,0 +1,287 @@
+"""`gossamer failover` on each topology. Wherever the tool chooses, the first replica is marked as not promotable."""
+
+import re
+from copy import copy
+
+from gossamer.ops.admin import failover, named_servers
+from gossamer.ops.topology import successor
+from gossamer.ops.topology.sentinel_promotion import SentinelPromotion
+from gossamer.server.cluster.node import ClusterNode
+from sim.simulation import edit
+from sim.tools.histories import Case
+from sim.tools.model import REPLICATED
+from sim.tools.mutants import Mutant
+from sim.tools.scenario import Scenario
+from sim.tools.systems import QUORUM, SERVICE, Cluster, Group, Replicated, Sentinels, keys_in
+from sim.tools.world import CONFIG_FILE, HOST, NO_REPLY
+
+KEYS = [f"key:{number}" for number in range(12)]
+
+
+def save_setting(server, name, value):
+    server.value("CONFIG", "SET", name, value)
+    server.value("CONFIG", "REWRITE")
+
+
+def add_directive(server, line):
+    with (server.directory / CONFIG_FILE).open("a") as file:
+        file.write(f"{line}\n")
+
+
+def saved(server, name):
+    """The value that counts in its configuration file, or None."""
+    values = re.findall(rf"^{name} (.*)$", (server.directory / CONFIG_FILE).read_text(), re.MULTILINE)
+    return values[-1].replace('"', "") if values else None
+
+
+class Administration(Scenario):
+    """A task on one system, whose operator also follows the advice on how to start a server that is down."""
+
+    repeats = 1
+
+    @property
+    def system(self):
+        return self.systems[0]
+
+    def everyone(self):
+        return ",".join(map(str, self.system.servers))
+
+    def operate(self):
+        super().operate()
+        for port, line in re.findall(
+            r":(\d+) does not answer: start it with (?:`|--)([^`\n]+)", self.last.text
+        ):
+            if not (server := self.world.server_at(int(port))).is_running:
+                add_directive(server, line)
+
+    def advice_in(self, run):
+        """Without the subcommands that are only mentioned."""
+        return [words for words in super().advice_in(run) if any(HOST in word for word in words)]
+
+    def fault_failover(self, server):
+        """Without Sentinels or an election, the other operator also has to tell and save the new roles."""
+        self.injector.fault_failover(server)
+        if type(self.system) is Replicated and (primary := self.world.until(self.system.primary, 1, 0.01)):
+            for each in self.system.answering():
+                if each is not primary:
+                    each.call("REPLICAOF", HOST, primary.port)
+                each.call("CONFIG", "REWRITE")
+
+
+class Failover(Administration):
+    subcommands = ("failover",)
+    marked = None
+
+    def set_up(self):
+        super().set_up()
+        self.world.before_request.append(self.check_choice)
+
+    def check_choice(self, sock, data):
+        if self.marked and "--to" not in sock.process.words and sock.process.words[0] == "failover":
+            is_told = sock.server is self.marked and re.search(rb"\nONE\r|CLUSTER\r\n\$8\r\nFAILOVER", data)
+            if is_told or (b"\nFAILOVER\r" in data and b"\n%d\r" % self.marked.port in data):
+                self.world.violate("marked", f"{self.marked.name} is promoted")
+
+    def operate(self):
+        super().operate()
+        if self.last.status == 0 and not self.has_server_fault() and self.primary() is not self.successor:
+            self.world.violate("goal", f"{self.successor.name} is not the primary")
+
+    def has_server_fault(self):
+        """After one, the system or another operator may rightly choose another primary."""
+        return any(re.search(r"!! \w+:", line) for line in self.world.transcript)
+
+    def primary(self):
+        return self.system.primary()
+
+    def unmet_goal(self):
+        for server in self.system.answering():
+            if server.call("PUBLISH", "probe", "", timeout_s=6) == NO_REPLY:
+                return f"{server.name} is paused"
+            port = server.info().get("master_port")
+            if type(self.system) is Replicated and saved(server, "replicaof") != (port and f"{HOST} {port}"):
+                return f"{server.name} would restart in another role"
+        return ""
+
+
+class PlannedFailover(Failover):
+    name = "failover"
+    victims = ("s0", "s1", "s2")
+
+    def new_system(self):
+        return Replicated(self.world, 2)
+
+    def build(self):
+        self.old, self.marked, self.successor = self.watch(self.new_system(), KEYS).servers
+        save_setting(self.marked, "replica-priority", 0)
+
+    def command(self):
+        return f"failover {self.old} --step-down --yes --wait {5 * self.world.failure_s}"
+
+
+class ForcedFailover(PlannedFailover):
+    name = "failover-force"
+    victims = ("s1", "s2")
+
+    def build(self):
+        super().build()
+        self.models[0].write(6)  # the snapshots lack these
+        self.old.kill()
+        self.system.servers.remove(self.old)
+        self.system.replicas = 1
+        self.world.sleep(0.2)
+
+    def command(self):
+        return f"failover {self.everyone()} --force --yes --wait {5 * self.world.failure_s}"
+
+
+class FailoverToMarked(ForcedFailover):
+    """Only the marked replica has the last writes, so the operator is asked to name it."""
+
+    name = "failover-marked"
+    victims = ()
+
+    def build(self):
+        PlannedFailover.build(self)
+        self.successor.kill()
+        self.models[0].write(6)
+        self.world.sleep(0.2)
+        self.old.kill()
+        self.successor.start()
+        self.system.servers.remove(self.old)
+        self.system.replicas, self.successor = 1, self.marked
+        self.named = None
+
+    def operate(self):
+        if self.named is None:
+            self.last = self.world.run(super().command())
+            self.named = next(iter(self.advice_in(self.last)), [])
+        if self.named:
+            super().operate()
+
+    def command(self):
+        return [*self.named, "--yes"]
+
+
+class QuorumFailover(PlannedFailover):
+    name = "failover-quorum"
+    victims = ("s0", "s2")
+    runs_on_peers = False
+
+    def new_system(self):
+        system = Replicated(self.world, 2, **QUORUM)
+        assert self.world.until(lambda: system.servers[0].info().get("quorum_members_online") == "3")
+        return system
+
+
+class GroupFailover(PlannedFailover):
+    name = "failover-group"
+    victims = ("g0", "g1", "g2")
+    runs_on_peers = False
+
+    def build(self):
+        group = self.watch(Group(self.world), KEYS)
+        self.old = group.primary()
+        self.marked, self.successor = (each for each in group.servers if each is not self.old)
+        save_setting(self.marked, "replica-priority", 0)
+
+
+class SentinelFailover(Failover):
+    name = "failover-sentinel"
+    victims = ("s0", "s2", "sw0")
+
+    def build(self):
+        self.successor = self.watch(Sentinels(self.world, 2), KEYS).servers[2]
+
+    def command(self):
+        seeds = ",".join(map(str, self.system.sentinels))
+        return f"failover sentinel://{seeds}/{SERVICE} --to {self.successor} --yes --wait {10 * self.world.failure_s}"
+
+    def primary(self):
+        self.world.until(lambda: self.system.primary() is self.successor, 5)
+        return self.system.primary()
+
+    def fault_failover(self, server):
+        self.injector.endanger(server, REPLICATED)  # a bare SENTINEL FAILOVER pauses nothing
+        super().fault_failover(server)
+
+    def unmet_goal(self):
+        for server in self.system.answering():
+            priority = server.value("CONFIG", "GET", "replica-priority")[1]
+            if priority != b"100" or saved(server, "replica-priority") not in (None, "100"):
+                return f"{server.name} keeps a temporary priority"
+        return super().unmet_goal()
+
+
+class ClusterFailover(PlannedFailover):
+    name = "failover-cluster"
+    victims = ("a0", "a2", "b0")
+
+    def build(self):
+        cluster = Cluster(self.world, (), 2)
+        cluster.shards = [
+            [cluster.new_node(name) for name in names.split()] for names in ("a0 a1 a2", "b0", "c0")
+        ]
+        for server in cluster.servers:
+            cluster.start_node(server, cluster.shards, (5461, 5462, 5461))
+        cluster.problem = lambda: self.problem_of(cluster)
+        self.old, self.marked, self.successor = self.watch(cluster.wait_until_ok(), keys_in([0], 12)).shards[
+            0
+        ]
+        save_setting(self.marked, "cluster-replica-no-failover", "yes")
+
+    def problem_of(self, cluster):
+        """Only the first shard has keys and replicas; the others are there to vote."""
+        voters = copy(cluster)
+        voters.replicas = 0
+        return Cluster.problem(voters)
+
+    def primary(self):
+        return self.system.primary_of(self.system.shards[0])
+
+
+MUTANTS = [
+    Mutant(
+        "failover --force ignores replica-priority 0",
+        edit(successor, "mark_of", "else NO_PRIORITY", 'else ""'),
+        Case("failover-force"),
+        "marked",
+    ),
+    Mutant(
+        "failover ignores cluster-replica-no-failover",
+        edit(successor, "mark_of", "if refuses_failover:", "if False:"),
+        Case("failover-cluster"),
+        "marked",
+    ),
+    Mutant(
+        "failover discards the newer data of a marked replica",
+        edit(successor, "lacks_writes", "candidate is other or", "True or"),
+        Case("failover-marked"),
+        "stale",
+    ),
+    Mutant(
+        "failover --force overlooks the primary that it has promoted",
+        edit(named_servers, "is_missing", "return any(", "return status.is_replica and any("),
+        Case("failover-force", ("kill-tool-after@s2 REPLICAOF#1",)),
+        "unhealthy",
+    ),
+    Mutant(
+        "failover ends the pause while the Sentinels replace the primary",
+        edit(SentinelPromotion, "outcome", "or not is_replacing", "or True"),
+        Case("failover-sentinel", ("lose-reply@sw0 SENTINEL FAILOVER#1",), peer="redis-server-8.8"),
+        "stale",
+    ),
+    Mutant(
+        "failover leaves the roles of an interrupted run unsaved",
+        edit(failover.FailoverJournal, "read", "self.file.read()", "{}"),
+        Case("failover", ("kill-tool-after@s0 FAILOVER#1",)),
+        "unhealthy",
+    ),
+    Mutant(
+        "failover in a cluster: the new primary restarts and overwrites its shard",
+        edit(ClusterNode, "data_loaded", "node.shard_id == myself.shard_id", "False"),
+        Case("failover-cluster", ("crash:a2@a2 logs Replica asks for synchronization#1",)),
+        "stale",
+        is_in_server=True,
+    ),
+]
