@@ -180,6 +180,8 @@ class Applications:
         held = keys_of(site)
         self.events += 1
         if site is not self.chosen:
+            if held & self.outdated:
+                self.world.violate("unsafe advice", "to promote the site with the older data")
             self.outdated.clear()
             self.deleted.clear()
         self.chosen, self.both_open_until_s = site, math.inf

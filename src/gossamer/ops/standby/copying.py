@@ -100,7 +100,13 @@ class StandbyGuard(SourceGuard):
         self.store_refusal(False)
 
     def refusal(self, text: str) -> SourceLostData:
-        standby = self.pair.standby
+        active, standby = self.pair.active, self.pair.standby
+        standby.read()
+        if not StoredProgress.of(standby).was_complete:  # its keys may be from before a promotion
+            return SourceLostData(
+                f"{text}. {standby} keeps its keys, but has no complete copy. To save them and go on with {active}, "
+                f"run `gossamer standby promote {active} --allow-loss` and `gossamer standby rejoin {standby} {active}`"
+            )
         return SourceLostData(
             f"{text}. {standby} keeps its keys. To go on with them, run `gossamer standby promote {standby}`; "
             "to discard them, start `gossamer standby run` once with --allow-shrink"

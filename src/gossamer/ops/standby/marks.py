@@ -62,6 +62,8 @@ def is_later(one: SiteState, other: SiteState) -> bool:
     """Compares two states of one site. Generations of different pairs say nothing about each other."""
     if one.pair == other.pair and one.generation != other.generation:
         return one.generation > other.generation
+    if one.pair == other.pair and (one.role == ACTIVE) != (other.role == ACTIVE):
+        return other.role == ACTIVE  # a site becomes active only with a new generation
     return one.version > other.version
 
 

@@ -6,6 +6,7 @@ import re
 from gossamer.ops.standby import durability, full_memory, promotion
 from gossamer.ops.standby.copying import StandbyGuard
 from gossamer.ops.standby.keeper import SiteKeeper
+from gossamer.ops.standby.protection import WriteProtection
 from gossamer.ops.standby.site import Site
 from gossamer.ops.standby.stamps import Stamps
 from sim.simulation import edit
@@ -16,6 +17,7 @@ from sim.tools.mutants import Mutant
 from sim.tools.scenario import Scenario
 from sim.tools.sites import Applications, accepts_writes, name_of
 from sim.tools.systems import Cluster, Replicated
+from sim.tools.world import HOST
 
 KEY_FAULTS = ("flush", "evict", "fill", "go-back", "forget", "away")
 STEPS = {
@@ -150,6 +152,11 @@ class Sites(Scenario):
                     each.start()
                 self.world.until(lambda: not site.problem(), 10, 0.1)
                 self.injector.fault_failover(server)
+                if primary := self.world.until(site.primary, 5, 0.05):
+                    for each in site.servers:
+                        sites.set_replicaof(
+                            each, "" if each is primary else f"replicaof {HOST} {primary.port}\n"
+                        )
 
         if server.kind != "gossamer" and server in self.a.servers:  # its replica does not take over its users
             self.applications.both_open_until_s = math.inf
@@ -308,7 +315,7 @@ class Outages(Sites):
 
     def operate(self):
         source, target = self.a.servers[0], self.b.servers[0]
-        self.world.sleep(sites.PROVABLE_S + 0.5)
+        self.world.sleep(sites.PROVABLE_S + 1.1)
         source.cut_from_tools()
         if self.pause(target, "later-silent") and not self.world.until(lambda: not accepts_writes(self.b), 3):
             self.world.violate("unprotected", "the standby accepts writes")
@@ -422,7 +429,7 @@ WITHOUT_STAMPS = edit(Stamps, "has_gone_back", "if slot in slots", "if False")
 MUTANTS = [
     Mutant(
         "standby-role-only-in-the-keys",
-        edit(Site, "adopt_marks", "protection.marks(self.live_nodes())", "{}"),
+        edit(WriteProtection, "run_step", "mark_in(reading)", "''"),
         Case("standby-rejoin", ("go-back:b0@b0 later#1",)),
         "overwritten",
     ),
