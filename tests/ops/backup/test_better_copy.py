@@ -11,18 +11,16 @@ from gossamer.ops.backup import create
 from gossamer.ops.backup.archiver import LATE_MS
 from gossamer.ops.backup.create import BackupError
 from gossamer.ops.backup.records import backups_in
-from gossamer.ops.backup.restore import MARKER
 from gossamer.ops.cluster import replace_nodes
 from gossamer.ops.common import runtime
-from gossamer.ops.copy.copy_job import CopyJob
 from gossamer.ops.stores.stores import open_location
 from ops.backup.pairs import AOF, UNATTENDED, fill, names, run, size
 from ops.backup.released import STORES
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.tools.archiving import AT_ONCE, archived_until, following, now_ms
-from support.tools.data_path import data, do
-from support.tools.live_copies import converges, copying
+from support.tools.data_path import do
+from support.tools.live_copies import copying
 from support.tools.object_store import s3_server, use_s3
 
 pytestmark = pytest.mark.peers
@@ -140,72 +138,6 @@ def test_a_time_without_an_archive_and_an_empty_store_are_explained(source, targ
     run("backup", source, tmp_path)
     assert run("restore", tmp_path, target, "--to", datetime.now(UTC).isoformat()) == 1
     assert f"nearest snapshot before it is {tmp_path / names(tmp_path)[0]}" in capfd.readouterr().err
-
-
-@pytest.mark.parametrize("options", [{}, {"keys": (b"key:*",)}])
-def test_a_live_copy_keeps_its_target_when_the_source_restarts_empty(source, target, options):
-    with copying(source.port, target.port, **options) as running:
-        fill(source)
-        wait_until(lambda: size(target) == 500)
-        restart(source)
-        fill(source, 900 if options else 1, "other")
-        running.switch.set()
-        running.end()
-        assert "has lost data" in str(running.problem) and size(target) == 500
-    with copying(source.port, target.port, replaces=True, **options) as running:
-        assert "--allow-shrink" in str(running.problem) and size(target) == 500
-    with copying(source.port, target.port, replaces=True, allows_shrink=True, **options) as running:
-        running.switch_over()
-    assert size(target) == (0 if options else 1)
-
-
-@pytest.mark.parametrize("is_running", [True, False])
-def test_a_live_copy_still_refuses_a_loss_when_its_proof_is_gone(source, target, is_running):
-    with copying(source.port, target.port) as running:
-        fill(source)
-        wait_until(lambda: size(target) == 500)
-        marker = do(target, ["GET", MARKER])
-        if is_running:
-            restart(source)
-            wait_until(lambda: running.problem)
-    if not is_running:
-        do(target, ["SET", MARKER, marker])  # as after a kill
-        restart(source)
-        with copying(source.port, target.port, replaces=True) as running:
-            assert "has lost data" in str(running.problem)
-    fill(source, 900, "other")
-    do(source, "DEL absent")
-    with copying(source.port, target.port, replaces=True) as running:
-        assert size(target) == 500 and "--allow-shrink" in str(running.problem)
-
-
-def test_a_repair_deletes_nothing_if_the_source_restarts_during_it(source, target, monkeypatch):
-    fill(source)
-    compare = CopyJob.compare
-
-    def restart_and_compare(job):
-        monkeypatch.setattr(CopyJob, "compare", compare)
-        restart(source)
-        return compare(job)
-
-    with copying(source.port, target.port) as running:
-        monkeypatch.setattr(CopyJob, "compare", restart_and_compare)
-        do(source, "SWAPDB 1 2")
-        running.end()
-    assert "has lost data" in str(running.problem) and size(target) == 500
-
-
-def test_a_live_copy_keeps_the_keys_of_one_shard_that_restarts_empty(target):
-    with ClusterOfProcesses(["redis-server"], 3, 0, AT_ONCE) as cluster:
-        for node, tag in zip(cluster.nodes, "bca", strict=True):
-            fill(node, 30, f"{{{tag}}}")
-        with copying(cluster.nodes[0].port, target.port) as running:
-            converges(cluster.nodes, [target])
-            before = data(*cluster.nodes)
-            restart(cluster.nodes[1])
-            running.end()
-    assert "has lost data in a restart: 30 copied keys" in str(running.problem)
-    assert {name: value for name, value in data(target).items() if name[1] != MARKER} == before
 
 
 def test_a_live_copy_stops_when_the_source_restarts_from_an_old_snapshot(source, target):

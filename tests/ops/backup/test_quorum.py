@@ -1,4 +1,4 @@
-"""Backups, restores and live copies from and into a shard with `durability quorum`."""
+"""Backups and restores from and into a shard with `durability quorum`."""
 
 import threading
 
@@ -6,11 +6,9 @@ import pytest
 
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.router import Interrupted, Request, SystemRouter
-from support.servers import wait_until
-from support.systems.quorum import QUORUM, Servers, Writer, await_group, promote, restart
+from support.systems.quorum import QUORUM, Servers, await_group, restart
 from support.tools.archiving import archived_until, bring, following, now_ms
 from support.tools.data_path import at, data, do, fails, succeeds
-from support.tools.live_copies import copying
 
 pytestmark = pytest.mark.processes
 
@@ -76,29 +74,6 @@ def test_a_backup_is_made_by_either_method_and_seeds_a_new_group(servers, tmp_pa
         servers.start(QUORUM, seed)
     await_group(seed)
     assert data(seed) == data(primary)
-
-
-def test_a_live_copy_follows_failovers_of_its_source_and_its_target(servers):
-    source, target = servers.group(), servers.group()
-    with Writer(source) as writer, copying(source[0].port, target[0].port) as copy:
-        source[1].crash()  # the next primary is behind, and has to fetch
-        writer.await_more()
-        written = len(writer.acknowledged)
-        wait_until(lambda: target[0].value("SCARD", "numbers") >= written, 60, "the copy")
-        source[0].crash()
-        restart(source[1])
-        wait_until(
-            lambda: copy.problem or int(source[1].info()["total_commands_processed"]) > 10, 60, "a survey"
-        )
-        promote(source[1], source[2])
-        writer.await_more()
-        target[0].crash()
-        succeeds("failover", target[1], "--to", target[1], "--yes")
-        writer.await_more()
-        writer.stopping.set()
-        writer.join()
-        copy.switch_over()
-    assert not writer.lost_on(target[1]) and data(target[1]) == data(source[1])
 
 
 def test_a_refused_write_is_sent_again_and_one_of_unknown_outcome_is_not(servers):

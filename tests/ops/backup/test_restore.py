@@ -18,7 +18,7 @@ from gossamer.ops.data.writer import KeyWriter
 from gossamer.rdb.writer import Writer
 from ops.backup.interruptions import REDIS, after_first_batch
 from support.samples.data_set import fill
-from support.servers import PACKAGE_ROOT, ServerProcess, wait_until
+from support.servers import PACKAGE_ROOT, ServerProcess
 from support.systems.clusters import ClusterOfProcesses
 from support.tools.data_path import AT_ONCE, at, data, do, fails, library, move_slot, succeeds, tool
 
@@ -93,7 +93,7 @@ def test_values_above_a_limit_of_the_target_go_in_pieces(source, target, limit):
 
 
 def test_large_values_are_held_in_memory_once(target, tmp_path):
-    size = 100 << 20
+    size = 40 << 20
     with (tmp_path / "large.rdb").open("wb") as file:
         writer = Writer(file.write, compress=False)
         writer.begin()
@@ -133,21 +133,6 @@ def test_a_key_that_vanishes_is_named(source, target, monkeypatch):
     do(source, "MSET a 1 b 2")
     after_first_batch(monkeypatch, lambda: do(target, "DEL b"))
     assert "not in the target: b" in fails("restore", source, target)
-
-
-@pytest.mark.parametrize("event", ["disconnect", "restart", "failover"])
-def test_a_restore_survives(event, source, target, monkeypatch):
-    do(source, *(f"SET key:{n} {n}" for n in range(1200)))
-    with ServerProcess(REDIS, [*AT_ONCE, "--replicaof", "127.0.0.1", str(target.port)]) as replica:
-        wait_until(lambda: b"link_status:up" in do(replica, "INFO replication"), 60)
-        events = {
-            "disconnect": lambda: do(target, "CLIENT KILL TYPE normal"),
-            "restart": lambda: (target.crash(), target.start()),
-            "failover": lambda: (target.crash(), do(replica, "REPLICAOF NO ONE", "FLUSHALL")),
-        }
-        after_first_batch(monkeypatch, events[event])
-        succeeds("restore", source, target)
-        assert data(replica if event == "failover" else target) == data(source)
 
 
 def test_a_connection_that_is_lost_with_batches_in_flight_loses_no_key(source, target, monkeypatch):
@@ -379,7 +364,7 @@ def test_a_database_in_the_address_never_merges_databases(source, target, tmp_pa
 
 
 def test_a_huge_value_is_not_in_memory_beside_the_existing_one(source, target, tmp_path):
-    size = 40 << 20
+    size = 20 << 20
     do(source, "CONFIG SET rdbcompression no", f"SETRANGE big {size} a")
     do(target, "CONFIG SET rdbcompression no")
     succeeds("restore", source, tmp_path / "a.rdb")

@@ -27,9 +27,10 @@ def write_before_deletions(monkeypatch, source, times):
     update, left = Import.update, iter(range(times))
 
     def update_then_write(*arguments):
-        update(*arguments)
+        has_written = update(*arguments)
         if next(left, None) is not None:
             source.execute("INCR", "busy")
+        return has_written
 
     monkeypatch.setattr(Import, "update", update_then_write)
 
@@ -74,6 +75,13 @@ def test_nothing_is_deleted_after_a_failover_of_the_cluster(source, node, monkey
     monkeypatch.setattr(Destination, "reconcile", reconcile_after_failover)
     assert "may have dropped writes" in fails("cluster", "import", node, "--from", source)
     assert source.execute("MGET", "busy", "quiet") == [b"0", b"q"]
+
+
+def test_a_key_that_leaves_the_source_meanwhile_stays_in_the_cluster_and_is_named(source, node, monkeypatch):
+    copy = Import.copy
+    monkeypatch.setattr(Import, "copy", lambda *arguments: (copy(*arguments), source.execute("DEL", "busy")))
+    assert "from the source meanwhile: busy" in succeeds("cluster", "import", node, "--from", source)
+    assert node.execute("GET", "busy") == b"0"
 
 
 def test_a_key_stays_in_the_source_if_the_cluster_refuses_its_last_value(source, node, monkeypatch):

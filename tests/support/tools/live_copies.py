@@ -1,18 +1,22 @@
-"""A live copy in a thread."""
+"""A live copy in a thread, on real or simulated time."""
 
 from __future__ import annotations
 
 import sys
-import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from gossamer.ops.backup.restore import MARKER, BackupRestoreOptions
+from gossamer.ops.common import runtime
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import parse_target
+from gossamer.ops.common.waiting import attempts
 from gossamer.ops.copy.live_copy import LiveCopy
-from support.servers import wait_until
 from support.tools.data_path import data
+
+
+def eventually(condition, timeout_s=60, pause_s=0.02):
+    assert any(condition() for _ in attempts(timeout_s, pause_s)), f"timed out after {timeout_s} s"
 
 
 class Running:
@@ -20,7 +24,7 @@ class Running:
 
     def __init__(self, source: int, target: int, **options: object) -> None:
         self.lines: list[str] = []
-        self.stop, self.switch = threading.Event(), threading.Event()
+        self.stop, self.switch = runtime.new_event(), runtime.new_event()
         self.problem: Exception | None = None
         places = parse_target(f"127.0.0.1:{source}"), parse_target(f"127.0.0.1:{target}")
         self.copy = LiveCopy(
@@ -30,7 +34,7 @@ class Running:
             self.lines.append,
             options=BackupRestoreOptions(**options),
         )
-        self.thread = threading.Thread(target=self.run)
+        self.thread = runtime.new_thread(target=self.run)
         self.thread.start()
 
     def run(self) -> None:
@@ -55,7 +59,7 @@ class Running:
 def copying(source: int, target: int, **options: object) -> Iterator[Running]:
     running = Running(source, target, **options)
     try:
-        wait_until(
+        eventually(
             lambda: running.problem is not None or any("follows" in line for line in running.lines), 60
         )
         yield running
@@ -73,4 +77,4 @@ def converges(sources, targets):
                 *sources
             )
 
-    wait_until(is_equal, 60, pause_s=0.1)
+    eventually(is_equal, 60, pause_s=0.1)

@@ -18,7 +18,7 @@ from gossamer.ops.data.router import RouterLink, SystemRouter
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.topology.failover_check import POLL_S, FailoverInProgress
 
-WAIT_MS: Final = 50
+WAIT_MS: Final = 200
 GOSSIP_S: Final = 3.0  # a primary that was frozen or cut off learns of its successor within this time
 
 
@@ -63,9 +63,9 @@ def await_replica(link: RouterLink, shard: Shard, limit_s: float) -> None:
         elif waited_s > limit_s:
             raise FailoverInProgress(f"no replica of {link.address} confirms its writes")
         try:
-            link.call("WAIT", count, WAIT_MS)
+            link.call("WAIT", count, min(1 + int(waited_s * 1000), WAIT_MS))
         except Refused:  # only a short cut: replicas also acknowledge every second
-            runtime.sleep(WAIT_MS / 1000)
+            runtime.sleep(POLL_S / 4)
         status = ReplicationStatus(info_of(link, "replication"))
         count = status.connected_replicas + 1  # so that WAIT asks them, whatever this connection has written
 

@@ -2,9 +2,18 @@
 
 import re
 
+from gossamer.ops.backup import restore
+from gossamer.ops.cluster.importing import Import as ImportJob
+from gossamer.ops.copy import live_copy
+from gossamer.ops.copy.applier import Applier
+from gossamer.ops.data import destination
 from gossamer.ops.data.dataset import MARKER
 from gossamer.resp.reply_reader import ErrorReply
+from sim.simulation import edit
+from sim.tools.faults import Fault, is_request
+from sim.tools.histories import Case
 from sim.tools.model import ACKNOWLEDGED, CONFIRMATION_MS, UNKNOWN, Model, Write
+from sim.tools.mutants import Mutant
 from sim.tools.scenario import Scenario
 from sim.tools.systems import Cluster, Replicated, keys_in
 from sim.tools.world import HOST
@@ -257,7 +266,7 @@ class Follow(Copying):
         if run.wait_for_text(" follows ", 300):
             self.meanwhile()
             self.copied.stop()
-            if not self.world.until(self.is_equal, 200, 0.5):
+            if not self.world.until(self.is_equal, 10 * self.world.failure_s + 15, 0.5):
                 self.world.violate("diverged", str(self.copied.values_in(self.target)))
             self.copied.start()
             run.signal("SIGUSR1")
@@ -280,6 +289,11 @@ class FollowCluster(Follow):
     victims = ("sa0", "ta0")
     has_moved = False
 
+    @classmethod
+    def faults_at(cls, step):
+        """The third shard repeats the steps of the second."""
+        return [] if step.startswith("sc") else super().faults_at(step)
+
     def build(self):
         self.source = self.watch(Cluster(self.world, name="s"))
         self.target = self.watch(Cluster(self.world, (16382, 1, 1), name="t"))
@@ -300,3 +314,112 @@ class FollowCluster(Follow):
             self.world.sleep(0.2)
         for server in (new, old):
             server.value("CLUSTER", "SETSLOT", MOVED_SLOT, "NODE", new.id)
+
+
+class RerunRestore(Copying):
+    """The tool is killed. Before its next run, one of its two addresses leads to another system.
+
+    The other target was made from the first one's files, so it has the marker.
+    """
+
+    name = "rerun-restore"
+    repeats = 1
+    kept = None  # the target's values after the fault
+
+    @classmethod
+    def faults_at(cls, step):
+        return [Fault(kind, "", step) for kind in ("other-source", "other-target") if is_request(step)]
+
+    def build(self):
+        self.source, self.target = self.replicated("s", 0), self.replicated("t", 0)
+        self.source.call("MSET", "shared", 1, "first", 1)
+
+    def command(self):
+        return f"restore {self.source} {self.target} {self.options}"
+
+    def operate(self):
+        self.last = self.world.start(self.command())
+        if self.last.wait_for_text(" follows "):
+            self.last.signal("SIGTERM")
+        self.last.wait()
+
+    def fault_other_source(self, sock):
+        self.exchange(sock, self.source, keeps_files=False)
+
+    def fault_other_target(self, sock):
+        self.exchange(sock, self.target, keeps_files=True)
+
+    def exchange(self, sock, system, keeps_files):
+        def replace_server():
+            if keeps_files:
+                system.save()
+            system.servers[0].kill()
+            system.servers[0].start()
+            system.route([["MSET", "shared", 2, "second", 2], ["DEL", "first"]])
+            self.kept = {key: self.target.call("GET", key) for key in ("shared", "first", "second")}
+
+        sock.after_send = sock.process.kill
+        self.injector.last_for(0.1, replace_server)
+
+    def check(self):
+        for key, value in (self.kept or {}).items():
+            if value and self.target.call("GET", key) != value:
+                self.world.violate("lost", key)
+
+
+class RerunFollow(RerunRestore):
+    name = "rerun-follow"
+    options = "--follow --replace"
+
+
+def without(owner, name):
+    return [(owner, name, lambda original: lambda *_: False)]
+
+
+MUTANTS = [
+    Mutant(
+        "a restore succeeds before a replica has its keys",
+        without(destination, "await_replicas"),
+        Case("restore-backup", ("isolate:a0@a0 SET#1",)),
+        "lost",
+    ),
+    Mutant(
+        "an import deletes a key before a replica has its last value",
+        edit(ImportJob, "try_remove", "self.check_cluster(destination)", "pass"),
+        Case("import", ("isolate:a0@a0 SET#2",)),
+        "stale",
+    ),
+    Mutant(
+        "a restore misses a restart of its target at the last step",
+        edit(restore.ServerRestore, "run_passes", "destination.check_failover()", "pass"),
+        Case("restore-exact", ("crash:t0@t0 after DEL marker#2",)),
+        "lost",
+    ),
+    Mutant(
+        "a copy is safe to switch to before a replica has its keys",
+        without(live_copy, "await_replicas"),
+        Case("follow-cluster", ("isolate:ta0@sc1 PSYNC#1",)),
+        "lost",
+    ),
+    Mutant(
+        "a restarted copy applies writes twice",
+        [
+            (Applier, "skip", lambda original: Applier.add),
+            *without(live_copy.LiveCopy, "refuse_foreign_writes"),
+        ],
+        Case("follow", ("kill-tool@s0 CLIENT PAUSE#1",)),
+        "diverged",
+    ),
+    Mutant(
+        "a resumed restore overwrites the keys of another system",
+        without(restore, "may_be_other_system"),
+        Case("rerun-restore", ("other-target@t0 SET#1",)),
+        "lost",
+    ),
+    Mutant(
+        "a restarted copy replaces its keys by those of another system",
+        without(live_copy, "may_be_other_system"),
+        Case("rerun-follow", ("other-source@t0 SET#1",)),
+        "lost",
+    ),
+]

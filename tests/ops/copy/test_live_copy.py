@@ -5,7 +5,6 @@ switch.
 from __future__ import annotations
 
 import random
-import threading
 from contextlib import closing
 
 import pytest
@@ -14,7 +13,6 @@ from gossamer.ops.backup.restore import MARKER
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.copy.copy_shards import ShardCopy
-from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_feed import ReplicaFeed
 from support.samples.data_set import change, content, fill
 from support.servers import ServerProcess, wait_until
@@ -117,23 +115,6 @@ def test_the_stream_of_a_replica_begins_in_its_database(pair):
 
 
 @pytest.mark.peers
-def test_a_key_that_is_renewed_during_a_slow_first_copy_survives(pair, monkeypatch):
-    source, target = pair
-    load = ShardCopy.load
-
-    def slow_load(shard):
-        do(source, "HSET session a 1", "PEXPIRE session 2500")
-        database = load(shard)
-        assert do(source, "HSET session b 2", "EXPIRE session 900")
-        wait_until(lambda: not do(target, "EXISTS session"))
-        return database
-
-    monkeypatch.setattr(ShardCopy, "load", slow_load)
-    with copying(source.port, target.port):
-        converges([source], [target])
-
-
-@pytest.mark.peers
 @pytest.mark.parametrize("kind", [REDIS, "redis-server-8.8", "valkey-server-9"])
 def test_a_copy_follows_slots_to_a_new_shard(kind):
     with ClusterOfProcesses([kind], 1, 0, AT_ONCE) as cluster, ServerProcess(REDIS) as target:
@@ -215,117 +196,6 @@ def test_resharding_does_not_wait_for_a_follower(kind):
 
 
 @pytest.mark.peers
-def test_a_copy_heals_after_disconnects_flushes_and_restarts(pair):
-    source, target = pair
-    with copying(source.port, target.port) as running:
-        for event in (
-            lambda: do(target, "CLIENT KILL TYPE normal"),
-            lambda: do(source, "SWAPDB 0 1", "SET m 1", "MOVE m 2"),
-            lambda: (target.crash(), target.start()),
-            lambda: do(source, "SELECT 1", "FLUSHDB"),
-            lambda: (do(source, "SAVE"), source.crash(), source.start()),
-        ):
-            event()
-            do(source, "INCR counter", "RPUSH list a")
-            converges([source], [target])
-        running.switch_over()
-
-
-@pytest.mark.peers
-def test_a_switch_is_refused_while_the_target_differs_and_the_copy_can_restart(pair):
-    source, target = pair
-    do(source, "MSET a 1 b 2")
-    with copying(source.port, target.port) as running:
-        with copying(source.port, target.port, replaces=True) as second:
-            assert "another copy into it is running" in str(second.problem)
-        do(target, "SET foreign 1")
-        with pytest.raises(DataError, match="not safe to switch: 1 keys only in the target: foreign"):
-            running.switch_over()
-    with source.client() as client:
-        client.call("DEL", "b")  # the pause was lifted
-    with copying(source.port, target.port, replaces=True) as running:
-        do(target, "SET a damaged")
-        running.switch_over()
-    assert data(target) == data(source)
-
-
-@pytest.mark.peers
-def test_a_copy_that_sees_a_promotion_before_the_old_primary_does_needs_no_snapshot(pair, monkeypatch):
-    old, target = pair
-    with ServerProcess(old.kind, [*AT_ONCE, "--replicaof", "127.0.0.1", str(old.port)]) as new:
-        new.wait_for_info(master_link_status="up")
-        wait_until(lambda: "online" in old.info()["slave0"])
-        do(old, "CONFIG SET repl-ping-replica-period 9999", "INCR counter", "WAIT 1 60000")
-        with copying(old.port, target.port) as running:
-            (shard,) = running.copy.mirror.shards.shards
-            monkeypatch.setattr("gossamer.ops.copy.copy_shards.PROMOTION_WAIT_S", 600)
-            asked, has_seen_promotion = threading.Event(), shard.has_seen_promotion
-            shard.has_seen_promotion = lambda: (asked.set(), has_seen_promotion())[1]
-            shard.feed.nodes = lambda: [
-                DiscoveredNode(Address("127.0.0.1", new.port))
-            ]  # as a Sentinel lists it
-            shard.feed.access = shard.feed.access.untracked()  # which would also make it a member
-            do(new, "REPLICAOF NO ONE", "INCR counter")
-            assert asked.wait(60)
-            do(old, f"REPLICAOF 127.0.0.1 {new.port}")
-            old.wait_for_info(master_link_status="up")
-            converges([new], [target])
-            running.switch_over()
-        assert do(target, "GET counter") == b"2" and running.copy.mirror.shards.shards == [shard]
-
-
-def interrupt(source, target):
-    """Leave the target as a killed copy does: with writes that are newer than its marker's checkpoint."""
-    with copying(source.port, target.port):
-        wait_until(lambda: do(target, ["GET", MARKER]).count(b'"needs_repair":false'))
-        marker = do(target, ["GET", MARKER])
-        do(source, "SELECT 1", "INCR counter", "RPUSH list a")
-    do(target, ["SET", MARKER, marker])
-    do(source, "SELECT 1", "INCR counter", "RPUSH list b")
-
-
-@pytest.mark.peers
-def test_an_interrupted_copy_continues_without_a_snapshot_and_applies_no_write_twice(pair, monkeypatch):
-    monkeypatch.setattr("gossamer.ops.copy.copy_marker.MISSED_HEARTBEATS", 1)
-    source, target = pair
-    interrupt(source, target)
-    monkeypatch.setattr(ShardCopy, "load", None)
-    with copying(source.port, target.port) as running:
-        assert do(target, "SELECT 1", "GET counter") == b"2"
-        running.switch_over()
-    assert data(target) == data(source)
-
-
-@pytest.mark.peers
-def test_only_replace_continues_a_copy_whose_target_has_got_other_writes(pair, monkeypatch):
-    monkeypatch.setattr("gossamer.ops.copy.copy_marker.MISSED_HEARTBEATS", 1)
-    source, target = pair
-    interrupt(source, target)
-    do(target, "SET foreign 1")
-    monkeypatch.setattr(ShardCopy, "load", None)
-    with copying(source.port, target.port) as running:
-        assert "foreign); --replace restarts it" in str(running.problem) and do(target, "EXISTS foreign")
-    with copying(source.port, target.port, replaces=True) as running:
-        running.switch_over()
-    assert data(target) == data(source)
-
-
-@pytest.mark.peers
-def test_a_copy_obeys_its_filters(pair):
-    source, target = pair
-    do(source, "SET k:0 0", "SELECT 1", "MSET k:1 1 other 2")
-    do(target, "SELECT 2", "SET mine 1")
-    with copying(source.port, target.port, keys=(b"k:*",), db=1, into_db=2) as running:
-        do(source, "FLUSHDB", "SELECT 1", "RENAME other k:2", "SET no 1", "INCR k:1")
-        running.switch_over()
-    assert data(target) == {
-        (2, b"mine"): (b"1", False),
-        (2, b"k:1"): (b"2", False),
-        (2, b"k:2"): (b"2", False),
-    }
-
-
-@pytest.mark.peers
 def test_a_switch_compares_by_replication_if_dump_exceeds_a_limit(pair):
     source, target = pair
     do(source, ["SET", "large", random.Random(1).randbytes(400_000)])
@@ -349,46 +219,3 @@ def test_writes_keep_their_database_after_an_atomic_import_of_valkey():
             do(cluster.nodes[1], "SET a 2")
             converges(cluster.nodes, [target])
             running.switch_over()
-
-
-@pytest.mark.parametrize("is_old_marker", [False, True])
-def test_a_restart_removes_the_definitions_that_the_source_has_dropped(is_old_marker: bool) -> None:
-    with ServerProcess("gossamer", AT_ONCE) as source, ServerProcess("gossamer", AT_ONCE) as target:
-        do(target, "FT.CREATE own SCHEMA t TEXT", library("own"))
-        do(source, "HSET h t word", "FT.CREATE kept SCHEMA t TEXT", "FT.CREATE old SCHEMA t TAG", library())
-        do(source, "FT.ALIASADD alias kept", "FT.DICTADD words a b")
-        with copying(source.port, target.port):
-            marker = do(target, ["GET", MARKER])
-        do(target, ["SET", MARKER, b"\n".join(marker.split(b"\n")[:3]) if is_old_marker else marker])
-        do(source, "FT.DROPINDEX old", "FT.ALIASDEL alias", "FT.DICTDEL words b", "FUNCTION FLUSH")
-        with copying(source.port, target.port, replaces=True) as running:
-            running.switch_over()
-        assert do(target, "FCALL own 0") == 1
-        if is_old_marker:
-            assert "target's own: old, own" in "".join(running.lines) and len(do(target, "FT._LIST")) == 3
-        else:
-            assert sorted(do(target, "FT._LIST")) == [b"kept", b"own"]
-            assert do(target, "FT.ALIASADD alias own", "FT.DICTDUMP words") == [b"a"]
-            assert len(do(target, "FUNCTION LIST")) == 1
-
-
-@pytest.mark.parametrize(
-    ("selection", "own"),
-    [({"keys": (b"a*",)}, ["SET own 1"]), ({"db": 0}, ["SELECT 3", "SET own 1"])],
-    ids=["keys", "db"],
-)
-def test_a_restart_without_its_filter_never_deletes_the_targets_own_keys(selection, own) -> None:
-    with ServerProcess("gossamer", AT_ONCE) as source, ServerProcess("gossamer", AT_ONCE) as target:
-        do(source, "MSET a 1 b 2")
-        do(target, *own)
-        with copying(source.port, target.port, **selection):
-            marker = do(target, ["GET", MARKER])
-        do(target, ["SET", MARKER, marker])
-        before = data(target)
-        with copying(source.port, target.port, replaces=True) as running:
-            assert "holds 1 keys that the interrupted copy did not select" in str(running.problem)
-        assert data(target) == before
-        do(target, *own[:-1], "DEL own")
-        with copying(source.port, target.port, replaces=True) as running:
-            running.switch_over()
-        assert data(target) == data(source)

@@ -1,0 +1,125 @@
+"""A live copy stays equal to its source through flushes, restarts and failovers."""
+
+import pytest
+
+from gossamer.ops.common import runtime
+from gossamer.ops.common.discovery import DiscoveredNode
+from gossamer.ops.common.targets import Address
+from gossamer.ops.copy.copy_shards import ShardCopy
+from gossamer.ops.data.dataset import MARKER
+from ops.copy.simulated import Node, shards, single
+from sim.tools.scenarios.copies import CountingModel
+from sim.tools.systems import QUORUM, Replicated
+from support.tools.data_path import data, do
+from support.tools.live_copies import converges, copying, eventually
+
+pytestmark = pytest.mark.slow
+
+
+def test_a_key_that_is_renewed_during_a_slow_first_copy_survives(source, target, monkeypatch):
+    load = ShardCopy.load
+
+    def slow_load(shard):
+        do(source, "HSET session a 1", "PEXPIRE session 2500")
+        database = load(shard)
+        assert do(source, "HSET session b 2", "EXPIRE session 900")
+        eventually(lambda: not do(target, "EXISTS session"))
+        return database
+
+    monkeypatch.setattr(ShardCopy, "load", slow_load)
+    with copying(source.port, target.port):
+        converges([source], [target])
+
+
+def test_a_copy_heals_after_disconnects_flushes_and_restarts(source, target):
+    with copying(source.port, target.port) as running:
+        for event in (
+            lambda: do(target, "CLIENT KILL TYPE normal"),
+            lambda: do(source, "SWAPDB 0 1", "SET m 1", "MOVE m 2"),
+            lambda: (target.crash(), target.start()),
+            lambda: do(source, "SELECT 1", "FLUSHDB"),
+            lambda: (do(source, "SAVE"), source.crash(), source.start()),
+        ):
+            event()
+            do(source, "INCR counter", "RPUSH list a")
+            converges([source], [target])
+        running.switch_over()
+
+
+def test_a_copy_that_sees_a_promotion_before_the_old_primary_does_needs_no_snapshot(
+    world, target, monkeypatch
+):
+    old = single(world)
+    new = single(world, replicaof=f"127.0.0.1 {old.port}")
+    eventually(lambda: new.info()["master_link_status"] == "up")
+    eventually(lambda: "online" in old.info()["slave0"])
+    do(old, "CONFIG SET repl-ping-replica-period 9999", "INCR counter", "WAIT 1 60000")
+    with copying(old.port, target.port) as running:
+        (shard,) = running.copy.mirror.shards.shards
+        monkeypatch.setattr("gossamer.ops.copy.copy_shards.PROMOTION_WAIT_S", 600)
+        asked, has_seen_promotion = runtime.new_event(), shard.has_seen_promotion
+        shard.has_seen_promotion = lambda: (asked.set(), has_seen_promotion())[1]
+        shard.feed.nodes = lambda: [DiscoveredNode(Address("127.0.0.1", new.port))]  # as a Sentinel lists it
+        shard.feed.access = shard.feed.access.untracked()  # which would also make it a member
+        do(new, "REPLICAOF NO ONE", "INCR counter")
+        assert asked.wait(60)
+        do(old, f"REPLICAOF 127.0.0.1 {new.port}")
+        eventually(lambda: old.info()["master_link_status"] == "up")
+        converges([new], [target])
+        running.switch_over()
+    assert do(target, "GET counter") == b"2" and running.copy.mirror.shards.shards == [shard]
+
+
+def test_a_copy_obeys_its_filters(source, target):
+    do(source, "SET k:0 0", "SELECT 1", "MSET k:1 1 other 2")
+    do(target, "SELECT 2", "SET mine 1")
+    with copying(source.port, target.port, keys=(b"k:*",), db=1, into_db=2) as running:
+        do(source, "FLUSHDB", "SELECT 1", "RENAME other k:2", "SET no 1", "INCR k:1")
+        running.switch_over()
+    assert data(target) == {
+        (2, b"mine"): (b"1", False),
+        (2, b"k:1"): (b"2", False),
+        (2, b"k:2"): (b"2", False),
+    }
+
+
+@pytest.mark.parametrize("is_cluster", [False, True])
+def test_a_forwarded_flush_starts_no_comparison(world, source, is_cluster):
+    targets = shards(world, 8192, 8192) if is_cluster else [single(world)]
+    do(source, "MSET a 1 b 2", *([] if is_cluster else ["SELECT 1", "SET cached 1"]))
+    with copying(source.port, targets[0].port) as running:
+        for flush in (["FLUSHDB"] if is_cluster else ["SELECT 1", "FLUSHDB"], ["FLUSHALL"]):
+            do(source, "COPY a copied", *flush, "INCR a")
+            converges([source], targets)
+            assert (0, MARKER) in data(*targets)
+    assert not any("comparing" in line for line in running.lines)
+
+
+def test_only_a_flush_of_the_selected_database_needs_a_repair(source, target):
+    do(source, "SET a 1")
+    with copying(source.port, target.port, db=0) as running:
+        do(source, "SELECT 1", "FLUSHDB ASYNC", "SELECT 0", "FLUSHDB")
+    (repair,) = (line for line in running.lines if "repair" in line)
+    assert repair.endswith("repair the copy: the source has run FLUSHDB") and not data(target)
+
+
+def test_a_copy_follows_failovers_of_a_source_and_a_target_with_a_quorum(world):
+    source, target = (Replicated(world, 2, name, **QUORUM) for name in "st")
+    model = CountingModel(source, ["a", "b", "c", "d"])
+    model.start()
+    first, second, _ = source.servers
+    with copying(first.port, target.servers[0].port) as running:
+        second.kill()  # the next primary is behind, and has to fetch
+        world.sleep(1.5)
+        first.kill()
+        second.start()
+        world.sleep(0.5)
+        world.succeed(f"failover {second} --to {second} --yes")
+        world.sleep(1)
+        target.servers[0].kill()
+        world.succeed(f"failover {target.servers[1]} --to {target.servers[1]} --yes")
+        world.sleep(1)
+        model.stop()
+        running.switch_over()
+    model.system = target
+    assert not model.differences() and data(Node(target.servers[1])) == data(Node(second))
