@@ -7,7 +7,7 @@ nodes of a shard make that change by themselves when it loses its last slot.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -22,8 +22,12 @@ MIGRATION: Final = "cluster-allow-replica-migration"
 
 
 @contextmanager
-def kept_in_shard(session: Session, view: ClusterView, source: Member, target: Member) -> Iterator[None]:
-    """While `source` gives its last slots to `target`, keep it and its replicas from following that node."""
+def kept_in_shard(session: Session, view: ClusterView, source: Member) -> Iterator[list[Member]]:
+    """While `source` gives its last slots away, keep it and its replicas from following their new owner.
+
+    Yields the replicas that refuse the directive, and so need `detach`. A former primary is no candidate anyway.
+    """
+    following: list[Member] = []
     replicas = view.replicas_of(source.node_id)
     changed: list[Member] = []
     try:
@@ -34,14 +38,21 @@ def kept_in_shard(session: Session, view: ClusterView, source: Member, target: M
                         member.call("CONFIG", "SET", MIGRATION, "no")
                         changed.append(member)
                 except Refused as error:
-                    session.print_error(
-                        f"*** {MIGRATION} cannot be turned off ({error}). {member} may become a replica of "
-                        f"{target}, and could be elected without its keys until it has synchronized."
-                    )
-        yield
+                    session.print_error(f"*** {MIGRATION} cannot be turned off ({error}).")
+                    following = [replica for replica in replicas if not replica.is_gossamer()]
+        for replica in following:
+            session.print_error(f"*** {replica} becomes an empty primary once the keys have left its shard.")
+        yield following
     finally:
         for member in changed:
             restore_migration(session, member, source)
+
+
+def detach(view: ClusterView, replicas: Iterable[Member]) -> None:
+    """Make the replicas of a shard without keys empty primaries. They keep their IDs, but forget the other nodes."""
+    for replica in replicas:
+        meets = [["MEET", *member.bus()] for member in view.primaries()]
+        replica.cluster_each([["RESET", "SOFT"], *meets])
 
 
 def restore_migration(session: Session, member: Member, source: Member) -> None:

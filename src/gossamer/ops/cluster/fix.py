@@ -14,11 +14,12 @@ from contextlib import suppress
 from gossamer.ops.cluster.check import check, find_multiple_owners, report_keys
 from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact
 from gossamer.ops.cluster.key_mover import KeyMover
-from gossamer.ops.cluster.known_owners import tell_owner, unknown_owners
-from gossamer.ops.cluster.move_checks import product_of, warn_of_hidden_keys
-from gossamer.ops.cluster.plan import MigrationOptions, Move
+from gossamer.ops.cluster.known_owners import close_on_replicas, tell_owner, unknown_owners
+from gossamer.ops.cluster.move_checks import product_of
+from gossamer.ops.cluster.move_job import MoveJob
+from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move
 from gossamer.ops.cluster.quorum_checks import quorum_of
-from gossamer.ops.cluster.replaced_targets import reason_to_stay_open
+from gossamer.ops.cluster.replaced_targets import reason_after_promotion, reason_to_stay_open
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.takeover import accept_choice, read_candidate, refuse_diverged
@@ -60,6 +61,7 @@ def run_fix(
                     "[ERR] A slot handover is in progress. Bring its nodes back, or CLUSTER FORGET those that are gone."
                 )
             fixer.end_ties()
+            fixer.job.handle_old_snapshots()
             fixer.replace_lost_targets()
             # A primary that does not answer may have the keys of its open slots, so those are closed after cover().
             later = {
@@ -79,10 +81,11 @@ def run_fix(
                 view.reread()
             has_no_strays = fixer.collect_strays()
         session.document["actions"] = fixer.actions
+        if not session.options.dry_run:
+            fixer.finish()
         fixer.refuse_kept_open()
         if session.options.dry_run:
-            return 0
-        wait_for(view.settled, HEAL_TIMEOUT_S if fixer.actions else 0)
+            return 1 if fixer.mover.has_damage else 0
         return 0 if has_no_strays and view.agrees() and not view.open_slots() and not view.uncovered() else 1
 
 
@@ -99,6 +102,9 @@ class Fixer:
         self.actions: list[str] = []
         self.kept_open: dict[int, str] = {}  # with the reason
         self.primaries = view.primaries()
+        self.mover = Mover(session, migration, view, "lines")
+        options = session.options
+        self.job = MoveJob(self.mover, Journal("fix", [*map(str, options.seeds)], options.journal))
 
     def act(self, text: str, reason: str) -> bool:
         """Print a decision. Returns whether to carry it out: not in a dry run."""
@@ -112,7 +118,19 @@ class Fixer:
         return self.session.options.dry_run or self.session.accepts(question)
 
     def move(self, move: Move) -> None:
-        Mover(self.session, self.migration, self.view, "lines").move([move])
+        self.mover.move([move])
+
+    def finish(self) -> None:
+        """Check and save the keys that this run, or an interrupted one, has moved."""
+        job, mover = self.job, self.mover
+        if job.baseline.shards or mover.receivers or mover.has_damage:
+            slots = job.slots().difference(self.kept_open)
+            for member in self.view.primaries():
+                if job.baseline.first_primary(member.node_id) in job.baseline.shards:
+                    (mover.receivers if slots & member.slots() else mover.senders).add(member.node_id)
+            job.finish(slots)
+        elif self.actions:
+            wait_for(self.view.settled, HEAL_TIMEOUT_S)
 
     def count(self, member: Member, slots: Sequence[int]) -> dict[int, int]:
         """The number of keys that the node has in each slot.
@@ -227,10 +245,21 @@ class Fixer:
             return
         counts = [(member, self.count(member, sorted(slots))) for member in self.view.primaries()]
         self.check_roles()
+        if any(found for _, found in counts):
+            self.job.record(
+                [
+                    (member, found)
+                    for member, found in counts
+                    if found or any(takes_part(member, s) for s in slots)
+                ],
+                slots,
+            )
         self.tell_owners()
         for slot in sorted(slots):
             self.close_slot(slot, {member.node_id for member, found in counts if slot in found})
         self.view.reread()
+        if not self.session.options.dry_run:
+            close_on_replicas(self.view)
 
     def tell_owners(self) -> None:
         for member in self.view.primaries():
@@ -278,7 +307,7 @@ class Fixer:
         if strays or importing:
             total = sum(keys[member.node_id] for member in strays)
             if total and owner not in migrating:
-                warn_of_hidden_keys(session, total, [slot])
+                self.mover.report_hidden({slot: total}, owner)
             reason = f"{owner} owns the slot, and no node is set to give it away to one that expects it"
             if self.act(f"Case 2: Moving all the {total} slot keys to its owner {owner}", reason):
                 self.move_keys_to_owner(
@@ -287,7 +316,7 @@ class Fixer:
                 self.stabilise(slot, [*migrating, *importing])
             return
         reason = "no other node that answers expects the slot or shows keys of it"
-        if self.act(f"Case 4: Closing slot {slot} on {', '.join(map(str, migrating))}", reason):
+        if self.act(f"Case 4: Closing slot {slot} on {', '.join(map(str, migrating)) or 'replicas'}", reason):
             self.stabilise(slot, migrating)
 
     def owner_of(
@@ -334,6 +363,8 @@ class Fixer:
     def move_keys_to_owner(self, slot: int, owner: Member, strays: Sequence[Member]) -> None:
         """Move all keys of the slot from other nodes to its owner."""
         for stray in strays:
+            self.job.record_method()
+            self.mover.record_transfer(stray, owner)
             KeyMover(self.session, self.migration, stray, owner).return_to_owner(slot)
 
     # -- uncovered slots ------------------------------------------------------------------------------------
@@ -448,6 +479,8 @@ class Fixer:
             self.end_ties()
             if best.me.importing and product_of(best)[0] == "valkey":  # its sources follow the failover
                 wait_for(is_followed, HEAL_TIMEOUT_S)
+        elif reason := reason_after_promotion(best, node):
+            self.keep_open(self.view.slots_moving_to(node.node_id), reason)
         return True
 
     def end_ties(self) -> None:

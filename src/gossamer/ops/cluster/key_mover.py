@@ -11,11 +11,12 @@ import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cached_property
+from pathlib import Path
 from typing import Final
 
 from gossamer.base.peers import NOT_ALLOWED
 from gossamer.datatypes.back_lengths import UNKNOWN, form_of_server
-from gossamer.ops.cluster.plan import MigrationOptions, journal_directory, slot_groups
+from gossamer.ops.cluster.plan import RESUME, MigrationOptions, journal_directory, slot_groups
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, text_of
@@ -112,8 +113,14 @@ class KeyMover:
                     if not isinstance(reply, ErrorReply):
                         moved.add(slot)
                     elif reply.code() == b"IOERR":
-                        raise Refused(source.address, reply)
+                        raise self.unconfirmed(Refused(source.address, reply))
         return moved
+
+    def unconfirmed(self, error: Refused) -> Stop:
+        return Stop(
+            f"\n[ERR] {error}. {self.target} may have copies of keys that are still at {self.source}, and any "
+            f"that a client deletes before the move resumes come back{RESUME}"
+        )
 
     def prepare_migrate(self, replaces: bool) -> list[Word]:
         """Give the source time for a MIGRATE from its selected database. Returns the arguments, without the keys."""
@@ -159,6 +166,8 @@ class KeyMover:
                 return False
             if may_renew and is_login_error(error.error.message) and renewed(password, sent):
                 return self.try_migrate(keys, replaces, may_renew=False)
+            if error.code() == "IOERR":
+                raise self.unconfirmed(error) from None
             raise
 
     @cached_property
@@ -324,6 +333,26 @@ class KeyMover:
                             self.return_key(slot, key)
         stray.cluster("SETSLOT", slot, "STABLE")
 
+    def drop_outdated(self, slot: int) -> None:
+        """Delete the source's old copies of a slot that the target serves. They are written to a file first."""
+        holder = self.source
+        holder.cluster(
+            "SETSLOT", slot, "IMPORTING", self.target.node_id
+        )  # else it refuses requests for the slot
+        for database in holder.databases():
+            with holder.selected(database):
+                while keys := holder.keys_in_slot(slot, CONVERTED_AT_ONCE):
+                    dumps = {key: call_on_local_key(holder.connection, "DUMP", key) for key in keys}
+                    path = write_kept(
+                        self.session, slot, holder, {k: v for k, v in dumps.items() if isinstance(v, bytes)}
+                    )
+                    for key in keys:
+                        call_on_local_key(holder.connection, "DEL", key)
+                    self.session.print_line(
+                        f"*** {len(keys)} old copies at {holder} are deleted, and kept in {path}"
+                    )
+        holder.cluster("SETSLOT", slot, "STABLE")
+
     def return_key(self, slot: int, key: bytes) -> None:
         from gossamer.ops.data.digest import same_payload
         from gossamer.ops.data.key_copy import copy_keys
@@ -352,31 +381,39 @@ def call_on_local_key(connection: Connection, command: str, key: bytes) -> objec
 
 
 def keep(session: Session, slot: int, member: Member, key: bytes, payload: bytes) -> None:
-    """Append a key's DUMP payload to the kept-keys file before the key is replaced.
+    path = write_kept(session, slot, member, {key: payload})
+    session.print_line(f"*** {text_of(key)} had another value at {member}; that one is kept in {path}")
+
+
+def write_kept(session: Session, slot: int, member: Member, payloads: dict[bytes, bytes]) -> Path:
+    """Append DUMP payloads to the kept-keys file before their keys are replaced or deleted.
 
     Raises Stop if that fails, so that no value is lost.
     """
     given = session.options.journal
     path = journal_directory("" if given == "none" else given) / KEPT_FILE
-    entry = {
-        "time": runtime.local_time_text(),
-        "node": str(member),
-        "slot": slot,
-        "db": member.database,
-        "key": text_of(key).encode("utf-8", "backslashreplace").decode(),
-        "key-base64": base64.b64encode(key).decode(),
-        "dump-base64": base64.b64encode(payload).decode(),
-    }
+    entries = [
+        {
+            "time": runtime.local_time_text(),
+            "node": str(member),
+            "slot": slot,
+            "db": member.database,
+            "key": text_of(key).encode("utf-8", "backslashreplace").decode(),
+            "key-base64": base64.b64encode(key).decode(),
+            "dump-base64": base64.b64encode(payload).decode(),
+        }
+        for key, payload in payloads.items()
+    ]
     check_change(f"write {path}")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.touch(0o600)
         with path.open("a", encoding="utf-8") as file:
-            file.write(json.dumps(entry) + "\n")
+            file.writelines(json.dumps(entry) + "\n" for entry in entries)
             file.flush()
             sync_file(file.fileno())
     except OSError as error:
         raise Stop(
-            f"[ERR] A second copy of {text_of(key)} cannot be kept in {path}: {error.strerror}"
+            f"[ERR] A second copy of {text_of(min(payloads, default=b''))} cannot be kept in {path}: {error.strerror}"
         ) from None
-    session.print_line(f"*** {text_of(key)} had another value at {member}; that one is kept in {path}")
+    return path

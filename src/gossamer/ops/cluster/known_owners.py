@@ -1,4 +1,4 @@
-"""Makes sure that a node which imports slots knows their owner.
+"""Makes sure that the nodes of a move know who owns its slots, and whether they are open.
 
 Redis ignores gossip about a slot for as long as it imports that slot. If it had not heard of the owner yet, or the
 owner fails over, it replies CLUSTERDOWN to clients, and also to the commands that would finish the move.
@@ -10,11 +10,13 @@ from collections.abc import Sequence
 from typing import Final
 
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text, slots_of
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.session import Stop
-from gossamer.ops.common.waiting import retry_refused, wait_for
+from gossamer.ops.common.waiting import attempts, retry_refused, wait_for
 
 GOSSIP_S: Final = 15.0
+CLAIM_POLL_S: Final = 0.001  # a new owner announces itself at once
 NOT_HEARD_OF: Final = ("Unknown node", "not a master")  # errors of SETSLOT
 
 
@@ -72,3 +74,40 @@ def tell_owner(importer: Member, owner: Member, slots: Sequence[int]) -> None:
 
 def is_behind_gossip(error: Refused) -> bool:
     return any(part in error.text for part in NOT_HEARD_OF)
+
+
+def require_claim_heard(source: Member, target: Member, slots: Sequence[int]) -> None:
+    """Raise Stop unless the cluster bus brings the target's claim to the source.
+
+    If a target that is cut off were named as the owner, its successor would not serve these slots.
+    """
+    for elapsed_s in attempts(GOSSIP_S, CLAIM_POLL_S):
+        try:
+            source.read()
+        except Refused as error:
+            if error.code() != "LOADING":  # as a replica of the target
+                raise
+            return
+        if source.slots().isdisjoint(slots) or source.me.config_epoch >= target.figure("cluster_my_epoch"):
+            return  # a source with such an epoch ignores the claim
+        runtime.sleep(elapsed_s / 10)
+    raise Stop(
+        f"\n[ERR] {source} has not heard that {target} has taken slots {ranges_text(slots)}. Check the cluster bus, "
+        "and run the same command again."
+    )
+
+
+def close_on_replicas(view: ClusterView) -> None:
+    """Close the slots that only a replica has open. Valkey can leave them so, and passes SETSLOT on to replicas."""
+
+    def stale_slots(replica: Member, primary: Member) -> set[int]:
+        return {*replica.me.migrating, *replica.me.importing} - {*primary.me.migrating, *primary.me.importing}
+
+    for primary in view.primaries():
+        for replica in view.replicas_of(primary.node_id):
+            if stale_slots(replica, primary):
+                primary.read()
+                primary.cluster_each(
+                    ("SETSLOT", slot, "STABLE") for slot in sorted(stale_slots(replica, primary))
+                )
+                replica.read()

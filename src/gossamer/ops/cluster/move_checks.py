@@ -98,12 +98,16 @@ def check_target(slots: Sequence[int], source: Member, target: Member) -> None:
                         )
 
 
-def warn_of_hidden_keys(session: Session, count: int, slots: Sequence[int]) -> None:
-    """For keys on a node to which the owner of their slots sent no client, as after a failover of a move's source."""
-    session.print_error(
-        f"*** {count} key(s) of slots {ranges_text(slots)} were hidden from clients. "
-        "Any that a client has deleted meanwhile come back."
-    )
+def may_have_deleted(member: Member) -> bool:
+    """Whether it has run a command that may delete keys, even in vain, or lacks the statistics that would tell."""
+    calls = member.info("commandstats").calls()
+    names = sorted(name for name in calls or () if name.partition("|")[0] not in KEEPS_KEYS)
+    if not names:
+        return calls is None
+    entries = member.connection.call_each([["COMMAND", "INFO", *names]])[0]
+    if not isinstance(entries, list):
+        return True
+    return any(isinstance(entry, list) and b"write" in entry[2] for entry in entries)
 
 
 class KeyCountsBefore:

@@ -1,70 +1,111 @@
-"""Keeps moved keys through a crash of their target, and reports those that a crash has lost.
+"""Keeps moved keys through a crash of their source or target, and reports those that a failure has lost.
 
-The source deletes a key once the target has it in memory. So a target without an AOF is saved after the move. For a
-crash before that, the journal has the key count of each slot and the run ID of each target.
+The source deletes a key once the target has it in memory. An old snapshot of the target lacks that key, and one of the
+source has it with an old value. So both are saved after the move. For a crash before that, there is a `Baseline`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field
 
-from gossamer.ops.cluster.plan import Move
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
 from gossamer.ops.common.client import Refused
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.saving import NO_PERSISTENCE, has_aof, save_keys
 from gossamer.ops.common.session import Session
 
 
 @dataclass
 class Baseline:
-    """The state before the first move of a plan."""
+    """The state before the first move of a job."""
 
     keys: dict[int, int] = field(default_factory=dict)  # by slot
-    run_ids: dict[str, str] = field(default_factory=dict)  # by the node ID of a target
+    run_ids: dict[str, str] = field(default_factory=dict)  # by node ID
+    shards: dict[str, list[str]] = field(default_factory=dict)  # node IDs, by that of the primary
+    kept_slots: dict[str, int] = field(default_factory=dict)  # by primary: a slot that does not move
+
+    def add_shard(self, view: ClusterView, primary: Member, moving: Collection[int]) -> None:
+        if any(primary.node_id in shard for shard in self.shards.values()):
+            return
+        self.shards[primary.node_id] = view.shard_of(primary.node_id)
+        if kept := primary.slots().difference(moving):
+            self.kept_slots[primary.node_id] = max(kept)
+        for member in [primary, *view.replicas_of(primary.node_id)]:
+            self.run_ids[member.node_id] = run_id_of(member)
+
+    def first_primary(self, node_id: str) -> str:
+        return next((primary for primary, shard in self.shards.items() if node_id in shard), node_id)
+
+    def is_same_process(self, member: Member) -> bool:
+        return self.run_ids.get(member.node_id) == run_id_of(member)
+
+    def has_reloaded(self, member: Member) -> bool:
+        """Whether the node has restarted without an AOF."""
+        return member.node_id in self.run_ids and not self.is_same_process(member) and not has_aof(member)
+
+    def has_reverted(self, view: ClusterView, primary: Member) -> bool:
+        """Whether its shard has gone back to a snapshot. Gossamer would have yielded to a replica with more data."""
+        if not self.has_reloaded(primary):
+            return False
+        return not primary.is_gossamer() or all(map(self.has_reloaded, view.replicas_of(primary.node_id)))
+
+    def has_every_write(self, view: ClusterView, primary: Member) -> bool:
+        """Whether it is the shard's first primary, or that process follows it without a full sync."""
+        first = view.find(self.first_primary(primary.node_id))
+        if first is None or not self.is_same_process(first):
+            return False
+        if first is primary:
+            return True
+        old, new = status_of(first, "replication"), status_of(primary, "replication")
+        return bool(old.promoted_from) and old.promoted_from == new.promoted_from
 
 
-def baseline_of(view: ClusterView, moves: Sequence[Move]) -> Baseline:
-    baseline = Baseline()
-    targets = {move.target for move in moves}
-    for member in view.primaries():
-        if slots := [move.slot for move in moves if move.source == member.node_id]:
-            baseline.keys.update(member.counts(slots))
-        if member.node_id in targets:
-            baseline.run_ids[member.node_id] = member.info("server").run_id or ""
-    return baseline
+def run_id_of(member: Member) -> str:
+    return member.info("server").run_id or ""
 
 
 def baseline_from_journal(content: object) -> Baseline:
     """Empty if the journal has none, or a damaged one."""
-    if not isinstance(content, dict):
-        return Baseline()
-    try:
-        keys = {int(slot): int(count) for slot, count in dict(content["keys"]).items()}
-        return Baseline(keys, dict(content["run_ids"]))
-    except (TypeError, KeyError, ValueError):
-        return Baseline()
+    if isinstance(content, dict):
+        with suppress(TypeError, KeyError, ValueError):
+            return Baseline(
+                {int(slot): int(count) for slot, count in dict(content["keys"]).items()},
+                dict(content["run_ids"]),
+                {primary: list(ids) for primary, ids in dict(content.get("shards", ())).items()},
+                {primary: int(slot) for primary, slot in dict(content.get("kept_slots", ())).items()},
+            )
+    return Baseline()
 
 
-def report_losses(session: Session, view: ClusterView, baseline: Baseline, moves: Sequence[Move]) -> bool:
-    """After these moves have ended, print how many keys a restarted or replaced target lacks.
+def report_losses(
+    session: Session, view: ClusterView, baseline: Baseline, moved: Collection[int], is_by_key: bool
+) -> bool:
+    """After these slots have moved, print how many keys a restarted or replaced target lacks.
 
-    Clients may have deleted them. So this returns True only if the target also went back to a snapshot.
+    Clients may have deleted them. So this returns True only if the event can lose moved keys: a return to a snapshot,
+    or a failure during a key-by-key move, which does not wait for replicas.
     """
     has_lost = False
     for target in view.primaries():
-        slots = [move.slot for move in moves if move.target == target.node_id and move.slot in baseline.keys]
-        run_id = baseline.run_ids.get(target.node_id)
-        if not slots or run_id == (target.info("server").run_id or ""):
+        slots = sorted(target.slots().intersection(moved, baseline.keys))
+        if not slots or baseline.has_every_write(view, target):
             continue
         found = target.counts(slots)
         missing = {slot: count for slot in slots if (count := baseline.keys[slot] - found.get(slot, 0)) > 0}
+        has_reverted = baseline.has_reverted(view, target)
         if not missing:
+            if has_reverted:
+                session.print_error(
+                    f"\n*** {target} has restarted during the move. The key counts show no loss, but new keys can "
+                    "conceal one."
+                )
             continue
-        # A Gossamer primary that restarts with less data than its replica does not stay a primary.
-        is_guarded = target.is_gossamer() and bool(view.replicas_of(target.node_id))
-        is_loss = run_id is not None and not has_aof(target) and not is_guarded
-        event = "replaced the target" if run_id is None else "restarted"
+        is_first = target.node_id in (baseline.shards or baseline.run_ids)
+        is_durable = has_aof(target) if is_first else bool(status_of(target).quorum.state)
+        is_loss = has_reverted or (is_by_key and not is_durable)
+        event = "restarted" if is_first else "replaced the target"
         session.print_error(
             f"\n{'[ERR]' if is_loss else '***'} {target} has {event} during the move, and slots "
             f"{ranges_text(missing)} have {sum(missing.values())} key(s) fewer than before it. "
@@ -74,14 +115,15 @@ def report_losses(session: Session, view: ClusterView, baseline: Baseline, moves
     return has_lost
 
 
-def save_targets(session: Session, targets: Iterable[Member], timeout_s: float) -> None:
-    """Save the targets that rely on snapshots; one at a time, since they may share a machine. Warns if that fails."""
-    for target in targets:
+def save_each(session: Session, members: Iterable[Member], risk: str, timeout_s: float) -> bool:
+    """Save those that rely on snapshots; one at a time, since they may share a machine. False after a warning."""
+    are_saved = True
+    for member in members:
         try:
-            problem = save_keys(target, timeout_s)
+            problem = save_keys(member, timeout_s)
         except Refused as error:
             problem = error.text
         if problem not in ("", NO_PERSISTENCE):
-            session.print_error(
-                f"*** A crash of {target} can lose the moved keys until it is saved: {problem}"
-            )
+            session.print_error(f"*** A crash of {member} can {risk} until it is saved: {problem}")
+            are_saved = False
+    return are_saved

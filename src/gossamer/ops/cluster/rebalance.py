@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.cluster.check import check
+from gossamer.ops.cluster.move_job import MoveJob
 from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move, Share, by_slots, key_sizes
-from gossamer.ops.cluster.reshard import report_moves, resume, write_plan
+from gossamer.ops.cluster.reshard import report_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused, pairs
@@ -36,8 +37,8 @@ def run_rebalance(session: Session, migration: MigrationOptions, options: Rebala
         "rebalance", [*map(str, session.options.seeds), *weights, options.by], session.options.journal
     )
     with journal.open_view(session) as view:
-        mover = Mover(session, migration, view, "marks")
-        if resume(mover, journal):
+        job = MoveJob(Mover(session, migration, view, "marks"), journal)
+        if job.resume():
             session.print_line()
             return 0
         weighed = weights_of(session, view, options)
@@ -54,15 +55,15 @@ def run_rebalance(session: Session, migration: MigrationOptions, options: Rebala
         total = sum(share.weight for share in shares)
         session.print_line(f">>> Rebalancing across {len(shares)} nodes. Total weight = {total:.2f}")
         batches = by_load(shares, loads) if loads else by_slots(shares)
-        return move_batches(mover, batches, journal)
+        return move_batches(job, batches)
 
 
-def move_batches(mover: Mover, batches: list[list[Move]], journal: Journal) -> int:
+def move_batches(job: MoveJob, batches: list[list[Move]]) -> int:
     """Print the plan and carry it out, one pair of nodes after the other."""
-    session, view = mover.session, mover.view
+    session, view, mover = job.session, job.view, job.mover
     moves = [move for batch in batches for move in batch]
     report_moves(session, view, moves)
-    write_plan(mover, moves, journal)
+    job.begin(moves)
     for batch in batches:
         source, target = mover.ends(batch[0])
         session.print_line(f"Moving {len(batch)} slots from {source} to {target}")
@@ -72,8 +73,7 @@ def move_batches(mover: Mover, batches: list[list[Move]], journal: Journal) -> i
             mover.move(batch)
         session.print_line()
     if not session.options.dry_run:
-        mover.settle()
-    journal.end()
+        job.finish(job.slots())
     return 0
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.view import ClusterView, Member, shard_ids
+from gossamer.ops.common.discovery import DiscoveredNode
 
 
 def reason_to_stay_open(view: ClusterView, target: Member) -> str:
@@ -22,9 +23,19 @@ def reason_to_stay_open(view: ClusterView, target: Member) -> str:
     for node in absent:
         if node.node_id in shard or not (shard or node.slots):
             verb = "has" if shard else "refuses CLUSTER SHARDS, and may have"
-            return (
-                f"{target} {verb} replaced {node.address}, which could return with old data and win its slots back "
-                f"once this move is finished. Restart that node, or run `gossamer cluster forget {target} "
-                f"{node.node_id}`; then run the same command again"
-            )
+            return replacement_text(target, verb, node)
     return ""
+
+
+def reason_after_promotion(replica: Member, primary: DiscoveredNode) -> str:
+    """For a dry run: what `reason_to_stay_open` will be once the replica has replaced its dead primary."""
+    inherits_import = bool(replica.me.importing) and product_of(replica)[0] == "valkey"
+    return replacement_text(replica, "will have", primary) if inherits_import else ""
+
+
+def replacement_text(target: Member, verb: str, node: DiscoveredNode) -> str:
+    return (
+        f"{target} {verb} replaced {node.address}, which could return with old data and win its slots back "
+        f"once this move is finished. Restart that node, or run `gossamer cluster forget {target} "
+        f"{node.node_id}`; then run the same command again"
+    )

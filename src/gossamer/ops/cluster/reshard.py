@@ -1,35 +1,30 @@
 """`reshard`: moves a number of slots to one node.
 
 Owns the questions about missing options, the choice of slots, and the plan, which is printed and kept in a
-journal file (`plan.py`): after a killed run, the same command makes only the remaining moves.
+journal file (`move_job.py`): after a killed run, the same command makes only the remaining moves.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict
 from itertools import islice
 from typing import Final
 
 from gossamer.ops.cluster.check import check, describe
-from gossamer.ops.cluster.moved_keys import baseline_from_journal, baseline_of, report_losses
+from gossamer.ops.cluster.move_job import MoveJob
 from gossamer.ops.cluster.plan import (
-    RESUME,
     Journal,
     MigrationOptions,
     Move,
-    after_failovers,
     cost_of,
-    moves_from_journal,
     moves_json,
 )
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member
-from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.progress import duration_text, size_text
-from gossamer.ops.common.session import Session, Stop, stop_on
+from gossamer.ops.common.session import Session, Stop
 
 TRIES: Final = 10  # how often a question is repeated after an invalid answer
 
@@ -41,7 +36,8 @@ def run_reshard(session: Session, migration: MigrationOptions, names: list[str],
     journal = Journal("reshard", words, options.journal)
     with journal.open_view(session) as view:
         mover = Mover(session, migration, view, "lines")
-        if resume(mover, journal):
+        job = MoveJob(mover, journal)
+        if job.resume():
             return 0
         if not check(session, view).is_healthy():
             session.print_error("*** Please fix your cluster problems before resharding")
@@ -55,56 +51,11 @@ def run_reshard(session: Session, migration: MigrationOptions, names: list[str],
             return 0
         if not session.agreed("Do you want to proceed with the proposed reshard plan (yes/no)? "):
             return 1
-        write_plan(mover, moves, journal)
-        mover.carry_out(moves)
-        journal.end()
+        job.begin(moves)
+        mover.move(moves)
+        job.finish(job.slots())
         session.document["moved"] = len(moves)
         return 0
-
-
-def resume(mover: Mover, journal: Journal) -> bool:
-    """Make the remaining moves of an earlier run of the same command. Raises Stop if its keys were lost.
-
-    False if there was no such run, or if its plan no longer fits the cluster.
-    """
-    session, view = mover.session, mover.view
-    content = journal.read()
-    moves = moves_from_journal(content.get("moves"))
-    if not moves or session.options.dry_run:
-        return False
-    known = {node.node_id for node in view.members[0].known}
-    if not all(move.source in known and move.target in known for move in moves):
-        session.print_line("*** An earlier run left a journal about nodes that are gone; starting over.")
-        return False
-    mover.wait_for_earlier_run(view.primaries())
-    owners = view.owners()
-    moves = [after_failovers(view, owners, move) for move in moves]
-    left = [m for m in moves if [o.node_id for o in owners.get(m.slot, [])] != [m.target]]
-    open_slots = set(view.open_slots())
-    left += [m for m in moves if m.slot in open_slots and m not in left]
-    session.print_line(
-        f">>> Resuming the run of {content.get('begun')}: {len(left)} of {len(moves)} slots are left."
-    )
-    untouched = {move.slot for move in left} - open_slots
-    begun = [move for move in moves if move.slot not in untouched]
-    mover.unsaved.update(move.target for move in begun)
-    mover.carry_out(left)
-    session.document["moved"] = len(left)
-    with stop_on(Refused, Unreachable, prefix="\n[ERR] ", suffix=RESUME):
-        has_lost = report_losses(session, view, baseline_from_journal(content.get("baseline")), begun)
-    if has_lost:
-        journal.write({**content, "baseline": None})  # without a journal, a retry would move further slots
-        raise Stop(
-            "\n[ERR] All slots have moved, but keys are missing. The source's snapshot may have them until its next "
-            "save, so copy that file now. Then run the same command again, which only removes its journal."
-        )
-    journal.end()
-    return True
-
-
-def write_plan(mover: Mover, moves: Sequence[Move], journal: Journal) -> None:
-    with stop_on(Refused, Unreachable):
-        journal.write_moves(moves, baseline=asdict(baseline_of(mover.view, moves)))
 
 
 # -- what to move -------------------------------------------------------------------------------------------

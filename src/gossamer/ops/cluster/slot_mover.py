@@ -11,27 +11,35 @@ database. Where it is safe, the nodes move the slots themselves (atomic_mover.py
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from itertools import groupby
 from typing import Final
 
 from gossamer.ops.cluster.atomic_mover import has_migrateslots, move_atomically, uses_atomic, wait_until_idle
-from gossamer.ops.cluster.drained_shards import kept_in_shard
+from gossamer.ops.cluster.drained_shards import detach, kept_in_shard
 from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact, require_epoch_known
 from gossamer.ops.cluster.key_mover import KeyMover
-from gossamer.ops.cluster.known_owners import listed_slots, require_ready, tell_owner, unknown_owners
+from gossamer.ops.cluster.known_owners import (
+    close_on_replicas,
+    listed_slots,
+    require_claim_heard,
+    require_ready,
+    tell_owner,
+    unknown_owners,
+)
 from gossamer.ops.cluster.move_checks import (
     KeyCountsBefore,
     check_memory,
     check_target,
     copy_functions,
-    warn_of_hidden_keys,
+    may_have_deleted,
 )
-from gossamer.ops.cluster.moved_keys import save_targets
+from gossamer.ops.cluster.moved_keys import save_each
 from gossamer.ops.cluster.plan import RESUME, MigrationOptions, Move
+from gossamer.ops.cluster.replaced_targets import reason_to_stay_open
 from gossamer.ops.cluster.search_warnings import warn_before_moves
-from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import duration_text
@@ -44,6 +52,11 @@ SLOTS_AT_ONCE: Final = 32
 THROTTLED_SLOTS_AT_ONCE: Final = 512  # with a latency limit: each batch makes the nodes fsync nodes.conf
 REPORT_EVERY_S: Final = 5.0
 AGREE_TIMEOUT_S: Final = 15.0
+
+
+def resumable() -> AbstractContextManager[None]:
+    """Within this block, a server's error ends the run with the advice to repeat it."""
+    return stop_on(Refused, Unreachable, DataError, prefix="\n[ERR] ", suffix=RESUME)
 
 
 def has_given_up(member: Member, owner: Member, slots: Sequence[int]) -> bool:
@@ -66,18 +79,24 @@ class Mover:
         self.started_s = self.reported_s = runtime.monotonic()
         self.done = self.total = 0  # slots
         self.keys = 0
-        self.unsaved: set[str] = set()  # the IDs of the targets that have received keys
+        self.senders: set[str] = set()  # the IDs of the nodes whose snapshots a move has outdated
+        self.receivers: set[str] = set()
+        self.are_receivers_saved = False
+        self.has_damage = False  # it has reported that keys may be wrong
+        self.before_key_moves: Callable[[], None] = lambda: None
 
     def carry_out(self, moves: Sequence[Move]) -> None:
         """Make the moves, and wait until the nodes agree."""
         self.move(moves)
-        self.settle()
+        with resumable():
+            self.settle({})
+            self.save_senders({})
 
     def move(self, moves: Sequence[Move]) -> None:
         """Make all moves, and finish those that an earlier run began. Raises Stop if one fails."""
         self.started_s = self.reported_s = runtime.monotonic()
         self.done, self.total = 0, len(moves)
-        with stop_on(Refused, Unreachable, DataError, prefix="\n[ERR] ", suffix=RESUME):
+        with resumable():
             warn_before_moves(self.session, self.view, moves)
             for _, group in groupby(moves, key=lambda move: (move.source, move.target)):
                 batch = list(group)
@@ -86,18 +105,82 @@ class Mover:
                 keys_before = self.keys
                 self.move_between([move.slot for move in batch], source, target)
                 if self.keys > keys_before:
-                    self.unsaved.add(target.node_id)
+                    self.record_transfer(source, target)
                 target.read()
                 with suppress(Refused):  # without slots, it is a replica now, and may be loading a snapshot
                     source.read()
         self.session.document["keys_moved"] = self.keys
 
-    def settle(self) -> None:
+    def record_transfer(self, source: Member, target: Member) -> None:
+        self.senders.add(source.node_id)
+        self.receivers.add(target.node_id)
+
+    def settle(self, shards: Mapping[str, Sequence[str]]) -> None:
         """Save the targets, and wait until the nodes agree. This is slow, so do it once, after the last move."""
-        with stop_on(Refused, Unreachable, prefix="\n[ERR] ", suffix=RESUME):
-            targets = [member for member in self.view.primaries() if member.node_id in self.unsaved]
-            save_targets(self.session, targets, self.migration.timeout_ms / 1000)
-            wait_for(self.view.settled, AGREE_TIMEOUT_S)
+        view, timeout_s = self.view, self.migration.timeout_ms / 1000
+        targets = self.primaries_of(self.receivers, shards)
+        self.are_receivers_saved = save_each(self.session, targets, "lose the moved keys", timeout_s)
+        if not wait_for(view.settled, AGREE_TIMEOUT_S):
+            for target in targets:
+                for replica in view.replicas_of(target.node_id):
+                    if not listed_slots(replica, target) >= target.slots():
+                        raise Stop(
+                            f"\n[ERR] {replica} has not heard of the new slots of {target}, and would not take them "
+                            "over. Check the cluster bus, and run the same command again."
+                        )
+        close_on_replicas(view)
+
+    def save_senders(self, shards: Mapping[str, Sequence[str]]) -> None:
+        """After `settle`. A Gossamer node with a replica needs no snapshot: it does not go back to one."""
+        exposed = [
+            source
+            for source in self.primaries_of(self.senders - self.receivers, shards)
+            if source.node_id not in self.receivers
+            and not (source.is_gossamer() and self.view.replicas_of(source.node_id))
+        ]
+        if self.are_receivers_saved:  # otherwise the old snapshots are the only ones with these keys
+            save_each(
+                self.session,
+                exposed,
+                "bring old copies of the moved keys back",
+                self.migration.timeout_ms / 1000,
+            )
+
+    def primaries_of(self, node_ids: Iterable[str], shards: Mapping[str, Sequence[str]]) -> list[Member]:
+        """The primaries of these nodes' shards. Raises Stop for one that neither answers nor has been forgotten."""
+        found: dict[str, Member] = {}
+        for node_id in sorted(node_ids):
+            if primary := self.view.current_primary(node_id, shards.get(node_id, ())):
+                found[primary.node_id] = primary
+            elif self.view.entry_of(node_id):
+                raise self.absence_of(node_id, "its files may be from before the move")
+        return list(found.values())
+
+    def absence_of(self, node_id: str, consequence: str) -> Stop:
+        node, seed = self.view.entry_of(node_id), self.view.members[0]
+        remedy = "Restart it"
+        if self.view.replicas_of(node_id):
+            remedy += f", or promote its replica with `gossamer cluster fix {seed}`"
+        return Stop(
+            f"\n[ERR] Node {node.address if node else node_id} does not answer; {consequence}. {remedy}. If it is "
+            f"gone for good, run `gossamer cluster forget {seed} {node_id}`. Then run the same command again."
+        )
+
+    def report_damage(self, text: str) -> None:
+        """The move continues, since open slots would add to the damage. The job fails at its end."""
+        self.session.print_error(f"[ERR] {text}")
+        self.has_damage = True
+
+    def report_hidden(self, counts: Mapping[int, int], owner: Member) -> None:
+        """For keys on a node to which their owner sent no client, as after a failover of a move's source."""
+        text = (
+            f"{sum(counts.values())} key(s) of slots {ranges_text(counts)} were hidden from clients. "
+            "Any that a client has deleted meanwhile come back."
+        )
+        if may_have_deleted(owner):
+            self.report_damage(text)
+        else:
+            self.session.print_error(f"*** {text}")
 
     def wait_for_earlier_run(self, members: Sequence[Member]) -> None:
         """Wait for running atomic slot migrations, which may yet be rolled back, and read the nodes again."""
@@ -109,11 +192,7 @@ class Mover:
         source, target = self.view.find(move.source), self.view.find(move.target)
         if source is None or target is None:
             absent = move.target if target is None else move.source
-            name = next((node.address for node in self.view.absent if node.node_id == absent), absent)
-            raise Stop(
-                f"[ERR] Node {name} does not answer; slot {move.slot} stays where it is. If that node is gone "
-                "for good, run `gossamer cluster fix` and then `gossamer cluster forget`."
-            )
+            raise self.absence_of(absent, f"slot {move.slot} stays where it is")
         return source, target
 
     def move_between(self, slots: list[int], source: Member, target: Member) -> None:
@@ -122,7 +201,9 @@ class Mover:
         for witness in (source, target):
             self.view.reread_changed(witness)
         if not target.is_primary:
-            raise Stop(f"\n[ERR] {target} is a replica now; slot {slots[0]} stays where it is.")
+            raise Stop(f"\n[ERR] {target} is a replica now; slot {slots[0]} stays where it is{RESUME}")
+        if reason := reason_to_stay_open(self.view, target):
+            raise Stop(f"\n[ERR] {reason}.")
         for owner, imported in unknown_owners(self.view, target):
             tell_owner(target, owner, imported)
         if unopened := source.slots().intersection(slots) - target.slots() - set(source.me.migrating):
@@ -132,21 +213,22 @@ class Mover:
         owned = source.slots()
         whole = [slot for slot in slots if slot in owned]
 
-        def drain_guard(batch: Sequence[int]) -> AbstractContextManager[None]:
+        def drain_guard(batch: Sequence[int]) -> AbstractContextManager[list[Member]]:
             is_last = bool(whole) and len(whole) == len(owned) and whole[-1] in batch
-            return kept_in_shard(session, self.view, source, target) if is_last else nullcontext()
+            return kept_in_shard(session, self.view, source) if is_last else nullcontext([])
 
         if whole and not has_open_slots and uses_atomic(session, self.migration, self.view, source, target):
-            with drain_guard(whole):
-                if self.move_whole(whole, source, target):
+            with drain_guard(whole) as following:
+                if not following and self.move_whole(whole, source, target):
                     slots = [slot for slot in slots if slot not in owned]
         keys = KeyMover(session, self.migration, source, target)
         size = THROTTLED_SLOTS_AT_ONCE if keys.pace.is_throttled else SLOTS_AT_ONCE
         for begin in range(0, len(slots), size):
             batch = slots[begin : begin + size]
+            self.before_key_moves()
             self.finish_started([slot for slot in batch if slot not in owned], keys)
-            with drain_guard(batch):
-                self.move_batch([slot for slot in batch if slot in owned], keys)
+            with drain_guard(batch) as following:
+                self.move_batch([slot for slot in batch if slot in owned], keys, following)
             self.report_progress(len(batch))
 
     def move_whole(self, slots: Sequence[int], source: Member, target: Member) -> bool:
@@ -171,23 +253,27 @@ class Mover:
         if elsewhere:
             raise Stop(f"\n[ERR] Slot {min(elsewhere)} is no longer at {source}; run the same command again.")
         if source.is_primary:
-            for slot in source.counts(slots):
-                keys.return_to_owner(slot)
+            if hidden := source.counts(slots):
+                self.report_hidden(hidden, target)
+            for slot in slots:
+                if slot in hidden or slot in source.me.importing:
+                    keys.return_to_owner(slot)
         self.assign_owner(slots, source, target)
 
-    def move_batch(self, slots: Sequence[int], keys: KeyMover) -> None:
-        """Move slots key by key. Each node gets all SETSLOT commands together, so it syncs nodes.conf only once."""
+    def move_batch(self, slots: Sequence[int], keys: KeyMover, following: Sequence[Member]) -> None:
+        """Move slots key by key. Each node gets all SETSLOT commands together, so it syncs nodes.conf only once.
+
+        `following` are the replicas that must leave the source before it loses these slots.
+        """
         source, target = keys.source, keys.target
         taken = target.slots()  # an interrupted run may have updated only the target
         check_target([slot for slot in slots if slot not in source.me.migrating], source, target)
         balance = KeyCountsBefore(slots, source, target, merges=True)
         opening = [slot for slot in slots if slot not in taken]
-        half_open = [
-            slot for slot in opening if slot in target.me.importing and slot not in source.me.migrating
-        ]
-        if half_open and (hidden := target.counts(half_open)):
-            warn_of_hidden_keys(self.session, sum(hidden.values()), sorted(hidden))
         target.cluster_each(("SETSLOT", slot, "IMPORTING", source.node_id) for slot in opening)
+        # Redis 8 shows such keys only now.
+        if hidden := target.counts([slot for slot in opening if slot not in source.me.migrating]):
+            self.report_hidden(hidden, source)
         source.cluster_each(("SETSLOT", slot, "MIGRATING", target.node_id) for slot in opening)
         keys.duplicates = 0
         refused: dict[int, DataError] = {}
@@ -214,6 +300,8 @@ class Mover:
                     keys.drain(slot, database, lambda: None)
         if not taken.issuperset(moved) and not status_of(source).is_primary:
             raise Stop(f"\n[ERR] {source} has failed over meanwhile{RESUME}")
+        if not refused:
+            detach(self.view, following)
         self.assign_owner(moved, source, target)
         if refused:
             raise Stop(
@@ -231,6 +319,8 @@ class Mover:
         if is_guarded:
             require_contact(self.view, target)
         target.cluster_each(setslots)
+        if slots and not is_guarded and self.view.replicas_of(target.node_id):
+            require_claim_heard(source, target, slots)
         others = [member for member in self.view.primaries() if member is not source and member is not target]
         for member in [source, *others]:
             # A node that loses its last slot becomes a replica at once, and answers "only with masters".

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.ops.cluster.epoch_guard import CONTACT_TIMEOUT_S, could_undo_failover, require_contact
-from gossamer.ops.cluster.view import ClusterView, Member, slots_of
+from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.waiting import wait_for
 
@@ -20,14 +20,16 @@ CURRENT_EPOCH: Final = "cluster_current_epoch"
 def tied_primaries(view: ClusterView) -> list[Member]:
     """The primaries whose slots another member ascribes to an absent node with the same config epoch."""
     present = {member.node_id for member in view.members}
-    absent = [node for member in view.members for node in member.known if node.node_id not in present]
+    ascribed: dict[int, set[tuple[int, int]]] = {}  # ranges of slots, by epoch
+    for member in view.members:
+        for node in member.known:
+            if node.slots and node.node_id not in present:
+                ascribed.setdefault(node.config_epoch, set()).update(node.slots)
     return [
         primary
         for primary in view.primaries()
-        if any(
-            node.config_epoch == primary.me.config_epoch and not primary.slots().isdisjoint(slots_of(node))
-            for node in absent
-        )
+        if (ranges := ascribed.get(primary.me.config_epoch))
+        and not primary.slots().isdisjoint(slot for first, last in ranges for slot in range(first, last + 1))
     ]
 
 

@@ -1,0 +1,208 @@
+"""The slot moves of one command line, across its runs and across the failovers and restarts between them.
+
+Owns the content of the journal, and which node stands for a shard now. Must not know how the slots were chosen.
+
+A target that takes slots just as it is replaced keeps them, while its successor gets the shard's other slots. Such a
+split shard has two primaries. The job then moves its slots on to the successor, and makes the other node a replica.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import asdict, replace
+
+from gossamer.ops.cluster.key_mover import KeyMover
+from gossamer.ops.cluster.moved_keys import Baseline, baseline_from_journal, report_losses
+from gossamer.ops.cluster.plan import RESUME, Journal, Move, moves_from_journal
+from gossamer.ops.cluster.slot_mover import Mover, resumable
+from gossamer.ops.cluster.view import Member, ranges_text
+from gossamer.ops.common.session import Stop
+
+
+class MoveJob:
+    """Methods raise Stop."""
+
+    def __init__(self, mover: Mover, journal: Journal) -> None:
+        self.mover, self.session, self.view = mover, mover.session, mover.view
+        self.journal = journal
+        self.content = {} if self.session.options.dry_run else journal.read()
+        self.moves = moves_from_journal(self.content.pop("moves", None))
+        self.baseline = baseline_from_journal(self.content.get("baseline"))
+        mover.before_key_moves = self.record_method
+
+    # -- the journal ----------------------------------------------------------------------------------------
+
+    @property
+    def is_by_key(self) -> bool:
+        return bool(self.content.get("by_key"))
+
+    def write(self) -> None:
+        self.content.update(baseline=asdict(self.baseline))
+        self.journal.write_moves(self.moves, **self.content)
+
+    def record_method(self) -> None:
+        if not self.is_by_key:
+            self.content["by_key"] = True
+            self.write()
+
+    def begin(self, moves: Sequence[Move]) -> None:
+        """Record a new plan."""
+        self.content, self.moves, self.baseline = {}, list(moves), Baseline()
+        ends = {node_id for move in moves for node_id in (move.source, move.target)}
+        with resumable():
+            counts = [
+                (member, member.counts([move.slot for move in moves if move.source == member.node_id]))
+                for member in self.view.primaries()
+                if member.node_id in ends
+            ]
+            self.record(counts, {move.slot for move in moves})
+
+    def record(self, counts: Iterable[tuple[Member, dict[int, int]]], slots: Collection[int]) -> None:
+        """Record the primaries between which keys of these slots will move, and their key counts."""
+        total: Counter[int] = Counter()
+        for member, found in counts:
+            total.update(found)
+            self.baseline.add_shard(self.view, member, slots)
+        self.baseline.keys = {**total, **self.baseline.keys}
+        self.write()
+
+    # -- shards ---------------------------------------------------------------------------------------------
+
+    def slots(self) -> set[int]:
+        return {move.slot for move in self.moves}.union(self.baseline.keys)
+
+    def successors(self) -> dict[str, Member]:
+        """For each split shard: the ID of the replaced primary, and its successor."""
+        found: dict[str, Member] = {}
+        slots = self.slots()
+        for first, shard in self.baseline.shards.items():
+            primaries = [member for member in self.view.primaries() if member.node_id in shard]
+            if len(primaries) < 2:
+                continue
+            marks = {self.baseline.kept_slots[first]} if first in self.baseline.kept_slots else slots
+            heirs = [member for member in primaries if marks & member.slots()]
+            if heir := max(
+                heirs, key=lambda member: member.node_id not in self.baseline.shards, default=None
+            ):
+                for old in primaries:
+                    if old is not heir and old.slots() <= slots and (old.me.slots or old.node_id == first):
+                        found[old.node_id] = heir
+        return found
+
+    def current_ids(self) -> dict[str, str]:
+        """For each node of the plan, the primary of its shard. If none answers, the node stands for itself."""
+        successors, found = self.successors(), {}
+        for node_id in sorted({node_id for move in self.moves for node_id in (move.source, move.target)}):
+            primary = self.view.current_primary(node_id, self.baseline.shards.get(node_id, ()))
+            found[node_id] = successors.get(primary.node_id, primary).node_id if primary else node_id
+        return found
+
+    def remaining(self) -> list[Move]:
+        """The moves that are not complete, between the present primaries."""
+        ids, owners = self.current_ids(), self.view.owners()
+        opened: dict[int, list[Member]] = {}
+        for member in self.view.primaries():
+            for slot in [*member.me.migrating, *member.me.importing]:
+                opened.setdefault(slot, []).append(member)
+        left = []
+        for move in self.moves:
+            target = ids[move.target]
+            involved = [each.node_id for each in [*owners.get(move.slot, ()), *opened.get(move.slot, ())]]
+            if involved != [target] or move.slot in opened:
+                source = next((each for each in involved if each != target), ids[move.source])
+                left.append(Move(move.slot, source, target))
+        return left
+
+    def rejoin_shards(self) -> bool:
+        """Returns whether a shard was split."""
+        successors = self.successors()
+        for old in [member for member in self.view.primaries() if member.node_id in successors]:
+            heir, slots = successors[old.node_id], sorted(old.slots())
+            self.session.print_line(f"\n>>> {heir} has replaced {old}, which becomes its replica.")
+            if not self.baseline.has_reloaded(old):
+                closed = [
+                    slot for slot in slots if slot not in old.me.migrating and slot not in heir.me.importing
+                ]
+                self.drop_copies(heir, old, closed)
+            self.mover.move([Move(slot, old.node_id, heir.node_id) for slot in slots])
+            if old.is_primary:
+                old.cluster("REPLICATE", heir.node_id)
+        return bool(successors)
+
+    # -- restarts -------------------------------------------------------------------------------------------
+
+    def drop_copies(self, holder: Member, owner: Member, slots: Iterable[int]) -> None:
+        keys = KeyMover(self.session, self.mover.migration, holder, owner)
+        for slot in sorted(set(slots) - holder.slots()):
+            keys.drop_outdated(slot)
+        holder.read()
+
+    def handle_old_snapshots(self) -> None:
+        """A source that has loaded an old snapshot has the moved keys again. They must not count as current."""
+        view, baseline, slots = self.view, self.baseline, self.slots()
+        for source in [member for member in view.primaries() if baseline.has_reverted(view, member)]:
+            given = {
+                move.slot for move in self.moves if move.source == baseline.first_primary(source.node_id)
+            }
+            for owner in view.primaries():
+                if owner is not source and not baseline.has_reverted(view, owner):
+                    complete = owner.slots().intersection(given).difference(owner.me.migrating)
+                    self.drop_copies(source, owner, source.counts(sorted(complete)))
+            if served := slots.intersection(source.me.migrating):
+                self.mover.report_damage(
+                    f"{source} has restarted from a snapshot while slots {ranges_text(served)} were moving. Their "
+                    "keys may have old values, and deleted ones may be back."
+                )
+
+    # -- runs -----------------------------------------------------------------------------------------------
+
+    def resume(self) -> bool:
+        """Complete an earlier run. False if there was none, or if its plan no longer fits the cluster."""
+        session, view, mover = self.session, self.view, self.mover
+        if not self.moves:
+            return False
+        with resumable():
+            mover.wait_for_earlier_run(view.primaries())
+            left = self.remaining()
+            if not all(map(view.entry_of, {each for move in left for each in (move.source, move.target)})):
+                session.print_line(
+                    "*** An earlier run left a journal about nodes that are gone; starting over."
+                )
+                return False
+            session.print_line(
+                f">>> Resuming the run of {self.content.get('begun')}: {len(left)} of {len(self.moves)} slots are left."
+            )
+            untouched = {move.slot for move in left}.difference(view.open_slots())
+            begun = [move for move in self.moves if move.slot not in untouched]
+            if self.is_by_key:  # an atomic import would first delete the keys that have moved
+                mover.migration = replace(mover.migration, atomic=False)
+            self.handle_old_snapshots()
+            split = self.successors()
+            mover.move([move for move in self.remaining() if move.source not in split])
+        session.document["moved"] = len(left)
+        mover.receivers.update(move.target for move in begun)
+        mover.senders.update(move.source for move in begun)
+        self.finish({move.slot for move in begun})
+        return True
+
+    def finish(self, moved: Collection[int]) -> None:
+        """After the last move: check the result, save it, and remove the journal."""
+        mover = self.mover
+        with resumable():
+            mover.settle(self.baseline.shards)
+            if self.rejoin_shards():
+                mover.settle(self.baseline.shards)
+            if left := self.remaining():
+                raise Stop(f"\n[ERR] A failover has undone the move of slot {left[0].slot}{RESUME}")
+            has_lost = report_losses(self.session, self.view, self.baseline, moved, self.is_by_key)
+            if has_lost or mover.has_damage:
+                self.baseline.keys.clear()
+                self.write()  # without a journal, a retry would move further slots
+                raise Stop(
+                    "\n[ERR] All keys have moved, but some may be missing or outdated (see above). The source's "
+                    "snapshot may have missing keys until its next save, so copy that file now. Then run the same "
+                    "command again, which moves no further slot."
+                )
+            mover.save_senders(self.baseline.shards)
+        self.journal.end()
