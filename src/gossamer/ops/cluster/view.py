@@ -193,7 +193,11 @@ class Member(ConnectedServer):
         before = sum(self.databases().values())
         if not before:
             return False
-        own = sum(self.counts(sorted(self.slots())).values())
+        slots, own = slots_of(self.me), 0
+        for begin in range(0, len(slots), COUNTED_AT_ONCE):
+            own += sum(self.counts(slots[begin : begin + COUNTED_AT_ONCE]).values())
+            if own >= before:
+                return False
         return own < min(before, sum(self.databases().values()))
 
     def counts_by_database(self, slots: Sequence[int]) -> dict[int, dict[int, int]]:
