@@ -18,7 +18,6 @@ from gossamer.ops.cluster.known_owners import close_on_replicas, tell_owner, unk
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.move_job import MoveJob
 from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move
-from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.cluster.replaced_targets import reason_after_promotion, reason_to_stay_open
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
@@ -296,17 +295,18 @@ class Fixer:
                     self.move(Move(slot, owner.node_id, target.node_id))
                 return
         target_id = owner.me.migrating.get(slot)
-        if any(stray.node_id == target_id for stray in strays) and quorum_of(owner).state:
-            reason = "its target has keys of it, so a shard with durability quorum does not cancel the move"
+        heir = self.view.current_primary(target_id, [each.node_id for each in strays]) if target_id else None
+        if heir is not None and heir in strays:
+            reason = "its target has keys of it, which clients would not find while they moved back"
             if self.act(f"Finishing the move of slot {slot} from {owner}", reason):
-                self.move(Move(slot, owner.node_id, str(target_id)))
-                if len(strays) > 1 or any(member.node_id != target_id for member in importing):
+                self.move(Move(slot, owner.node_id, heir.node_id))
+                if any(member is not heir for member in strays + importing):
                     self.view.reread()
                     self.close_slot(slot, holders)
             return
         if strays or importing:
             total = sum(keys[member.node_id] for member in strays)
-            if total and owner not in migrating:
+            if total:
                 self.mover.report_hidden({slot: total}, owner)
             reason = f"{owner} owns the slot, and no node is set to give it away to one that expects it"
             if self.act(f"Case 2: Moving all the {total} slot keys to its owner {owner}", reason):

@@ -10,14 +10,16 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import asdict, replace
+from dataclasses import asdict
+from functools import partial
 
-from gossamer.ops.cluster.key_mover import KeyMover
+from gossamer.ops.cluster.key_mover import RETRY_FOR_S, RETRY_S, KeyMover, is_transient
 from gossamer.ops.cluster.moved_keys import Baseline, baseline_from_journal, report_losses
 from gossamer.ops.cluster.plan import RESUME, Journal, Move, moves_from_journal
 from gossamer.ops.cluster.slot_mover import Mover, resumable
 from gossamer.ops.cluster.view import Member, ranges_text
 from gossamer.ops.common.session import Stop
+from gossamer.ops.common.waiting import retry_refused
 
 
 class MoveJob:
@@ -135,7 +137,7 @@ class MoveJob:
     def drop_copies(self, holder: Member, owner: Member, slots: Iterable[int]) -> None:
         keys = KeyMover(self.session, self.mover.migration, holder, owner)
         for slot in sorted(set(slots) - holder.slots()):
-            keys.drop_outdated(slot)
+            retry_refused(partial(keys.drop_outdated, slot), is_transient, RETRY_FOR_S, RETRY_S)
         holder.read()
 
     def handle_old_snapshots(self) -> None:
@@ -175,8 +177,7 @@ class MoveJob:
             )
             untouched = {move.slot for move in left}.difference(view.open_slots())
             begun = [move for move in self.moves if move.slot not in untouched]
-            if self.is_by_key:  # an atomic import would first delete the keys that have moved
-                mover.migration = replace(mover.migration, atomic=False)
+            mover.is_resuming = self.is_by_key
             self.handle_old_snapshots()
             split = self.successors()
             mover.move([move for move in self.remaining() if move.source not in split])

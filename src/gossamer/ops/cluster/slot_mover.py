@@ -82,6 +82,7 @@ class Mover:
         self.senders: set[str] = set()  # the IDs of the nodes whose snapshots a move has outdated
         self.receivers: set[str] = set()
         self.are_receivers_saved = False
+        self.is_resuming = False  # a key-by-key move, whose slots failovers may have closed on both sides
         self.has_damage = False  # it has reported that keys may be wrong
         self.before_key_moves: Callable[[], None] = lambda: None
 
@@ -209,7 +210,10 @@ class Mover:
         if unopened := source.slots().intersection(slots) - target.slots() - set(source.me.migrating):
             require_ready(source, target, sorted(unopened))
         copy_functions(session, source, target)
-        has_open_slots = any(member.me.migrating or member.me.importing for member in (source, target))
+        # An atomic import would first delete the keys that have already moved.
+        has_begun = self.is_resuming or any(
+            each.me.migrating or each.me.importing for each in (source, target)
+        )
         owned = source.slots()
         whole = [slot for slot in slots if slot in owned]
 
@@ -217,7 +221,7 @@ class Mover:
             is_last = bool(whole) and len(whole) == len(owned) and whole[-1] in batch
             return kept_in_shard(session, self.view, source) if is_last else nullcontext([])
 
-        if whole and not has_open_slots and uses_atomic(session, self.migration, self.view, source, target):
+        if whole and not has_begun and uses_atomic(session, self.migration, self.view, source, target):
             with drain_guard(whole) as following:
                 if not following and self.move_whole(whole, source, target):
                     slots = [slot for slot in slots if slot not in owned]
@@ -281,8 +285,9 @@ class Mover:
         done = {database: keys.move_small(database, found) for database, found in left.items()}
         for slot in slots:
             self.report(slot, source, target)
-            # If the target had the slot open before, its copies are left over from that move.
-            keys.source_wins = self.migration.replace or slot in target.me.importing
+            # If the slot was open before, the target's copies are left over from that move.
+            was_open = slot in target.me.importing or slot in source.me.migrating
+            keys.source_wins = self.migration.replace or self.is_resuming or was_open
             try:
                 for database, found in left.items():
                     if slot in done[database]:
@@ -291,6 +296,8 @@ class Mover:
                         keys.drain(slot, database, self.report_batch)
             except DataError as error:
                 refused[slot] = error
+                if returning := target.counts([slot]):
+                    self.report_hidden(returning, source)
                 KeyMover(self.session, self.migration, target, source).return_to_owner(slot)
             self.report_end()
         moved = [slot for slot in slots if slot not in refused]

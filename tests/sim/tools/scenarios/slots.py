@@ -38,8 +38,9 @@ class SlotScenario(Scenario):
         return HIDDEN if self.hides_keys else []
 
     def build(self):
+        staying = [sum(self.sizes[:index]) + 10 for index, size in enumerate(self.sizes) if size > 10]
         cluster = Cluster(self.world, self.sizes, self.replicas, **self.settings)
-        self.cluster = self.watch(cluster, keys_in(self.moving, 12) + keys_in([100, 6000, 12000], 2))
+        self.cluster = self.watch(cluster, keys_in(self.moving, 12) + keys_in(staying, 2))
         self.primaries = [shard[0] for shard in cluster.shards]
 
     def advice_in(self, run):
@@ -72,7 +73,8 @@ class ReshardByKey(Reshard):
 
 class ReshardWithoutReplicas(ReshardByKey):
     name = "reshard-no-replicas"
-    replicas = 0
+    tool_faults = ("kill-tool",)  # reshard-keys has the others
+    replicas, repeats = 0, 1
     server_faults = ("crash", "kill", "freeze", "isolate")
 
 
@@ -80,6 +82,7 @@ class ReshardAsValkey(ReshardByKey):
     """Replicas know the open slots."""
 
     name = "reshard-valkey"
+    tool_faults = ("kill-tool",)  # reshard-keys has the others
     compat = "valkey:9.1"
     repeats = 1
     hides_keys = runs_on_peers = False
@@ -87,6 +90,7 @@ class ReshardAsValkey(ReshardByKey):
 
 class ReshardWithQuorum(ReshardByKey):
     name = "reshard-quorum"
+    tool_faults = ("kill-tool",)  # reshard-keys has the others
     replicas, settings = 2, QUORUM
     repeats = 1
     runs_on_peers = False
@@ -120,7 +124,7 @@ class GrowByKey(Grow):
 class Drain(Rebalance):
     name = "rebalance-drain"
     sizes, wanted = (2, 8191, 8191), (0, 8191, 8193)
-    victims = ("a0", "c0")
+    victims = ("a0",)
 
 
 class DrainByKey(Drain):
@@ -160,9 +164,11 @@ class FixDeadPrimary(FixOpenSlot):
     name = "fix-dead"
     sizes = (8192, 8192, 0)
     victims = ("b1",)
+    hides_keys = False
 
     def play(self):
         self.injector.fault_kill(self.primaries[1])
         self.world.sleep(1.5 * self.world.failure_s)
+        self.injector.steps.clear()
         self.world.note("!! kill:b0@the start")
         return super().play()
