@@ -200,3 +200,15 @@ def test_a_source_that_was_not_replaced_keeps_the_keys_of_a_slot_that_was_claime
         cluster.source.restart()
         cluster.clock.shift(3)
         assert keys_on(cluster.source) == [WAITING] and 0 in state_of(cluster.source).importing
+
+
+def test_a_primary_that_was_replaced_before_its_shard_got_slots_returns_as_a_replica():
+    with Layout("0-99", "") as cluster:
+        cluster.source.execute("SET", WAITING, "old")
+        cluster.target.kill()
+        cluster.heir.execute("CLUSTER", "FAILOVER", "TAKEOVER")
+        cluster.clock.shift(1)
+        cluster.finish(cluster.source, cluster.heir)
+        cluster.target.restart()
+        cluster.clock.shift(8)
+        assert keys_on(cluster.target) == [WAITING]
