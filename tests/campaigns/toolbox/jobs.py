@@ -181,7 +181,10 @@ def reshard(round_: Round) -> None:
     words += [*round_.login(), *round_.chance.choice(([], ["--no-atomic"], ["--pipeline", "3"]))]
     if round_.plan.event == "failover":  # which makes the IDs those of replicas
         if not round_.disturbed(words).succeeds():
-            round_.tool("cluster", "fix", system.address(), "--yes", *round_.login())
+            repair = ["cluster", "fix", system.address(), "--yes", *round_.login()]
+            run = round_.start_tool(*repair)
+            has_only_reported = not run.succeeds() and "were hidden from clients" in run.output()
+            round_.require(round_.start_tool(*repair) if has_only_reported else run)
     else:
         round_.tool(*words, side="source")
         if system.owner(2, taker) is not taker:

@@ -54,8 +54,14 @@ def test_the_nodes_of_a_drained_shard_are_no_candidates_in_the_receiving_one(kin
         wait_until(lambda: replica.value("DBSIZE") == 1, 60, "the full sync")
 
 
-def test_a_user_who_may_not_change_the_configuration_drains_with_a_warning():
-    with SmallSource(["valkey-server-9"], 2, 1) as cluster:
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("kind", ["redis-server", "redis-server-8.8", "valkey-server-9"])
+def test_a_user_who_may_not_change_the_configuration_leaves_no_candidate_either(kind):
+    with SmallSource([kind], 2, 1) as cluster:
         for node in cluster.nodes:
             node.value("ACL", "SETUSER", "ops", "on", ">pw", "~*", "+@all", "-config")
+        cluster.nodes[TARGET].value("CONFIG", "SET", "repl-diskless-sync-delay", 600)
         assert "cannot be turned off" in cluster.drain("--user", "ops", "-a", "pw")[2]
+        for index in (SOURCE, REPLICA):
+            assert cluster.nodes[index].info().get("master_link_down_since_seconds", "-1") == "-1"
+        cluster.tool("del-node", cluster.node_id(REPLICA))

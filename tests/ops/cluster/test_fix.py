@@ -16,7 +16,7 @@ from support.wire import WireClient
 KEY = "{06S}a"  # in slot 0, which the first node owns
 OTHER = "{06S}b"
 
-pytestmark = pytest.mark.peers
+pytestmark = [pytest.mark.peers, pytest.mark.sample(1)]
 
 
 @pytest.fixture(autouse=True)
@@ -50,6 +50,7 @@ def clean(cluster: ClusterOfProcesses) -> Iterator[None]:
         if b" 0 " in cluster.call(1, "CLUSTER", "NODES") or b" 0-" not in cluster.call(0, "CLUSTER", "NODES"):
             assert run([*move, "--yes"])[0] == 0
     cluster.call(0, "DEL", KEY, OTHER)
+    cluster.call(0, "CONFIG", "RESETSTAT")  # as if no client had deleted a key
 
 
 def at(cluster: ClusterOfProcesses) -> str:

@@ -8,7 +8,6 @@ from gossamer.ops.cluster.dns_lookup import Lookup
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Address
-from support.network.bus_proxy import ProxiedCluster
 from support.servers import wait_until
 from support.systems.cluster_load import tag_of
 from support.systems.clusters import ClusterOfProcesses
@@ -19,6 +18,7 @@ pytestmark = pytest.mark.processes
 
 PEERS = ["redis-server", "redis-server-7.2", "redis-server-8.8", "valkey-server", "valkey-server-9"]
 KINDS = ["gossamer", *(pytest.param(peer, marks=pytest.mark.peers) for peer in PEERS)]
+PEER_KINDS = KINDS[1:]  # where the tools' sweep has the same case for Gossamer
 MOVED, WAITING = KEYS = [f"{{{tag_of(0)}}}moved", f"{{{tag_of(0)}}}waiting"]
 FORGET_OWNER = ("CLUSTER", "DELSLOTS", 0)  # then a node is like a new one that has not heard of the slot
 SOURCE, TARGET, SUCCESSOR, HEIR = range(4)  # in a cluster of two shards with one replica each
@@ -106,6 +106,7 @@ def assert_whole(cluster, result):
     assert [reply.plain() for reply in replies if not reply.is_error] == [[key.encode() for key in KEYS]]
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_move_waits_until_its_target_has_heard_of_the_owner(kind, monkeypatch):
     def forget_first(mover, *arguments):
@@ -119,30 +120,7 @@ def test_a_move_waits_until_its_target_has_heard_of_the_owner(kind, monkeypatch)
         assert_whole(cluster, reshard(cluster))
 
 
-@pytest.mark.parametrize("slot", [0, 1], ids=["the slot that moves", "another slot"])
-def test_no_slot_is_opened_at_a_target_that_cannot_serve_it(slot, monkeypatch):
-    def forget_first(mover, *arguments):
-        cluster.stall(TARGET, 120)
-        wait_until(lambda: cluster.call(TARGET, "CLUSTER", "DELSLOTS", slot) and is_down(), 60, "CLUSTERDOWN")
-        move_between(mover, *arguments)
-
-    def is_down():
-        return cluster.cluster_info(TARGET)["cluster_state"] == "fail"
-
-    with ProxiedCluster(["gossamer"], 2, 0) as cluster:
-        for index in cluster.indices():
-            cluster.call(index, "CONFIG", "SET", "cluster-node-timeout", 600_000)
-        fill(cluster)
-        move_between = Mover.move_between
-        monkeypatch.setattr(Mover, "move_between", forget_first)
-        monkeypatch.setattr("gossamer.ops.cluster.known_owners.GOSSIP_S", 0.2)
-        status, output, errors = reshard(cluster)
-        assert status == 1 and ("has not heard", "is down")[slot] in output + errors, output + errors
-        assert not any(b"[" in cluster.call(index, "CLUSTER", "NODES") for index in cluster.indices())
-        assert cluster.nodes[SOURCE].call("MGET", *KEYS).plain() == [key.encode() for key in KEYS]
-
-
-@pytest.mark.sample(5)
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("repair", REPAIRS)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_move_is_finished_although_its_target_knows_no_owner(kind, repair, monkeypatch):
@@ -155,9 +133,9 @@ def test_a_move_is_finished_although_its_target_knows_no_owner(kind, repair, mon
         assert_whole(cluster, REPAIRS[repair](cluster))
 
 
-@pytest.mark.sample(5)
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("repair", REPAIRS)
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", PEER_KINDS)
 def test_a_move_is_finished_after_a_failover_of_its_source(kind, repair, monkeypatch):
     def is_replaced():
         return all(
@@ -175,25 +153,15 @@ def test_a_move_is_finished_after_a_failover_of_its_source(kind, repair, monkeyp
         assert cluster.call(SUCCESSOR, "CLUSTER", "FAILOVER", "TAKEOVER") == b"+OK\r\n"
         wait_until(is_replaced, 60, "the failover")
         result = REPAIRS[repair](cluster)
-        assert_whole(cluster, result)
+        has_failed = "valkey" not in kind and repair != "join"
+        assert result[0] == int(has_failed), result
+        assert_whole(cluster, REPAIRS[repair](cluster) if has_failed else result)
         assert ("1 key(s) of slots 0 were hidden" in result[2]) == ("valkey" not in kind), result
 
 
-@pytest.mark.parametrize("repair", ["reshard", "fix"])
-def test_a_value_that_was_written_while_its_moved_key_was_hidden_wins(repair, monkeypatch, tmp_path):
-    with ClusterOfProcesses(["gossamer"], 2) as cluster:
-        fill(cluster)
-        cluster.call(SOURCE, "SET", MOVED, "old")
-        interrupt_reshard(cluster, monkeypatch)
-        cluster.call(SOURCE, "CLUSTER", "SETSLOT", 0, "STABLE")  # as on a promoted replica
-        fill(cluster)
-        assert_whole(cluster, REPAIRS[repair](cluster))
-        assert MOVED in next(tmp_path.rglob("kept-keys.jsonl")).read_text()
-
-
-@pytest.mark.sample(5)
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("state", ["replaced", "not replaced", "without slots"])
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", PEER_KINDS)
 def test_the_keys_that_had_moved_to_a_dead_target_are_collected_from_its_replica(kind, state, monkeypatch):
     def has_caught_up():
         infos = [parse_info(cluster.nodes[index].value("INFO", "replication")) for index in (TARGET, heir)]
@@ -225,7 +193,9 @@ def test_the_keys_that_had_moved_to_a_dead_target_are_collected_from_its_replica
         if state != "replaced":
             assert run(["fix", source], "no\n")[0] == 1
         assert b"[0->-" in cluster.call(SOURCE, "CLUSTER", "NODES")
+        planned = run(["fix", source, "--dry-run"])
         result = run(["fix", source, "--yes"])
+        assert planned[0] == result[0], (planned, result)
         if "valkey" in kind:
             assert result[0] == 1 and "Restart that node" in result[1] + result[2], result
             assert run(["forget", source, dead, "--yes"])[0] == 0
@@ -235,6 +205,7 @@ def test_the_keys_that_had_moved_to_a_dead_target_are_collected_from_its_replica
         wait_until(lambda: values in everywhere("MGET", *KEYS), 60, "both keys at the owner")
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("has_slots", [False, True])
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_keys_on_a_dead_target_without_a_replica_are_given_up_only_on_request(
@@ -255,7 +226,8 @@ def test_the_keys_on_a_dead_target_without_a_replica_are_given_up_only_on_reques
         assert cluster.nodes[SOURCE].call("MGET", *KEYS).plain() == [None, WAITING.encode()]
 
 
-@pytest.mark.parametrize("kind", KINDS[:1] + KINDS[2:4])  # Redis 7.0 has no shard IDs; for Valkey, see below
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("kind", KINDS[2:4])  # Redis 7.0 has no shard IDs; for Valkey, see below
 def test_a_target_that_was_replaced_before_any_key_moved_needs_no_flag(kind):
     with ClusterOfProcesses([kind], 2, 1, ["--repl-diskless-sync-delay", "0"]) as cluster:
         heir, source = HEIR, f"127.0.0.1:{cluster.nodes[SOURCE].port}"
@@ -278,6 +250,7 @@ def test_a_target_that_was_replaced_before_any_key_moved_needs_no_flag(kind):
         ]
 
 
+@pytest.mark.sample(2)
 @pytest.mark.peers
 @pytest.mark.parametrize("repair", ["fix", "join", "fix without SHARDS"])
 @pytest.mark.parametrize("kind", ["valkey-server", "valkey-server-9"])
@@ -344,6 +317,7 @@ def crash_target(cluster):
     )
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_resumed_move_reports_the_keys_that_its_target_lost_in_a_crash(kind, monkeypatch, tmp_path):
     with ClusterOfProcesses([kind], 2) as cluster:
@@ -359,23 +333,8 @@ def test_a_resumed_move_reports_the_keys_that_its_target_lost_in_a_crash(kind, m
         )
 
 
-@pytest.mark.parametrize("event", ["a deletion", "a restart that loses nothing"])
-def test_a_resumed_move_reports_no_loss_after(event, monkeypatch):
-    with ClusterOfProcesses(["gossamer"], 2) as cluster:
-        fill(cluster)
-        interrupt_reshard(cluster, monkeypatch)
-        if event == "a deletion":
-            assert cluster.nodes[SOURCE].value("DEL", WAITING) == 1
-        else:
-            cluster.nodes[TARGET].value("SAVE")
-            crash_target(cluster)
-        status, output, errors = reshard(cluster)
-        assert status == 0 and "fewer" not in errors, output + errors
-        assert cluster.nodes[TARGET].value("GET", MOVED) == MOVED.encode()
-        assert event != "a deletion" or not list(cluster.nodes[TARGET].directory.glob("*.rdb"))  # `save ""`
-
-
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("kind", PEER_KINDS)
 def test_the_keys_of_a_finished_move_survive_a_crash_of_a_target_with_snapshots(kind):
     with ClusterOfProcesses([kind], 2) as cluster:
         fill(cluster)

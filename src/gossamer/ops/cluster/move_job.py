@@ -17,7 +17,7 @@ from gossamer.ops.cluster.key_mover import RETRY_FOR_S, RETRY_S, KeyMover, is_tr
 from gossamer.ops.cluster.moved_keys import Baseline, baseline_from_journal, report_losses
 from gossamer.ops.cluster.plan import RESUME, Journal, Move, moves_from_journal
 from gossamer.ops.cluster.slot_mover import Mover, resumable
-from gossamer.ops.cluster.view import Member, ranges_text
+from gossamer.ops.cluster.view import Member, ranges_text, serving
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.waiting import retry_refused
 
@@ -31,6 +31,8 @@ class MoveJob:
         self.content = {} if self.session.options.dry_run else journal.read()
         self.moves = moves_from_journal(self.content.pop("moves", None))
         self.baseline = baseline_from_journal(self.content.get("baseline"))
+        if self.baseline.shards and not any(map(self.view.entry_of, self.baseline.run_ids)):
+            self.content, self.baseline = {}, Baseline()  # of an earlier cluster at this address
         mover.before_key_moves = self.record_method
 
     # -- the journal ----------------------------------------------------------------------------------------
@@ -84,11 +86,13 @@ class MoveJob:
                 continue
             marks = {self.baseline.kept_slots[first]} if first in self.baseline.kept_slots else slots
             heirs = [member for member in primaries if marks & member.slots()]
+            if not any(each.me.slots for each in primaries) and any(m.target == first for m in self.moves):
+                heirs = primaries  # a new shard that has no slot yet
             if heir := max(
                 heirs, key=lambda member: member.node_id not in self.baseline.shards, default=None
             ):
                 for old in primaries:
-                    if old is not heir and old.slots() <= slots and (old.me.slots or old.node_id == first):
+                    if old is not heir and old.slots() <= slots:
                         found[old.node_id] = heir
         return found
 
@@ -129,6 +133,11 @@ class MoveJob:
                 self.drop_copies(heir, old, closed)
             self.mover.move([Move(slot, old.node_id, heir.node_id) for slot in slots])
             if old.is_primary:
+                if old.databases():
+                    raise Stop(
+                        f"[ERR] {old} has keys of other nodes' slots. Run `gossamer cluster fix {heir}`, and then "
+                        "the same command again."
+                    )
                 old.cluster("REPLICATE", heir.node_id)
         return bool(successors)
 
@@ -179,7 +188,7 @@ class MoveJob:
             begun = [move for move in self.moves if move.slot not in untouched]
             mover.is_resuming = self.is_by_key
             self.handle_old_snapshots()
-            split = self.successors()
+            split = {each.node_id for each in serving(view.members)}.intersection(self.successors())
             mover.move([move for move in self.remaining() if move.source not in split])
         session.document["moved"] = len(left)
         mover.receivers.update(move.target for move in begun)

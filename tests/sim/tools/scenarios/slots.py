@@ -47,6 +47,13 @@ class SlotScenario(Scenario):
         """`forget` is advised for a node that is gone for good, and every node returns."""
         return [words for words in super().advice_in(run) if "forget" not in words]
 
+    def recover(self):
+        """Two runs need one more round: the first to find a node dead, and one that only reports a loss."""
+        super().recover()
+        is_fixable = self.injector.down and self.advice_in(self.last)
+        if self.last.status and (is_fixable or "moves no further slot" in self.last.text):
+            super().recover()
+
     def sizes_now(self):
         return tuple(sum(own_row(server).slot_count for server in shard) for shard in self.cluster.shards)
 

@@ -1,0 +1,156 @@
+"""Slot moves on simulated time: the cases and messages that the tools' sweep does not check."""
+
+import json
+
+import pytest
+
+from gossamer.ops.cluster.slot_mover import Mover
+from sim.tools.kit import KitWorld
+from sim.tools.systems import Cluster, keys_in, own_row
+from sim.tools.world import HOST
+
+pytestmark = pytest.mark.slow
+
+MOVED, WAITING = KEYS = keys_in([0], 2)
+
+
+class TwoShards(Cluster):
+    def __init__(self, world, keys=KEYS, replicas=0, **settings):
+        super().__init__(world, (8192, 8192), replicas, **settings)
+        self.source, self.target = (shard[0] for shard in self.shards)
+        self.keys = keys
+        self.fill()
+
+    def fill(self):
+        self.route([["SET", key, key] for key in self.keys])
+
+    def reshard(self, options="--slots 1"):
+        ends = f"--from {self.source.id} --to {self.target.id}"
+        return self.world.run(f"cluster reshard {self.target} {ends} --yes --no-atomic {options}")
+
+    def fix(self, options=""):
+        return self.world.run(f"cluster fix {self.target} --yes {options}")
+
+    def interrupt_reshard(self):
+        """Leave the slot open, with a key on each side, and the run's journal."""
+        self.world.before_request.append(lambda sock, data: b"\nMIGRATE\r" in data and sock.process.kill())
+        assert self.reshard().status == 137
+        self.world.before_request.pop()
+        self.source.value("MIGRATE", HOST, self.target.port, MOVED, 0, 5000)
+
+    def crash(self, server):
+        server.kill()
+        server.start()
+        self.world.sleep(3)
+
+    def assert_keys(self):
+        assert [self.call("GET", key) for key in self.keys] == [key.encode() for key in self.keys]
+
+    def assert_whole(self, run):
+        assert run.status == 0 and not self.settle(), run
+        assert not list(self.world.directory.rglob(f"{run.words[1]}-*.json"))
+        self.assert_keys()
+
+
+@pytest.mark.parametrize("slot", [0, 1], ids=["the slot that moves", "another slot"])
+def test_no_slot_is_opened_at_a_target_that_cannot_serve_it(slot, monkeypatch):
+    def forget_first(mover, *arguments):
+        cluster.target.isolate()
+        cluster.target.value("CLUSTER", "DELSLOTS", slot)
+        world.sleep(0.2)
+        move_between(mover, *arguments)
+
+    with KitWorld() as world:
+        cluster, move_between = TwoShards(world), Mover.move_between
+        monkeypatch.setattr(Mover, "move_between", forget_first)
+        monkeypatch.setattr("gossamer.ops.cluster.known_owners.GOSSIP_S", 0.2)
+        run = cluster.reshard()
+        assert run.status == 1 and ("has not heard", "is down")[slot] in run.text
+        assert not any(own_row(server).open_slots for server in cluster.servers)
+        assert cluster.source.value("MGET", *KEYS) == [key.encode() for key in KEYS]
+
+
+@pytest.mark.parametrize("repair", [TwoShards.reshard, TwoShards.fix])
+def test_a_value_that_was_written_while_its_moved_key_was_hidden_wins(repair):
+    with KitWorld() as world:
+        cluster = TwoShards(world)
+        cluster.call("SET", MOVED, "old")
+        cluster.interrupt_reshard()
+        cluster.source.value("CLUSTER", "SETSLOT", 0, "STABLE")  # as on a promoted replica
+        cluster.fill()
+        cluster.assert_whole(repair(cluster))
+        assert MOVED in next(world.directory.rglob("kept-keys.jsonl")).read_text()
+
+
+@pytest.mark.parametrize("event", ["a deletion", "a restart that loses nothing"])
+def test_a_resumed_move_reports_no_loss_after(event):
+    with KitWorld() as world:
+        cluster = TwoShards(world, save='""')
+        cluster.interrupt_reshard()
+        if event == "a deletion":
+            assert cluster.call("DEL", WAITING) == 1
+        else:
+            cluster.target.value("SAVE")
+            cluster.crash(cluster.target)
+        run = cluster.reshard()
+        assert run.status == 0 and "fewer" not in run.text
+        assert cluster.target.value("GET", MOVED) == MOVED.encode()
+        assert event != "a deletion" or not list(cluster.target.directory.glob("*.rdb"))
+
+
+def test_a_journal_without_shards_and_method_resumes():
+    with KitWorld() as world:
+        cluster = TwoShards(world)
+        cluster.interrupt_reshard()
+        path = next(world.directory.rglob("reshard-*.json"))
+        path.write_text(json.dumps({"begun": "", "moves": json.loads(path.read_text())["moves"]}))
+        cluster.assert_whole(cluster.reshard())
+        assert own_row(cluster.target).slot_count == 8193
+
+
+@pytest.mark.parametrize("repair", [TwoShards.reshard, TwoShards.fix])
+def test_a_finished_move_survives_a_crash_of_both_nodes(repair):
+    with KitWorld() as world:
+        cluster = TwoShards(world)
+        cluster.save()
+        cluster.interrupt_reshard()
+        run = repair(cluster)
+        for server in cluster.servers:
+            cluster.crash(server)
+        assert cluster.source.value("DBSIZE") == 0
+        cluster.assert_whole(run)
+
+
+def test_fix_closes_a_slot_that_only_a_replica_has_open():
+    with KitWorld(compat="valkey:9.1") as world:
+        cluster = TwoShards(world, replicas=1)
+        replica = cluster.shards[1][1]
+        replica.freeze()
+        cluster.target.call("CLUSTER", "SETSLOT", 0, "IMPORTING", cluster.source.id, "TIMEOUT", 10)
+        replica.freeze(False)
+        world.sleep(0.1)
+        assert own_row(replica).open_slots and not own_row(cluster.target).open_slots
+        cluster.assert_whole(cluster.fix())
+
+
+def test_small_slots_move_together_and_one_with_a_conflict_loses_no_copy():
+    with KitWorld() as world:
+        cluster = TwoShards(world, keys_in(range(30), 3))
+        target, key = cluster.target, cluster.keys[21]
+        target.value("CLUSTER", "SETSLOT", 7, "IMPORTING", cluster.source.id)
+        target.call_each([["ASKING"], ["SET", key, "other"], ["CLUSTER", "SETSLOT", 7, "STABLE"]])
+        run = cluster.reshard("--slots 30 --pipeline 30")
+        assert run.status == 1 and key in run.text and cluster.source.value("DBSIZE") >= 1
+        assert target.call_each([["ASKING"], ["GET", key]])[1] == b"other"
+        cluster.assert_whole(cluster.fix("--replace"))
+        assert target.value("DBSIZE") == 90
+
+
+def test_small_slots_share_their_round_trips():
+    with KitWorld() as world:
+        cluster, sent = TwoShards(world, keys_in(range(30), 3)), []
+        world.before_request.append(lambda _, data: sent.append(data))
+        cluster.assert_whole(cluster.reshard("--slots 30 --pipeline 30"))
+        assert cluster.target.value("DBSIZE") == 90
+    assert [data.count(b"\nMIGRATE\r") for data in sent if b"\nMIGRATE\r" in data] == [10, 10, 10]
+    assert sum(b"GETKEYSINSLOT" in data for data in sent) == 4  # one more for the estimate
