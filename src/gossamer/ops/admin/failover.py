@@ -90,15 +90,15 @@ class FailoverRequest:
 
 
 def run_failover(session: Session, target: Target, request: FailoverRequest) -> int:
-    is_resuming = FailoverJournal(session, target).read() is not None
-    if not is_resuming and has_stepped_down(session, target, request):
+    earlier = FailoverJournal(session, target).read()
+    if not earlier and has_stepped_down(session, target, request):
         return 0
     system = find_system(target, session.connect)
     if request.to is not None:
         request = replace(
             request, to=address_named(request.to, [node.address for node in system.nodes()]) or request.to
         )
-    if is_resuming and (system.kind == "cluster" or system.is_self_electing):  # the journal is outdated
+    if earlier and (system.kind == "cluster" or system.is_self_electing):  # the journal is outdated
         FailoverJournal(session, target).end()
         if has_stepped_down(session, target, request):
             return 0
@@ -109,7 +109,7 @@ def run_failover(session: Session, target: Target, request: FailoverRequest) -> 
     if system.kind == "sentinel":
         watcher = replace(target, seeds=tuple(system.sentinels), sentinel_name=system.sentinel_name)
         return by_sentinels(session, target, watcher, request)
-    return in_replication(session, target, request)
+    return in_replication(session, target, request, earlier)
 
 
 def has_stepped_down(session: Session, target: Target, request: FailoverRequest) -> bool:
@@ -142,9 +142,10 @@ def declined(session: Session) -> int:
 # -- a primary and its replicas -----------------------------------------------------------------------------
 
 
-def in_replication(session: Session, target: Target, request: FailoverRequest) -> int:
+def in_replication(
+    session: Session, target: Target, request: FailoverRequest, earlier: Attempt | None
+) -> int:
     journal = FailoverJournal(session, target)
-    earlier = journal.read()
     if earlier:
         with suppress(Unreachable), session.connect(earlier.primary, target.access) as connection:
             if earlier.concerns(status_of(connection, "replication")):
@@ -174,8 +175,6 @@ def in_replication(session: Session, target: Target, request: FailoverRequest) -
         refuse_two_primaries(opened, earlier.successor if earlier else request.to)
         if is_outdated:
             return without_primary(session, target, opened, request)
-        if earlier and earlier.primary == primary.address:
-            earlier = None  # it has changed nothing
         left = left_behind(opened, primary, earlier, request)
         if not (earlier or left):
             journal.end()
@@ -188,16 +187,19 @@ def in_replication(session: Session, target: Target, request: FailoverRequest) -
             if request.force and not rejected_writes(successor):
                 session.print_error(f"warning: --force has no effect: {primary} answers")
             return direct_failover(session, target, opened, primary, successor)
-        if not agreed(session, f"Finishing an earlier failover to {primary}"):
+        if not agreed(
+            session, f"An earlier failover was interrupted: the other servers now follow {primary}"
+        ):
             return declined(session)
         follow(session, primary, left)
         for each in silent:
             report_absent(session, each, primary)
         journal.end()
         is_leaving = request.steps_down and opened.find(target.seeds[0]) is primary
-        if not is_leaving and (request.to is None or opened.find(request.to) is primary):
+        is_done = earlier is None or opened.find(earlier.successor) is primary
+        if request.to is None and not is_leaving and is_done:
             return report_primary(session, primary)
-    return in_replication(session, replace(target, seeds=(primary.address,)), request)
+    return in_replication(session, target, request, None)
 
 
 def refuse_two_primaries(opened: OpenSystem, preferred: Address | None) -> None:
@@ -320,7 +322,12 @@ def direct_failover(
     if not opened.system.is_self_electing:
         addresses = [each.address for each in (primary, *others)]
         journal.write(
-            Attempt(status_of(primary).replication_id, primary.address, successor.address, addresses)
+            Attempt(
+                quorum_of(primary).group or status_of(primary).replication_id,
+                primary.address,
+                successor.address,
+                addresses,
+            )
         )
     with stop_on(Unreachable, suffix=RESUME):
         hand_over_directly(session, primary, successor)
@@ -413,7 +420,7 @@ def by_election(session: Session, target: Target, group: QuorumGroup, request: F
     journal, status = FailoverJournal(session, target), status_of(successor)
     if status.primary:
         addresses = [each.server.address for each in group.participants]
-        journal.write(Attempt(status.replication_id, status.primary, successor.address, addresses))
+        journal.write(Attempt(status.quorum.group, status.primary, successor.address, addresses))
     others = group.point_at(successor)
     wait_until_serving(session, successor)
     session.print_line(f"[OK] {successor} is the primary, after {runtime.monotonic() - started_s:.1f} s.")

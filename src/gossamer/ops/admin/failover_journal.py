@@ -17,7 +17,7 @@ from gossamer.ops.topology.sentinel_promotion import PriorityChanges
 
 @dataclass(frozen=True)
 class Attempt:
-    replication_id: str | None  # before the failover
+    history: str | None  # the replication ID before the failover, or the ID of a quorum
     primary: Address
     successor: Address
     followers: list[Address] = field(
@@ -26,8 +26,8 @@ class Attempt:
     priorities: PriorityChanges = field(default_factory=dict)
 
     def concerns(self, status: ReplicationStatus) -> bool:
-        """False for another system at the same addresses, and after later failovers."""
-        return self.replication_id is not None and self.replication_id in status.history_ids
+        """False for another system at the same addresses."""
+        return bool(self.history) and self.history in (*status.history_ids, status.quorum.group)
 
 
 class FailoverJournal:
@@ -43,14 +43,14 @@ class FailoverJournal:
         try:
             primary, successor, *followers = map(parse_address, content["servers"])
             priorities = {parse_address(at): (int(own), int(new)) for at, own, new in content["priorities"]}
-            return Attempt(str(content["replication_id"]), primary, successor, followers, priorities)
+            return Attempt(str(content["history"]), primary, successor, followers, priorities)
         except (KeyError, TypeError, ValueError, AttributeError, TargetError):
             return None
 
     def write(self, attempt: Attempt) -> None:
         self.file.write(
             {
-                "replication_id": attempt.replication_id,
+                "history": attempt.history,
                 "servers": [str(each) for each in (attempt.primary, attempt.successor, *attempt.followers)],
                 "priorities": [[str(address), *values] for address, values in attempt.priorities.items()],
             }

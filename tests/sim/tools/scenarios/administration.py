@@ -153,8 +153,12 @@ class ConfigSet(Administration):
 
 class WithPassword(Replicated):
     def settings_of(self, server):
-        server.prelude = [["AUTH", "old"], ["AUTH", "new"]]
-        return super().settings_of(server) | {"requirepass": "old", "masterauth": "old"}
+        server.prelude = [["AUTH", "app", "own"]]
+        return super().settings_of(server) | {
+            "requirepass": "old",
+            "masterauth": "old",
+            "user": "app on >own ~* &* +@all",
+        }
 
 
 class PasswordChange(ConfigSet):

@@ -15,7 +15,7 @@ from sim.tools.scenario import Scenario
 from sim.tools.systems import QUORUM, SERVICE, Cluster, Group, Replicated, Sentinels, keys_in
 from sim.tools.world import CONFIG_FILE, HOST, NO_REPLY
 
-KEYS = [f"key:{number}" for number in range(12)]
+KEYS = [f"key:{number}" for number in range(200)]  # so many that later writes rarely hide a loss
 
 
 def save_setting(server, name, value):
@@ -192,6 +192,13 @@ class SentinelFailover(Failover):
 
     def build(self):
         self.successor = self.watch(Sentinels(self.world, 2), KEYS).servers[2]
+        self.world.before_request.append(self.check_pause)
+
+    def check_pause(self, sock, data):
+        """The clients write too rarely to hit the moments in which an unpaused primary loses writes."""
+        if b"UNPAUSE" in data and not self.has_server_fault() and sock.server.info().get("role") == "master":
+            if any(b"failover_in_progress" in view[b"flags"] for view in self.system.views()):
+                self.world.violate("unpaused", f"{sock.server.name} is being replaced")
 
     def command(self):
         seeds = ",".join(map(str, self.system.sentinels))
@@ -225,7 +232,7 @@ class ClusterFailover(PlannedFailover):
         for server in cluster.servers:
             cluster.start_node(server, cluster.shards, (5461, 5462, 5461))
         cluster.problem = lambda: self.problem_of(cluster)
-        self.old, self.marked, self.successor = self.watch(cluster.wait_until_ok(), keys_in([0], 12)).shards[
+        self.old, self.marked, self.successor = self.watch(cluster.wait_until_ok(), keys_in([0], 100)).shards[
             0
         ]
         save_setting(self.marked, "cluster-replica-no-failover", "yes")
@@ -268,8 +275,8 @@ MUTANTS = [
     Mutant(
         "failover ends the pause while the Sentinels replace the primary",
         edit(SentinelPromotion, "outcome", "or not is_replacing", "or True"),
-        Case("failover-sentinel", ("lose-reply@sw0 SENTINEL FAILOVER#1",), peer="redis-server-8.8"),
-        "stale",
+        Case("failover-sentinel", ("lose-reply@sw0 SENTINEL FAILOVER#1",)),
+        "unpaused",
     ),
     Mutant(
         "failover leaves the roles of an interrupted run unsaved",
