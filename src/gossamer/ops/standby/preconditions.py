@@ -188,8 +188,8 @@ def writing_problem(acl: AclProtection, reading: Reading) -> str:
     memory = info_of(connection, "memory")
     used, exempt, limit = map(memory.number, ("used_memory", "mem_not_counted_for_evict", "maxmemory"))
     if used and limit and used - (exempt or 0) > limit and memory.get("maxmemory_policy") == "noeviction":
-        if denial := first_denial(acl, reading, ["EVAL script 0"]):  # see full_memory.py
-            return f"is out of memory, and {denial}; allow that, or raise its maxmemory"
+        if first_denial(acl, reading, ["EVAL script 0"]):  # see full_memory.py
+            return "is out of memory; raise its maxmemory, or allow the tool EVAL"
     return ""
 
 
