@@ -188,6 +188,9 @@ class Sites(Scenario):
             self.check_advice()
             applications.is_divided &= applications.chosen is self.names[words[2]]
             applications.choose(self.names[words[2]])
+        elif words[1] == "switchover":
+            self.check_advice()
+            applications.is_divided = False
         run = self.world.start(line)
         while (
             not self.world.scheduler.wait(lambda: run.has_ended, 8) and self.injector and self.injector.down
@@ -197,7 +200,6 @@ class Sites(Scenario):
             applications.is_divided = True
             self.advised_from = {each: len(each.text) for each in [self.service, *self.world.runs]}
         if run.status == 0 and words[1] == "switchover":
-            applications.is_divided = False
             if applications.chosen is not self.b and applications.both_open_until_s:
                 applications.choose(self.b)
             applications.chosen = self.b
@@ -315,7 +317,7 @@ class Outages(Sites):
 
     def operate(self):
         source, target = self.a.servers[0], self.b.servers[0]
-        self.world.sleep(sites.PROVABLE_S + 1.1)
+        self.world.sleep(sites.PROVABLE_S + 1.6)
         source.cut_from_tools()
         if self.pause(target, "later-silent") and not self.world.until(lambda: not accepts_writes(self.b), 3):
             self.world.violate("unprotected", "the standby accepts writes")
@@ -323,7 +325,7 @@ class Outages(Sites):
         self.world.sleep(1.2)
         self.service.kill()
         self.pause(source, "later-down")
-        if source.is_running:
+        if source.is_running and self.world.until(lambda: source.call("PING") == b"PONG", 5):
             source.restart()
             self.a.call("DEL", "probe")  # so that its statistics prove no loss
 
