@@ -97,6 +97,7 @@ def test_sentinels_perform_the_failover_where_they_monitor() -> None:
         ("failover-sentinel", "lose-reply@s0 CLIENT UNPAUSE#1"),  # a Sentinel may close all connections
         ("failover", "crash:s2@s2 CONFIG REWRITE#1"),  # every server is a replica
         ("failover", "crash:s0@s0 CONFIG REWRITE#1"),  # two primaries
+        ("failover", "kill:s0@s0 CONFIG REWRITE#1"),  # the named server is down
         ("quorum-remove", "kill-tool@g1 CONFIG REWRITE#1"),
         ("config-password", "kill-tool@s1 CONFIG SET requirepass#1"),
         ("keys-delete", "isolate:a0@a0 UNLINK#1"),

@@ -93,6 +93,12 @@ def run_failover(session: Session, target: Target, request: FailoverRequest) -> 
     earlier = FailoverJournal(session, target).read()
     if not earlier and has_stepped_down(session, target, request):
         return 0
+    if earlier and earlier.followers:  # the named server may have stopped during that run
+        others = [each for each in (earlier.successor, *earlier.followers) if each not in target.seeds]
+        others = [
+            each for each in others if earlier.concerns(status_at(each, target.access, session.connect))
+        ]
+        target = replace(target, seeds=(*target.seeds, *others))
     system = find_system(target, session.connect)
     if request.to is not None:
         request = replace(
@@ -191,9 +197,9 @@ def in_replication(
             session, f"An earlier failover was interrupted: the other servers now follow {primary}"
         ):
             return declined(session)
-        follow(session, primary, left)
         for each in silent:
             report_absent(session, each, primary)
+        follow(session, primary, left)
         journal.end()
         is_leaving = request.steps_down and opened.find(target.seeds[0]) is primary
         is_done = earlier is None or opened.find(earlier.successor) is primary
@@ -486,6 +492,8 @@ def without_primary(session: Session, target: Target, opened: OpenSystem, reques
     with stop_on(Unreachable, suffix=RESUME):
         promote_alone(successor)
     session.print_line(f"[OK] {successor} is the primary. Do not restart {name} as a primary.")
+    if not opened.find(name):
+        report_absent(session, name, successor)
     follow(session, successor, followers)
     journal.end()
     return 0

@@ -32,9 +32,7 @@ class Attempt:
 
 class FailoverJournal:
     def __init__(self, session: Session, target: Target) -> None:
-        self.file = Journal(
-            "failover", [*map(str, target.seeds), target.sentinel_name], session.options.journal
-        )
+        self.file = Journal("failover", [str(target.seeds[0]), target.sentinel_name], session.options.journal)
         self.end = self.file.end
 
     def read(self) -> Attempt | None:

@@ -216,9 +216,9 @@ def run_remove(session: Session, target: Target, name: str) -> int:
                 if each and each != member.parsed_address()
             ]
             set_list(session, opened, kept)
-        journal.end()
         session.document["removed"] = member.member_id
         session.print_line(f"[OK] {primary.server}: {describe_quorum(primary.server)}")
+        journal.end()
         return 0
 
 

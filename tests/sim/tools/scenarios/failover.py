@@ -9,9 +9,9 @@ from gossamer.ops.topology.sentinel_promotion import SentinelPromotion
 from gossamer.server.cluster.node import ClusterNode
 from sim.simulation import edit
 from sim.tools.histories import Case
-from sim.tools.model import REPLICATED
+from sim.tools.model import REPLICATED, SAVED
 from sim.tools.mutants import Mutant
-from sim.tools.scenario import Scenario
+from sim.tools.scenario import ROUNDS_OF_ADVICE, Scenario
 from sim.tools.systems import QUORUM, SERVICE, Cluster, Group, Replicated, Sentinels, keys_in
 from sim.tools.world import CONFIG_FILE, HOST, NO_REPLY
 
@@ -46,13 +46,17 @@ class Administration(Scenario):
     def everyone(self):
         return ",".join(map(str, self.system.servers))
 
-    def operate(self):
-        super().operate()
-        for port, line in re.findall(
-            r":(\d+) does not answer: start it with (?:`|--)([^`\n]+)", self.last.text
-        ):
-            if not (server := self.world.server_at(int(port))).is_running:
+    def recover(self):
+        super().recover()
+        text = "".join(run.text for run in self.world.runs)
+        for server in self.injector.down:
+            for line in re.findall(rf"{server} does not answer: start it with (?:`|--)([^`\n]+)", text):
                 add_directive(server, line)
+            # If nothing replaces a primary, it returns with its snapshot, and its replicas copy that.
+            is_unattended = self.last.status == 0 or "failover" not in self.subcommands
+            if is_unattended and not (saved(server, "replicaof") or saved(server, "durability")):
+                if isinstance(self.system, Replicated) and self.system.primary() is None:
+                    self.injector.endanger(server, SAVED)
 
     def advice_in(self, run):
         """Without the subcommands that are only mentioned."""
@@ -71,10 +75,16 @@ class Administration(Scenario):
 class Failover(Administration):
     subcommands = ("failover",)
     marked = None
+    # A primary that crashes before it has saved its new role accepts writes again, until the operator demotes it.
+    admits = tuple((kind, "are both primaries") for kind in ("lost", "stale", "returned"))
 
     def set_up(self):
         super().set_up()
         self.world.before_request.append(self.check_choice)
+
+    def recover(self):
+        for _ in range(ROUNDS_OF_ADVICE if self.injector.down and type(self.system) is Replicated else 1):
+            super().recover()
 
     def check_choice(self, sock, data):
         if self.marked and "--to" not in sock.process.words and sock.process.words[0] == "failover":
@@ -225,7 +235,7 @@ class ClusterFailover(PlannedFailover):
     victims = ("a0", "a2", "b0")
 
     def build(self):
-        cluster = Cluster(self.world, (), 2)
+        cluster = Cluster(self.world, (), 2, cluster_allow_replica_migration="no")
         cluster.shards = [
             [cluster.new_node(name) for name in names.split()] for names in ("a0 a1 a2", "b0", "c0")
         ]
