@@ -28,7 +28,8 @@ CHECKS: Final = f"{DISCOVERY} cluster|info time"
 CHANGES: Final = (
     "info time dbsize select scan dump type restore restore-asking asking migrate memory|usage function|dump "
     "function|list function|restore function|load exists del watch unwatch multi exec pexpiretime pttl "
-    "client|pause client|unpause command|info config|get config|set config|rewrite bgsave cluster"
+    "client|pause client|unpause command|info config|get config|set config|rewrite bgsave save bgrewriteaof "
+    "cluster"
 )
 
 
@@ -294,7 +295,7 @@ SUBCOMMANDS: Final = (
         "forget [HOST:PORT] [ID|DEAD:PORT...]",
         "make all nodes forget dead nodes",
         forget,
-        option.FORGET,
+        [*option.FORGET, option.JOURNAL],
         "10.0.0.1:7000 --dead",
     ),
     declare(

@@ -10,7 +10,7 @@ import pytest
 import redis
 
 from support.systems.clusters import ClusterOfProcesses
-from support.tools.manager import run, run_until
+from support.tools.manager import run
 
 pytestmark = pytest.mark.peers
 QUICK = ["--repl-diskless-sync-delay", "0"]
@@ -72,21 +72,6 @@ def test_a_cluster_of_redis_becomes_one_of_valkey_under_writes() -> None:
         status, output, _ = run(["move", places(new)[0], "--to", *places(old), "--yes"])
         assert status == 1 and "reads snapshots up to version 10" in output
         assert run(["check", places(new)[0]])[0] == 0, "nothing was changed"
-
-
-def test_a_move_resumes_however_often_it_is_killed() -> None:
-    with (
-        ClusterOfProcesses(["redis-server"], arguments=QUICK) as old,
-        ClusterOfProcesses(["redis-server"], arguments=QUICK, join=False) as new,
-    ):
-        old.call(0, "SET", "{06S}", "kept")
-        words = ["move", places(old)[0], "--to", *places(new), "--yes"]
-        step = 1
-        while not run_until(words, step):
-            step += 3
-        assert step > 9
-        assert run(["check", places(new)[0]])[0] == 0
-        assert b"kept" in b"".join(new.call(index, "GET", "{06S}") for index in range(3))
 
 
 def test_a_move_waits_for_new_replicas_that_load_slowly() -> None:

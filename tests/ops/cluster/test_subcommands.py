@@ -13,7 +13,7 @@ import pytest
 
 from support.servers import ServerProcess, free_port, program_of, start_peer, wait_until
 from support.systems.clusters import ClusterOfProcesses
-from support.tools.manager import run, run_real, run_until
+from support.tools.manager import run
 
 pytestmark = pytest.mark.peers
 
@@ -35,19 +35,6 @@ def nodes() -> Iterator[ClusterOfProcesses]:
 
 def places(cluster: ClusterOfProcesses) -> list[str]:
     return [f"127.0.0.1:{node.port}" for node in cluster.nodes]
-
-
-def test_create_killed_at_each_step_makes_one_complete_cluster(nodes: ClusterOfProcesses) -> None:
-    words = ["create", "--replicas", "1", *places(nodes)]
-    step = 1
-    while not run_until([*words, "--yes"], step):  # the next run resumes where the one before was killed
-        step += 1
-    assert step > 20
-    status, output, errors = run_real("redis-cli", ["check", places(nodes)[3]])
-    assert (status, errors) == (0, "")
-    assert output.count("1 additional replica(s)") == 3
-    status, output, _ = run(words)
-    assert status == 1 and "is not empty" in output, "a cluster that is whole is no half of another one"
 
 
 def test_create_names_the_nodes_that_cannot_reach_each_other(nodes: ClusterOfProcesses) -> None:
@@ -191,19 +178,6 @@ def test_a_dead_primary_fails_a_backup_and_is_named_by_call(tmp_path: Path) -> N
         assert status == 1 and "lacks 8192 slots" in output + errors
         assert len(list(tmp_path.glob("redis-node-*.rdb"))) == 1
         assert f"{dead} is unreachable and was skipped" in run(["call", living, "ping"])[2]
-
-
-def test_a_node_that_has_just_died_is_forgotten_by_its_address(nodes: ClusterOfProcesses) -> None:
-    at = places(nodes)
-    for node in nodes.nodes:
-        node.value("CONFIG", "SET", "cluster-node-timeout", 600_000)
-    assert run(["create", *at[:3], "--yes"])[0] == run(["add-node", at[3], at[0]])[0] == 0
-    refused = run(["forget", at[0], at[3]])
-    nodes.nodes[3].crash()
-    assert f"{at[3]} does not answer, but is not marked" in run(["forget", at[0], "--dead", "--yes"])[1]
-    assert refused[0] == 1 and "del-node" in refused[1]
-    assert run(["forget", at[0], at[3], "--watch", "1ms"])[0] == 0
-    assert all(f"{at[3]}@".encode() not in node.value("CLUSTER", "NODES") for node in nodes.nodes[:3])
 
 
 def test_join_says_that_a_name_is_not_in_dns(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,17 +17,19 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import chain
 from typing import Final, TypeVar
 
 from gossamer.ops.cluster.bans import is_banned, renew_id
 from gossamer.ops.cluster.create import is_empty, unreachable_pairs
 from gossamer.ops.cluster.dns_lookup import Lookup, NoAnswer
 from gossamer.ops.cluster.drained_shards import change_primary
-from gossamer.ops.cluster.joining import absent_nodes, assumes_nat, next_step
+from gossamer.ops.cluster.joining import absent_nodes, assumes_nat, families, next_step
 from gossamer.ops.cluster.members import forget_everywhere
 from gossamer.ops.cluster.placement import are_numbered, staying
 from gossamer.ops.cluster.plan import MigrationOptions
 from gossamer.ops.cluster.replaced_targets import reason_to_stay_open
+from gossamer.ops.cluster.resetting import reset_softly
 from gossamer.ops.cluster.search_warnings import warn_before_assigning
 from gossamer.ops.cluster.steps import (
     Assign,
@@ -46,7 +48,7 @@ from gossamer.ops.cluster.steps import (
 )
 from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
 from gossamer.ops.cluster.tied_epochs import raise_epoch, tied_primaries
-from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, serving
+from gossamer.ops.cluster.view import OTHER_CLUSTER, ClusterView, Member, NoCluster, join_member, serving
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import DiscoveredNode
@@ -93,6 +95,7 @@ class Agent:
         self.listed: set[Address] = set()
         self.silence = ""  # why DNS lists no node
         self.members: dict[Address, Member] = {}
+        self.cluster_ids: frozenset[str] = frozenset()  # once it has seen exactly one cluster
         self.state = State([])
         self.since: dict[tuple[str, object], float] = {}  # since when a condition has been true
         self.roles: object = None
@@ -123,6 +126,7 @@ class Agent:
                 members[member.node_id] = member  # one node may have two addresses
             member.zone = self.joining.lookup.zones.get(member.machine, member.zone)
         self.state.members = list(members.values())
+        self.follow_cluster()
         self.state.node_ids = {address: member.node_id for address, member in self.members.items()}
         self.state.with_keys = frozenset(m.node_id for m in members.values() if is_foreign_with_keys(m))
         self.state.has_seen_cluster = self.state.has_seen_cluster or any(
@@ -141,6 +145,21 @@ class Agent:
         self.state.misaddressed = frozenset(
             node_id for node_id, for_s in misaddressed.items() if for_s > STALE_ADDRESS_S
         )
+
+    def follow_cluster(self) -> None:
+        """Record the cluster's nodes. From then on, a node of another cluster counts as down."""
+        joined = [member for member in self.state.members if any(node.slots for node in member.known)]
+        if joined and (self.cluster_ids or len(families(joined)) == 1):
+            self.cluster_ids = frozenset(chain.from_iterable({member.cluster_ids for member in joined}))
+
+    def refuse_outsider(self, member: Member) -> None:
+        """Only DNS can name a new node: a former member's address may lead to one that is meant for another cluster."""
+        if not self.cluster_ids or not self.cluster_ids.isdisjoint(node.node_id for node in member.known):
+            return
+        if member.address not in self.listed:
+            raise Unreachable(member.address, "it is neither a member nor in DNS")
+        if any(self.problems.get(address) == OTHER_CLUSTER for address in self.listed - {member.address}):
+            raise Unreachable(member.address, "it is not added while DNS also lists another cluster")
 
     def time_roles(self, roles: object) -> None:
         """Record whether the roles and machines have stayed the same for long enough to repair the placement."""
@@ -178,11 +197,14 @@ class Agent:
         member = self.members.get(address)
         try:
             if member is None:
-                member = join_member(self.session, address)
+                member = join_member(self.session, address, self.cluster_ids)
+                self.refuse_outsider(member)
                 member.call("CLIENT", "SETNAME", NAME)
                 member.locate()
             else:
+                member.cluster_ids = self.cluster_ids
                 member.read()
+                self.refuse_outsider(member)
             member.connection.set_timeout(ANSWER_S)
             self.problems.pop(address, None)
             return member
@@ -277,7 +299,7 @@ class Agent:
         elif isinstance(step, Attach):
             change_primary(view, by_id[step.replica], step.primary)
         elif isinstance(step, Release):
-            by_id[step.replica].cluster("RESET", "SOFT")
+            reset_softly(by_id[step.replica])
         elif isinstance(step, RemoveMember):
             self.remove_member(by_id[step.primary], step.member_id)
         elif isinstance(step, Promote):

@@ -10,14 +10,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import asdict, dataclass
-from functools import partial
 from itertools import islice
 from typing import Final
 
 from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.cluster.bans import wait_out_bans
 from gossamer.ops.cluster.check import check, listing
-from gossamer.ops.cluster.plan import Journal
+from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_members
 from gossamer.ops.cluster.spread import distribute, interleave
 from gossamer.ops.cluster.view import ClusterView, Member, join_named
@@ -26,6 +25,7 @@ from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import retry_refused, wait_for
+from gossamer.ops.topology.identity import ids_in
 
 PRIMARIES_MIN: Final = 3
 MEETS_AT_ONCE: Final = 100
@@ -55,12 +55,12 @@ def run_create(session: Session, layout: CreateOptions) -> int:
     journal = Journal("create", [*map(str, options.seeds), str(layout.replicas)], options.journal)
     with closing(ClusterView([])) as view:
         journaled = journal.read()
+        known = recorded if isinstance(recorded := journaled.get("ids"), dict) else {}
         for seed in options.seeds:
             with stop_on(Refused):
                 member = join_named(session, [seed])
             view.members.append(member)
-            known = journaled.get("ids")
-            is_ours = isinstance(known, dict) and known.get(str(member)) == member.node_id
+            is_ours = known.get(str(member)) == member.node_id and ids_in(member.known) <= set(known.values())
             if not is_ours and not is_empty(member):
                 raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
         has_quorum = check_durability(layout, view)
@@ -74,14 +74,19 @@ def run_create(session: Session, layout: CreateOptions) -> int:
                 return 0
             ids = {str(member): member.node_id for member in view.members}
             journal.write({"ids": ids, **asdict(role_plan)})
+        cluster_ids = frozenset(member.node_id for member in view.members)
+        for member in view.members:
+            member.cluster_ids = cluster_ids
         wait_out_bans(session, view.members, view.members)
         for member in view.members if layout.durability else ():
-            set_durability(session, member, layout.durability)
+            set_durability(session, member, layout.durability, bool(journaled))
         build(session, view, role_plan)
         for primary in view.primaries() if has_quorum else ():
             wait_for_members(session, primary, 1 + len(view.replicas_of(primary.node_id)))
+        if not check(session, view).is_healthy():
+            raise Stop(f"[ERR] The cluster is not complete{RESUME}")
         journal.end()
-        return 0 if check(session, view).is_healthy() else 1
+        return 0
 
 
 def check_durability(layout: CreateOptions, view: ClusterView) -> bool:
@@ -106,8 +111,9 @@ def refuse_few_replicas(replicas: int) -> None:
         raise Stop("[ERR] durability quorum needs two replicas for each primary: pass --replicas 2.")
 
 
-def set_durability(session: Session, member: Member, wanted: str) -> None:
-    if bool(quorum_of(member).state) == (wanted == "quorum"):
+def set_durability(session: Session, member: Member, wanted: str, is_resumed: bool) -> None:
+    """An interrupted run may have set the directive without saving it."""
+    if bool(quorum_of(member).state) == (wanted == "quorum") and not is_resumed:
         return
     if wanted == "quorum":
         member.call("CONFIG", "SET", "appendonly", "yes")
@@ -212,7 +218,7 @@ def report_role_plan(session: Session, view: ClusterView, role_plan: RolePlan) -
 def build(session: Session, view: ClusterView, role_plan: RolePlan) -> None:
     """Carry out the role plan. An earlier run may already have taken any of the steps."""
     by_id = {member.node_id: member for member in view.members}
-    with stop_on(Refused, Unreachable):
+    with stop_on(Refused, Unreachable, suffix=RESUME):
         for node_id, (first, last) in role_plan.slots.items():
             member = by_id[node_id]
             missing = sorted(set(range(first, last + 1)) - member.slots())
@@ -231,7 +237,7 @@ def build(session: Session, view: ClusterView, role_plan: RolePlan) -> None:
             member.cluster("MEET", *view.members[0].bus())
         wait_to_join(session, view.members[1:], view.members, is_shown=True)
         for replica_id, primary_id in role_plan.primary_of.items():
-            replicate(session, by_id[replica_id], primary_id)
+            replicate(session, by_id[replica_id], by_id[primary_id])
         roles = len(role_plan.primary_of)
 
         def is_whole() -> bool:
@@ -249,19 +255,21 @@ def wait_to_join(
 ) -> None:
     """Wait until all nodes know each other; if `is_shown`, with a dot each second. Raises Stop on timeout."""
 
+    view = ClusterView(all_nodes)
+
     def each_second() -> None:
         if is_shown:
             session.put(".")
-        meet_all(newcomers, all_nodes)
+        meet_all(newcomers, view.members)
 
     def all_know_all() -> bool:
-        ClusterView(all_nodes).reread()
-        return all(knows_all(member, all_nodes) for member in all_nodes)
+        view.reread()
+        return all(knows_all(member, view.members) for member in view.members)
 
     if is_shown:
         session.print_line("Waiting for the cluster to join")
     if not wait_for(all_know_all, session.options.wait_s, each_second):
-        lines = "\n".join(f"[ERR] {line}" for line in unreachable_pairs(all_nodes))
+        lines = "\n".join(f"[ERR] {line}" for line in unreachable_pairs(view.members))
         raise Stop(
             f"\n{lines}\n[ERR] The nodes cannot connect. Open their bus ports and run the same command again."
         )
@@ -312,7 +320,21 @@ def unreachable_pairs(members: Sequence[Member]) -> list[str]:
     return lines
 
 
-def replicate(session: Session, replica: Member, primary_id: str) -> None:
-    """Make a node the replica of another one, as soon as it knows that one."""
-    request = partial(replica.cluster, "REPLICATE", primary_id)
-    retry_refused(request, lambda error: "nknown node" in error.text, session.options.wait_s)
+def replicate(session: Session, replica: Member, primary: Member) -> None:
+    """Make a new node a replica in the shard of `primary`, as soon as it knows that shard's current primary."""
+    primary_id = primary.node_id
+
+    def request() -> None:
+        # Repeating the command would make Redis begin a running full sync again.
+        if primary_id not in (replica.node_id, replica.me.primary):
+            replica.cluster("REPLICATE", primary_id)
+
+    def is_temporary(error: Refused) -> bool:
+        nonlocal primary_id
+        if "only replicate a" not in error.text:
+            return "nknown node" in error.text
+        primary.read()
+        primary_id = primary.me.primary or primary.node_id
+        return True
+
+    retry_refused(request, is_temporary, session.options.wait_s)

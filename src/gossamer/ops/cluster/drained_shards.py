@@ -1,4 +1,4 @@
-"""Keeps the nodes of a drained shard from being elected in another shard before they have its data.
+"""Keeps nodes that change their shard from being elected in the new one before they have its data.
 
 A Redis replica that changes its primary stays a candidate, with the offset of its former shard. If the new primary
 fails before the full sync ends, that replica can win the election, and the shard loses all its keys. By default, the
@@ -9,13 +9,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Final
 
+from gossamer.ops.cluster.best_copy import refuse_last_copy
 from gossamer.ops.cluster.known_owners import GOSSIP_S, listed_slots
+from gossamer.ops.cluster.resetting import reset_softly
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.session import Session
-from gossamer.ops.common.waiting import wait_for
+from gossamer.ops.common.waiting import retry_refused, wait_for
 from gossamer.ops.topology.promotion import promote_in_cluster
 
 MIGRATION: Final = "cluster-allow-replica-migration"
@@ -51,8 +54,7 @@ def kept_in_shard(session: Session, view: ClusterView, source: Member) -> Iterat
 def detach(view: ClusterView, replicas: Iterable[Member]) -> None:
     """Make the replicas of a shard without keys empty primaries. They keep their IDs, but forget the other nodes."""
     for replica in replicas:
-        meets = [["MEET", *member.bus()] for member in view.primaries()]
-        replica.cluster_each([["RESET", "SOFT"], *meets])
+        reset_softly(replica, view.primaries())
 
 
 def restore_migration(session: Session, member: Member, source: Member) -> None:
@@ -74,9 +76,9 @@ def restore_migration(session: Session, member: Member, source: Member) -> None:
 
 
 def change_primary(view: ClusterView, member: Member, primary_id: str) -> None:
-    """CLUSTER REPLICATE, for a node that may belong to a drained shard.
+    """CLUSTER REPLICATE, for a node that may belong to another shard.
 
-    Redis and Valkey replicas of such a shard become empty primaries first: a former primary is no candidate until it
+    Redis and Valkey replicas become empty primaries first: a former primary is no candidate until it
     has synchronized. That includes the node's own replicas, which would follow it.
     """
     for replica in view.replicas_of(member.node_id) if member.is_primary else [member]:
@@ -84,7 +86,20 @@ def change_primary(view: ClusterView, member: Member, primary_id: str) -> None:
             promote_in_cluster(replica, "TAKEOVER")
             if replica is not member:
                 replica.cluster("REPLICATE", primary_id)
-    member.cluster("REPLICATE", primary_id)
+        elif replica is member and not member.is_gossamer():
+            leave_live_shard(view, member, primary_id)
+    request = partial(member.cluster, "REPLICATE", primary_id)
+    retry_refused(request, lambda error: "nknown node" in error.text, GOSSIP_S)
+
+
+def leave_live_shard(view: ClusterView, replica: Member, primary_id: str) -> None:
+    """Make a replica an empty primary by a reset, because a takeover would give it the shard's slots."""
+    current = view.current_primary(replica.node_id)
+    if current is not None and current.node_id == primary_id:
+        return
+    if any(node.node_id == replica.me.primary and node.slots for node in replica.known):
+        refuse_last_copy(view, replica)
+    reset_softly(replica, view.members)
 
 
 def has_drained_primary(replica: Member) -> bool:

@@ -12,9 +12,11 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from gossamer.ops.cluster.check import check, find_multiple_owners, report_keys
+from gossamer.ops.cluster.create import replicate
 from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.known_owners import close_on_replicas, tell_owner, unknown_owners
+from gossamer.ops.cluster.members import dead_nodes, is_empty_shard
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.move_job import MoveJob
 from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move
@@ -196,6 +198,22 @@ class Fixer:
                 )
                 if not node.slots:  # otherwise cover() decides
                     self.replace_target(node, slots)
+        for dead in dead_nodes(self.view, {"fail?"}):
+            if not self.view.slots_moving_to(dead.node_id) and is_empty_shard(self.view, dead):
+                self.replace_empty_primary(dead)
+
+    def replace_empty_primary(self, node: DiscoveredNode) -> None:
+        replicas, primary = self.view.replicas_of(node.node_id), self.view.current_primary(node.node_id)
+        if primary is None:
+            choice = choose_successor(replicas, read_candidate)
+            if read_candidate(choice.best).mark or not self.promote(choice.best, node):
+                return
+            primary = choice.best
+        for replica in replicas:
+            if replica is not primary and self.act(
+                f"Attaching {replica} to {primary}", f"{node.address} is dead"
+            ):
+                replicate(self.session, replica, primary)
 
     def replace_target(self, node: DiscoveredNode, slots: Sequence[int]) -> None:
         """Keep the slots open if closing them would give up keys, unless the user allows that."""

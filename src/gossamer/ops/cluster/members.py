@@ -8,7 +8,7 @@ back.
 from __future__ import annotations
 
 from collections import Counter
-from contextlib import suppress
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from gossamer.ops.cluster.bans import BAN_S, is_banned, renew_id
@@ -17,7 +17,7 @@ from gossamer.ops.cluster.check import check, listing
 from gossamer.ops.cluster.create import NOT_EMPTY, is_empty, knows_all, replicate, wait_to_join
 from gossamer.ops.cluster.drained_shards import change_primary
 from gossamer.ops.cluster.move_checks import copy_functions
-from gossamer.ops.cluster.plan import Journal
+from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import (
     describe_quorum,
     quorum_of,
@@ -25,6 +25,7 @@ from gossamer.ops.cluster.quorum_checks import (
     wait_for_removal,
     wait_for_status,
 )
+from gossamer.ops.cluster.resetting import reset_softly
 from gossamer.ops.cluster.search_warnings import warn_before_joining
 from gossamer.ops.cluster.spread import distribute
 from gossamer.ops.cluster.view import (
@@ -37,7 +38,6 @@ from gossamer.ops.cluster.view import (
     join_named,
     ranges_text,
     replicas_of,
-    settled_view,
 )
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
@@ -61,19 +61,22 @@ def run_add_node(session: Session, as_replica: bool, primary_id: str) -> int:
     journal = Journal("add-node", [str(new), str(existing), primary_id], options.journal)
     session.print_line(f">>> Adding node {format_address(new)} to cluster {format_address(existing)}")
     options.seeds = [existing]
-    with settled_view(session) as view:
+    journal.take_over(lambda content: content.get("address") == str(new))
+    with journal.open_view(session) as view:
         journaled = journal.read()
         if not check(session, view).is_healthy() and not journaled:
             return 1
         others = [member for member in view.members if format_address(member.address) != format_address(new)]
-        primary_id = primary_id or str(journaled.get("primary") or "")
-        primary = named_primary(session, view, primary_id) if primary_id else None
+        primary = resumed_primary(view, journaled, primary_id) if as_replica or primary_id else None
+        if primary is None and primary_id:
+            primary = named_primary(session, view, primary_id)
         member = connect_new(session, new)
-        with member.connection, stop_on(Refused, Unreachable):
+        with member.connection, stop_on(Refused, Unreachable, suffix=RESUME):
             if primary is None and as_replica:
                 primary = chosen_primary(session, others, member)
-            if not is_empty(member) and journaled.get("id") != member.node_id:
+            if not is_empty(member) and not is_half_added(view, journaled, member, primary):
                 raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
+            member.cluster_ids = view.members[0].cluster_ids
             session.document["node"] = {"id": member.node_id, "address": str(member)}
             warn_before_joining(session, view, [member], primary is None)
             if primary and mixed_releases.are_incompatible(primary.info("server"), member.info("server")):
@@ -85,12 +88,41 @@ def run_add_node(session: Session, as_replica: bool, primary_id: str) -> int:
             if is_empty(member) and is_banned(member, others):
                 renew_id(session, member)
                 session.document["node"] = {"id": member.node_id, "address": str(member)}
-            journal.write({"id": member.node_id, "primary": primary.node_id if primary else ""})
+            shard = view.shard_of(primary.node_id) if primary else [""]
+            journal.write(
+                {
+                    "id": member.node_id,
+                    "address": str(new),
+                    "named": primary_id,
+                    "primary": shard[0],
+                    "shard": shard,
+                }
+            )
             admit_node(session, others, member, primary)
             report_membership(session, view, member, primary)
         journal.end()
         session.print_line("[OK] New node added correctly.")
         return 0
+
+
+def resumed_primary(view: ClusterView, journaled: dict[str, object], named: str) -> Member | None:
+    """The current primary of the shard that an interrupted run has chosen, unless the user now names another node."""
+    chosen, shard = str(journaled.get("primary") or ""), journaled.get("shard")
+    if not chosen or journaled.get("named", named) != named:
+        return None
+    primary = view.current_primary(chosen, shard if isinstance(shard, list) else ())
+    if primary is None and view.entry_of(chosen) is not None:
+        raise view.lacks_primary(f"the shard of {chosen}")
+    return primary
+
+
+def is_half_added(
+    view: ClusterView, journaled: dict[str, object], new: Member, primary: Member | None
+) -> bool:
+    """Whether an interrupted run has introduced the node to this cluster, and it has no other role by now."""
+    if journaled.get("id") != new.node_id or is_in_other_cluster(view, new):
+        return False
+    return new.is_primary or (primary is not None and view.current_primary(new.me.primary) in (primary, None))
 
 
 def named_primary(session: Session, view: ClusterView, primary_id: str) -> Member:
@@ -124,7 +156,7 @@ def admit_node(session: Session, others: list[Member], new: Member, primary: Mem
     wait_to_join(session, [new], [*others, new], is_shown=primary is not None)
     if primary is not None:
         session.print_line(f">>> Configure node as replica of {primary}.")
-        replicate(session, new, primary.node_id)
+        replicate(session, new, primary)
 
 
 def report_membership(session: Session, view: ClusterView, new: Member, primary: Member | None) -> None:
@@ -166,12 +198,17 @@ def run_del_node(session: Session, node_id: str) -> int:
     options = session.options
     session.print_line(f">>> Removing node {node_id} from cluster {format_address(options.seeds[0])}")
     journal = Journal("del-node", [node_id], options.journal)
-    with settled_view(session) as view:
+    with journal.open_view(session) as view:
         journaled = journal.read()
         member = view.find(node_id)
-        absent = next((node for node in view.absent if node.node_id == node_id), None)
+        absent = None if member else view.entry_of(node_id)
         if member is None and absent is None and not journaled:
             raise Stop(f"[ERR] No such node ID {node_id}")
+        if journaled and member is not None and member.me.slots:
+            raise Stop(
+                f"[ERR] {member} has become a {session.primary}. Run `gossamer failover {member} --step-down`, and "
+                "then the same command again."
+            )
         if (member is not None and member.me.slots) or (absent is not None and absent.slots):
             name = member or (format_address(absent.address) if absent else node_id)
             raise Stop(f"[ERR] Node {name} is not empty! Reshard data away and try again.")
@@ -191,23 +228,44 @@ def run_del_node(session: Session, node_id: str) -> int:
         address = str(member or journaled.get("address") or "")
         journal.write({"id": full_id, "address": address})
         session.print_line(">>> Sending CLUSTER FORGET messages to the cluster...")
-        with stop_on(Refused, Unreachable):
+        with stop_on(Refused, Unreachable, suffix=RESUME):
             member_id = quorum_of(member).member_id if member is not None else ""
             move_replicas(session, view, full_id)
-            forget_everywhere(view, full_id)
-            reset_removed(session, view, full_id, member, address)
+            is_complete = remove_node(session, view, full_id, address)
             if not confirm_forgotten(session, view, [full_id]):
                 raise Stop("[ERR] Gossip brings the node back. Run the same command again.")
             wait_for_removal(session, view, member_id)
-        journal.end()
+        if is_complete:
+            journal.end()
         return 0
 
 
+def remove_node(session: Session, view: ClusterView, node_id: str, address: str) -> bool:
+    """Forget and reset a node. Returns False if it had that address, but does not answer now."""
+    member = view.find(node_id)
+    if member is not None and not member.is_primary:
+        # A replica could still be elected while the others forget it, and would take its shard's slots away.
+        refuse_now_needed(view, member)
+        reset_softly(member)
+    forget_everywhere(view, node_id)
+    return reset_removed(session, view, node_id, member, address)
+
+
+def refuse_now_needed(view: ClusterView, member: Member, leaving: Sequence[Member] = ()) -> None:
+    """Just before a reset: raise Stop if the node has become necessary since the run began."""
+    member.read()
+    if member.me.slots:
+        raise Stop(f"[ERR] {member} owns slots now, so it is not reset{RESUME}")
+    refuse_last_copy(view, member, leaving)
+
+
 def move_replicas(session: Session, view: ClusterView, node_id: str) -> None:
-    """Attach the replicas of a leaving node to the primaries with the fewest replicas."""
+    """Attach the replicas of a leaving node to its successor, or else to the primaries with the fewest replicas."""
     for replica in view.replicas_of(node_id):
         others = [member for member in view.primaries() if member.node_id != node_id]
-        chosen = min(others, key=lambda member: len(view.replicas_of(member.node_id)))
+        chosen = view.current_primary(node_id)
+        if chosen is None or chosen not in others:
+            chosen = min(others, key=lambda member: len(view.replicas_of(member.node_id)))
         session.print_line(f">>> {replica} as replica of {chosen}")
         change_primary(view, replica, chosen.node_id)
         replica.me.primary = chosen.node_id
@@ -223,7 +281,9 @@ def forget_everywhere(view: ClusterView, *node_ids: str) -> None:
 def is_in_other_cluster(view: ClusterView, member: Member) -> bool:
     """A journal may be old, or come from the host of a copied cluster, whose nodes have the same IDs."""
     ours = {(node.node_id, node.address) for each in view.members for node in each.known}
-    theirs = {(node.node_id, node.address) for node in member.known if node.node_id != member.node_id}
+    theirs = {
+        (node.node_id, node.address) for node in member.known if not node.flags & {"myself", "handshake"}
+    }
     return member not in view.members and bool(theirs) and theirs.isdisjoint(ours)
 
 
@@ -234,20 +294,35 @@ def reset_removed(
     member: Member | None,
     address: str,
     how: str = "SOFT",
-) -> None:
-    """Make the removed node forget the cluster, so that it does not come back by itself."""
+) -> bool:
+    """Make the removed node forget the cluster, so that it does not come back by itself.
+
+    Returns False if it does not answer at its address. The journal must then stay, because only that still knows it.
+    """
     if member is None and address:
-        with suppress(Unreachable, NoCluster):
+        try:
             member = join_member(session, address_at(address))
+        except NoCluster:
+            return True
+        except Unreachable:
+            session.print_line(
+                f"[WARNING] {address} does not answer, and may not be reset. If it returns, run the same command again."
+            )
+            return False
     if member is None:
-        return
+        return True
     with member.connection:
         if member.node_id == node_id and is_in_other_cluster(view, member):
             session.print_line(f"*** {member} has this ID too, but is in another cluster: it is not reset.")
         elif member.node_id == node_id:
             session.print_line(f">>> Sending CLUSTER RESET {how} to the deleted node.")
+            if member.is_primary and member.databases():
+                raise Stop(
+                    f"[ERR] {member} is removed, but has keys. Stop it, and do not start it with these files."
+                )
             member.cluster("RESET", how)
             view.members = [other for other in view.members if other is not member]
+    return True
 
 
 # -- forget -------------------------------------------------------------------------------------------------
@@ -256,8 +331,12 @@ def reset_removed(
 def run_forget(session: Session, names: list[str], dead: bool, watch_s: float | None) -> int:
     """Make all nodes forget the given nodes, or all dead ones, and watch that gossip brings none back."""
     options = session.options
-    with settled_view(session) as view:
-        named = [node for name in names for node in nodes_named(view, name)]
+    journal = Journal("forget", [*map(str, options.seeds), *names], options.journal)
+    with journal.open_view(session) as view:
+        journaled = journal.read()
+        # The addresses of the nodes that must also be reset, by ID.
+        running = recorded if isinstance(recorded := journaled.get("running"), dict) else {}
+        named = [node for name in names for node in nodes_named(view, name, bool(journaled))]
         by_id = {node.node_id: node for node in [*named, *(dead_nodes(view) if dead else [])]}
         to_forget = list(by_id.values())
         suspected = [node for node in view.absent if dead and node.node_id not in by_id]
@@ -272,46 +351,52 @@ def run_forget(session: Session, names: list[str], dead: bool, watch_s: float | 
                 refuse_needed_member(session, view, member)
             session.print_line(f">>> Forgetting {node.node_id} {format_address(node.address)}")
         session.document["forgotten"] = [node.node_id for node in to_forget]
-        if not to_forget:
+        if not to_forget and not journaled:
             session.print_line("*** No node was forgotten." if suspected else "[OK] There is no dead node.")
             return 0
         if options.dry_run:
             return 0
-        if dead and not session.accepts("Forget these nodes?"):
+        if dead and to_forget and not session.accepts("Forget these nodes?"):
             return 1
-        with stop_on(Refused, Unreachable):
-            running = {node_id: member for node_id in by_id if (member := view.find(node_id))}
+        running |= {node_id: str(member) for node_id in by_id if (member := view.find(node_id))}
+        journal.write({"running": running})
+        with stop_on(Refused, Unreachable, suffix=RESUME):
             forget_everywhere(view, *[node_id for node_id in by_id if node_id not in running])
-            for node_id, member in running.items():
-                forget_everywhere(view, node_id)
-                reset_removed(session, view, node_id, member, "")
-            is_gone = confirm_forgotten(session, view, list(by_id), watch_s)
+            are_complete = [remove_node(session, view, *each) for each in running.items()]
+            is_gone = confirm_forgotten(session, view, [*by_id, *running], watch_s)
+        if is_gone and all(are_complete):
+            journal.end()
         session.print_line("[OK] Forgotten by all nodes." if is_gone else "[ERR] Gossip brings a node back.")
         return 0 if is_gone else 1
 
 
-def nodes_named(view: ClusterView, name: str) -> list[DiscoveredNode]:
+def nodes_named(view: ClusterView, name: str, may_be_gone: bool) -> list[DiscoveredNode]:
     """The node with this ID, or the dead ones at this address: a new node may have taken the address."""
     known = [node for member in view.members for node in member.known]
     if ":" not in name:
         found = [node for node in known if node.node_id == name][:1]
-        if not found:
+        if not found and not may_be_gone:
             raise Stop(f"[ERR] No such node ID {name}")
         return found
     running = {member.node_id for member in view.members}
     dead = [node for node in known if node.node_id not in running]
     address = address_named(parse_address(name), [node.address for node in dead])
-    if address is None:
+    if address is None and not may_be_gone:
         raise Stop(f"[ERR] No dead node has the address {name}; del-node removes a running one.")
     return [node for node in dead if node.address == address]
 
 
-def dead_nodes(view: ClusterView) -> list[DiscoveredNode]:
-    """Nodes that do not answer, and that most members see as failed."""
+def dead_nodes(view: ClusterView, more_flags: Iterable[str] = ()) -> list[DiscoveredNode]:
+    """Nodes that do not answer, and that most of the members that still know them see as failed."""
+    listings = Counter(node.node_id for member in view.members for node in member.known)
     votes = Counter(
-        node.node_id for member in view.members for node in member.known if node.flags & {"fail", "noaddr"}
+        node.node_id
+        for member in view.members
+        for node in member.known
+        if node.flags & {"fail", "noaddr", *more_flags}
     )
-    return [node for node in view.absent if votes[node.node_id] * 2 > len(view.members)]
+    failed = [node_id for node_id, count in votes.items() if count * 2 > listings[node_id]]
+    return [node for node_id in failed if view.find(node_id) is None and (node := view.entry_of(node_id))]
 
 
 def refuse_needed(session: Session, view: ClusterView, node: DiscoveredNode) -> None:
@@ -319,12 +404,26 @@ def refuse_needed(session: Session, view: ClusterView, node: DiscoveredNode) -> 
     if node.slots:
         raise Stop(
             f"[ERR] Node {format_address(node.address)} still owns {node.slot_count()} slots: "
-            "gossamer cluster fix first"
+            f"run `gossamer cluster fix {view.members[0]}` first."
         )
+    refuse_move_target(view, node)
     if view.find(node.node_id) is None and view.replicas_of(node.node_id):
         replicas = ", ".join(map(str, view.replicas_of(node.node_id)))
-        raise Stop(f"[ERR] Node {format_address(node.address)} is still the {session.primary} of {replicas}")
-    refuse_move_target(view, node)
+        remedy = f"`gossamer cluster del-node {view.members[0]} {node.node_id}`, which gives them another one"
+        if is_empty_shard(view, node) and not all(
+            each.refuses_failover for each in view.replicas_of(node.node_id)
+        ):
+            remedy = f"`gossamer cluster fix {view.members[0]}` first, which replaces it"
+        raise Stop(
+            f"[ERR] Node {format_address(node.address)} is still the {session.primary} of {replicas}: "
+            f"run {remedy}."
+        )
+
+
+def is_empty_shard(view: ClusterView, dead: DiscoveredNode) -> bool:
+    """Whether a dead primary has left replicas without slots or keys. They hold no election."""
+    replicas = [] if dead.slots else view.replicas_of(dead.node_id)
+    return bool(replicas) and not any(each.databases() or quorum_of(each).group for each in replicas)
 
 
 def refuse_move_target(view: ClusterView, node: DiscoveredNode) -> None:
@@ -336,7 +435,8 @@ def refuse_move_target(view: ClusterView, node: DiscoveredNode) -> None:
     if not all(quorum_of(source).state for source in sources):
         raise Stop(
             f"[ERR] Slots {ranges_text(view.slots_moving_to(node.node_id))} were moving to "
-            f"{format_address(node.address)}: run gossamer cluster fix first, which collects their keys."
+            f"{format_address(node.address)}: run `gossamer cluster fix {view.members[0]}` first, "
+            "which collects their keys."
         )
 
 
@@ -368,5 +468,10 @@ def confirm_forgotten(
                 )
                 forget_everywhere(view, *back)
         if is_gone and elapsed_s >= watch_s:
+            for node in not_notified:
+                session.print_line(
+                    f"[WARNING] {node.address} was unreachable. If it returns and still lists a removed node, "
+                    "run the same command again."
+                )
             return True
     return False

@@ -11,7 +11,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -208,6 +208,18 @@ class Journal:
         if content.get("seeds") != seeds or not isinstance(nodes, dict):
             return None
         return EarlierRun(frozenset(nodes), [address_at(text) for text in nodes.values()], str(self.path))
+
+    def take_over(self, is_same_job: Callable[[dict[str, object]], bool]) -> dict[str, object]:
+        """`read`, also if the interrupted run of this job had other arguments."""
+        if self.path is None or self.path.exists():
+            return self.read()
+        own = self.path
+        for path in sorted(own.parent.glob(f"{own.name.rpartition('-')[0]}-*.json")):
+            self.path = path
+            if is_same_job(content := self.read()):
+                return content
+        self.path = own
+        return {}
 
     def read(self) -> dict[str, object]:
         """The content that the previous run left; empty if that run was completed. `begun` is when it was written."""

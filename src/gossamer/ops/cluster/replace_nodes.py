@@ -2,8 +2,8 @@
 
 Owns which new node replaces which old one, and the order of the steps. The new nodes join as replicas and get
 the data. In each shard, one of them takes over without losing a write. After the last shard, the old nodes
-are forgotten and reset; until then they redirect their clients. A journal records the pairs, so the same
-command continues after a killed run.
+are reset and forgotten; until then they redirect their clients. A journal records each shard's nodes, so the same
+command continues after a killed run or a failover.
 
 If the new nodes could not load the data, this is reported before anything changes.
 """
@@ -12,22 +12,50 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import asdict, dataclass
-from typing import Final
+from functools import partial
+from typing import Any, Final
 
 from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.cluster.bans import wait_out_bans
 from gossamer.ops.cluster.best_copy import refuse_last_copy
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.create import NOT_EMPTY, choose_roles, is_empty, replicate, wait_to_join
-from gossamer.ops.cluster.members import confirm_forgotten, connect_new, forget_everywhere, reset_removed
+from gossamer.ops.cluster.members import (
+    confirm_forgotten,
+    forget_everywhere,
+    refuse_now_needed,
+    reset_removed,
+)
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import RESUME, Journal
-from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_removal, wait_for_status
+from gossamer.ops.cluster.quorum_checks import (
+    describe_quorum,
+    quorum_of,
+    wait_for_removal,
+    wait_for_spare_member,
+    wait_for_status,
+)
 from gossamer.ops.cluster.search_warnings import warn_before_joining
-from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, refuse_rejecting, uninformed_voters
-from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, serving, settled_view
+from gossamer.ops.cluster.spread import distribute
+from gossamer.ops.cluster.takeover import (
+    hand_over,
+    knows_role,
+    refuse_diverged,
+    refuse_rejecting,
+    uninformed_voters,
+)
+from gossamer.ops.cluster.view import (
+    ClusterView,
+    EarlierRun,
+    Member,
+    address_at,
+    join_named,
+    ranges_text,
+    serving,
+    settled_view,
+)
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.inquiries import info_of
@@ -41,60 +69,103 @@ from gossamer.ops.data.server_info import expiring_hashes
 COMMON_RDB_VERSION: Final = 11  # the RDB version that Valkey sends to older replicas and to Redis
 SYNC_ATTEMPTS: Final = 5
 REPORT_S: Final = 10.0
+REPLACE_NODE: Final = (
+    ". Restart it and run the same command again. "
+    "If it is gone, leave it out of --to, or name another node instead."
+)
 
 
 @dataclass
 class Shard:
-    """The ids of a shard's current primary, of its new primary, and of the new replicas."""
+    """The ids of a shard's primary at the last run, of its new primary, and of the new replicas."""
 
     old: str
     heir: str  # the new primary; journal files store it under this field name
     replicas: list[str]
 
+    def new_ids(self) -> list[str]:
+        return [self.heir, *self.replicas]
+
 
 def run_move(session: Session, addresses: Sequence[Address]) -> int:
     options = session.options
     journal = Journal("move", sorted(map(str, addresses)), options.journal)
-    journaled = journal.read()
-    if journaled:
-        options.seeds = [live_seed(session, [*options.seeds, *addresses])]
-    with settled_view(session) as view:
-        if not journaled and not check(session, view, quiet=True).is_healthy():
-            session.print_line("*** Please fix your cluster problems before moving it")
-            return 1
-        if not journaled:  # on a later run, nodes that are still joining look absent
+    seeds, named = [str(seed) for seed in options.seeds], [str(address) for address in addresses]
+    journaled: dict[str, Any] = journal.take_over(partial(is_same_move, seeds, named))
+    earlier = earlier_run(journaled, addresses, str(journal.path)) if journaled.get("shards") else None
+    if journaled.get("is_retiring"):  # an old node that has returned may still claim its slots
+        options.seeds = addresses
+    with settled_view(session, earlier) as view, closing(ClusterView([])) as opened:
+        if earlier is None or earlier.node_ids.isdisjoint(view.members[0].cluster_ids):
+            journaled = {}
+            if not check(session, view, quiet=True).is_healthy():
+                session.print_line("*** Please fix your cluster problems before moving it")
+                return 1
             view.refuse_absent()
-        known = {member.address: member for member in view.members}
-        new = [known.get(address) or connect_new(session, address) for address in addresses]
-        with closing(ClusterView(new)), stop_on(Refused, Unreachable, suffix=RESUME):
-            listed = journaled.get("shards")
-            if listed and isinstance(listed, list):
+        known, new = {member.address: member for member in view.members}, opened.members
+        for address in addresses:
+            message = f"[ERR] Sorry, can't connect to node {address}{REPLACE_NODE if journaled else ''}"
+            ids = view.members[0].cluster_ids if journaled else frozenset[str]()
+            new.append(known.get(address) or join_named(session, [address], message, ids))
+        with stop_on(Refused, Unreachable, suffix=RESUME):
+            current = {member.node_id: str(member) for member in new}
+            if journaled:
                 session.print_line(">>> Resuming the interrupted move")
-                shards, old = [Shard(**each) for each in listed], journaled.get("old")
+                shards = resumed_plan(session, view, new, journaled)
+                old = {
+                    i: at
+                    for i, at in (journaled["old"] | planned_nodes(journaled)).items()
+                    if i not in current
+                }
             else:
-                shards = plan(session, view, new)
+                shards, old = (
+                    plan(session, view, new),
+                    {member.node_id: str(member) for member in view.members},
+                )
+            if current.keys() != planned_nodes(journaled).keys():
                 if options.dry_run or not session.accepts("Can I do this?"):
                     return 0 if options.dry_run else 1
-                old = {member.node_id: str(member) for member in view.members}
-                journal.write({"shards": [asdict(shard) for shard in shards], "old": old})
+            journaled.update(
+                seeds=seeds,
+                shards=[asdict(shard) for shard in shards],
+                members={shard.old: view.shard_of(shard.old) for shard in shards},
+                old=old,
+                new=current,
+            )
+            journal.write(journaled)
             carry_out(session, view, new, shards)
-            assert isinstance(old, dict)
-            retire(session, view, old, {member.node_id for member in new})
-        journal.end()
-        names = ", ".join(map(str, new))
-        session.print_line(f"[OK] The cluster is at {names}. The old nodes are empty and can be stopped.")
+            journal.write({**journaled, "is_retiring": True})
+            is_complete = retire(session, view, old)
+        if is_complete:
+            journal.end()
+        which = "old nodes" if is_complete else "other old nodes"
+        session.print_line(
+            f"[OK] The cluster is at {', '.join(named)}. The {which} are empty and can be stopped."
+        )
         return 0
 
 
-def live_seed(session: Session, seeds: Sequence[Address]) -> Address:
-    """An address whose node belongs to the cluster: old nodes may have left, and new ones not yet joined."""
-    for seed in seeds:
-        with suppress(Unreachable, Refused, NoCluster):
-            member = join_member(session, seed)
-            member.connection.close()
-            if any(node.slots for node in member.known):
-                return seed
-    raise Stop("[ERR] None of the nodes that were named belongs to the cluster.")
+# -- the journal --------------------------------------------------------------------------------------------
+
+
+def is_same_move(seeds: list[str], named: list[str], journaled: dict[str, object]) -> bool:
+    """The user may have replaced a new node, or left it out."""
+    earlier = set(planned_nodes(journaled).values())
+    return earlier == set(named) or (journaled.get("seeds") == seeds and not earlier.isdisjoint(named))
+
+
+def planned_nodes(journaled: dict[str, Any]) -> dict[str, str]:
+    """The addresses of the new nodes, by ID. They are empty in a journal of release 0.6.0."""
+    shards = [Shard(**each) for each in journaled.get("shards", ())]
+    return {
+        node_id: journaled.get("new", {}).get(node_id, "") for each in shards for node_id in each.new_ids()
+    }
+
+
+def earlier_run(journaled: dict[str, Any], addresses: Sequence[Address], path: str) -> EarlierRun:
+    old = {} if journaled.get("is_retiring") else journaled["old"]
+    ids = frozenset([*old, *planned_nodes(journaled)])
+    return EarlierRun(ids, [*map(address_at, old.values()), *addresses], path)
 
 
 # -- the plan -----------------------------------------------------------------------------------------------
@@ -103,19 +174,57 @@ def live_seed(session: Session, seeds: Sequence[Address]) -> Address:
 def plan(session: Session, view: ClusterView, new: Sequence[Member]) -> list[Shard]:
     """Decide which new node replaces which old one. Raises Stop if that is impossible."""
     primaries = serving(view.members)
+    check_newcomers(session, view, new)
+    if len(new) < len(primaries):
+        raise Stop(f"[ERR] {len(primaries)} shards need as many new nodes at least; {len(new)} were named.")
+    heirs, attached = choose_roles(new, len(primaries), {})
+    groups = [[heir, *(replica for replica, primary in attached if primary is heir)] for heir in heirs]
+    return report_plan(session, primaries, groups)
+
+
+def resumed_plan(
+    session: Session, view: ClusterView, new: Sequence[Member], journaled: dict[str, Any]
+) -> list[Shard]:
+    """The earlier plan, for each shard's current primary and the nodes that are named now."""
+    if uncovered := view.uncovered():
+        raise view.lacks_primary(f"slots {ranges_text(uncovered)}")
+    primaries = [member for member in serving(view.members) if view.current_primary(member.node_id) is member]
+    groups: list[list[Member]] = [[] for _ in primaries]
+    free = {member.node_id: member for member in new}
+    for shard in (Shard(**each) for each in journaled["shards"]):
+        former = journaled.get("members", {}).get(shard.old, [])
+        primary = view.current_primary(shard.old, [*shard.new_ids(), *former])
+        if primary is not None and primary in primaries:
+            ordered = [primary.node_id, *shard.new_ids()]  # a new node that has taken over stays the primary
+            groups[primaries.index(primary)] += [free.pop(node_id) for node_id in ordered if node_id in free]
+    if added := list(free.values()):
+        check_newcomers(session, view, added)
+        for member in new:
+            member.locate()
+        for member, index in zip(added, distribute(groups, added), strict=True):
+            groups[index].append(member)
+    if not all(groups):
+        raise Stop(
+            f"[ERR] The shard of {primaries[groups.index([])]} has no new node: name another one in --to."
+        )
+    return report_plan(session, primaries, groups)
+
+
+def check_newcomers(session: Session, view: ClusterView, new: Sequence[Member]) -> None:
     for member in new:
         if member in view.members or not is_empty(member):
             raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
-    if len(new) < len(primaries):
-        raise Stop(f"[ERR] {len(primaries)} shards need as many new nodes at least; {len(new)} were named.")
-    problems = sorted({problem for old in primaries for one in new if (problem := cannot_load(old, one))})
+        member.cluster_ids = view.members[0].cluster_ids
+    problems = {problem for old in serving(view.members) for one in new if (problem := cannot_load(old, one))}
     if problems:
-        raise Stop("\n".join(f"[ERR] {problem}" for problem in problems))
+        raise Stop("\n".join(f"[ERR] {problem}" for problem in sorted(problems)))
     warn_before_joining(session, view, new, False)
-    heirs, attached = choose_roles(new, len(primaries), {})
+
+
+def report_plan(session: Session, primaries: Sequence[Member], groups: Sequence[list[Member]]) -> list[Shard]:
+    """`groups` has the new nodes for each primary, the new primary first."""
     shards = []
-    for old, heir in zip(primaries, heirs, strict=True):
-        replicas = [replica for replica, primary in attached if primary is heir]
+    for old, (heir, *replicas) in zip(primaries, groups, strict=True):
         refuse_without_quorum(old, [heir, *replicas])
         shards.append(Shard(old.node_id, heir.node_id, [replica.node_id for replica in replicas]))
         used_bytes = old.info("memory").number("used_memory")
@@ -177,11 +286,8 @@ def carry_out(session: Session, view: ClusterView, new: Sequence[Member], shards
     session.print_line(">>> The new nodes join")
     wait_to_join(session, new, view.members)
     for shard in shards:  # all at once: a primary sends one snapshot to several replicas
-        if not by_id[shard.heir].me.slots:
-            if shard.old not in by_id:
-                raise Stop(f"[ERR] {shard.old} has not handed over yet, and does not answer.")
-            for node_id in (shard.heir, *shard.replicas):
-                replicate(session, by_id[node_id], shard.old)
+        for node_id in shard.new_ids():
+            replicate(session, by_id[node_id], by_id[shard.old])
     for shard in shards:
         heir = by_id[shard.heir]
         if not heir.me.slots:
@@ -189,7 +295,7 @@ def carry_out(session: Session, view: ClusterView, new: Sequence[Member], shards
                 wait_for_data(session, by_id[node_id], by_id[shard.old])
             replace_primary(session, view, by_id[shard.old], heir)
         for node_id in shard.replicas:
-            replicate(session, by_id[node_id], heir.node_id)
+            replicate(session, by_id[node_id], heir)
     for shard in shards:
         for node_id in shard.replicas:
             wait_for_data(session, by_id[node_id], by_id[shard.heir])
@@ -203,12 +309,9 @@ def spread_roles(session: Session, new: Sequence[Member]) -> None:
     def uninformed() -> list[tuple[Member, Member]]:
         for member in new:
             member.read()
-        replicas = {member.node_id: member for member in new if not member.is_primary}
+        replicas = [member for member in new if not member.is_primary]
         return [
-            (member, replicas[node.node_id])
-            for member in new
-            for node in member.known
-            if node.node_id in replicas and node.primary != replicas[node.node_id].me.primary
+            (member, replica) for member in new for replica in replicas if not knows_role(member, replica)
         ]
 
     for member, replica in uninformed():
@@ -243,6 +346,8 @@ def wait_for_data(session: Session, replica: Member, primary: Member) -> None:
     changed_s = reported_s = 0.0
     for elapsed_s in attempts(math.inf):
         status = status_of(replica)
+        if status.is_primary:
+            raise Stop(f"[ERR] {replica} has taken over meanwhile{RESUME}")
         if status.is_linked:
             break
         if status.sync_progress != progress:
@@ -260,24 +365,35 @@ def wait_for_data(session: Session, replica: Member, primary: Member) -> None:
     refuse_diverged(replica)
 
 
-def retire(session: Session, view: ClusterView, old: dict[str, str], new_ids: set[str]) -> None:
-    """Remove all old nodes at once: any one that stayed would bring the others back by gossip.
+def retire(session: Session, view: ClusterView, old: dict[str, str]) -> bool:
+    """Remove the old nodes. Returns False if one does not answer.
 
+    Each is reset before it is forgotten: until then it can be elected, and would take its shard's slots away.
     They get new ids, so that they could join again at once: nodes refuse a forgotten id for a minute.
     """
-    gone = [member for member in view.members if member.node_id not in new_ids]
-    for leaving in gone:
-        refuse_last_copy(view, leaving, gone)
-    view.members = [member for member in view.members if member.node_id in new_ids]
+    view.reread()
+    running = {member.node_id: member for member in view.members if member.node_id in old}
+    leaving = list(running.values())
+    for member in leaving:
+        refuse_last_copy(view, member, leaving)
     session.print_line(">>> The old nodes leave")
+    with closing(ClusterView(leaving)):
+        for node_id, member in running.items():
+            member_id = quorum_of(member).member_id
+            wait_for_spare_member(session, view, member)
+            refuse_now_needed(view, member, leaving)
+            member.cluster("RESET", "HARD")
+            session.print_line(f">>> {member} is reset.")
+            view.members.remove(member)
+            if member_id:  # one at a time: several could be a majority of a quorum
+                forget_everywhere(ClusterView(serving(view.members)), node_id)
+                wait_for_removal(session, view, member_id)
     forget_everywhere(view, *old)
-    for node_id, address in old.items():
-        member = next((member for member in gone if member.node_id == node_id), None)
-        member_id = quorum_of(member).member_id if member is not None else ""
-        reset_removed(session, view, node_id, member, address, "HARD")
-        wait_for_removal(session, view, member_id)  # one at a time: several could be a majority of a quorum
-    is_gone = confirm_forgotten(session, view, list(old))
-    for member in gone:
-        member.connection.close()
-    if not is_gone:
+    are_reset = [
+        reset_removed(session, view, i, None, address, "HARD")
+        for i, address in old.items()
+        if i not in running
+    ]
+    if not confirm_forgotten(session, view, list(old)):
         raise Stop("[ERR] Gossip brings an old node back. Run the same command again.")
+    return all(are_reset)

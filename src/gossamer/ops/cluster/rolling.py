@@ -15,7 +15,7 @@ from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_spare_member, wait_to_rejoin
 from gossamer.ops.cluster.takeover import accept_choice, hand_over, read_candidate, refuse_rejecting
-from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, open_view
+from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.guard import check_change
@@ -33,7 +33,7 @@ NO_SUCCESSOR: Final = "No other replica could take over during the restart: add 
 def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
     options = session.options
     journal = Journal("rolling", [*map(str, options.seeds), command], options.journal)
-    with open_view(session) as view:
+    with journal.open_view(session) as view:
         view.refuse_absent()
         journaled = journal.read().get("done")
         done = [str(node_id) for node_id in journaled] if isinstance(journaled, list) else []
@@ -53,9 +53,14 @@ def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
             wait_for_spare_member(session, view, member)
         if options.dry_run or not session.accepts("Restart these nodes?"):
             return 0 if options.dry_run else 1
-        for member in order:
+        journal.write({"done": done})
+        for member in list(order):
             with stop_on(Refused, Unreachable, suffix=RESUME):
                 view.reread()
+                if member not in view.members:
+                    session.print_line(f"*** {member} has left the cluster, and is not restarted.")
+                    order.remove(member)
+                    continue
                 wait_for_spare_member(session, view, member)
                 step_down(session, view, member)
                 wait_for_spare_member(session, view, member)  # the members follow another primary now
@@ -126,15 +131,15 @@ def restart(session: Session, view: ClusterView, member: Member, command: str) -
     check_change(f"run {command}")
     status = runtime.run_shell(command)
     if status != 0:
-        raise Stop(f"[ERR] The command ended with status {status}.")
+        raise Stop(f"[ERR] The command ended with status {status}{RESUME}")
     if not wait_for(lambda: is_back(session, view, member, before), session.options.wait_s):
-        raise Stop(f"[ERR] {member} did not come back within {session.options.wait_s:.0f} s.")
+        raise Stop(f"[ERR] {member} did not come back within {session.options.wait_s:.0f} s{RESUME}")
 
 
 def is_back(session: Session, view: ClusterView, member: Member, before: str) -> bool:
     """Whether a new process answers there and has loaded its data, and all nodes agree again."""
     try:
-        again = join_member(session, member.address)
+        again = join_member(session, member.address, member.cluster_ids)
         member.connection.close()
         member.connection, member.me, member.known = again.connection, again.me, again.known
         if member.info("server").run_id == before:

@@ -140,12 +140,8 @@ class Member(ConnectedServer):
         return format_address(self.address)
 
     def cluster(self, *words: Word) -> Reply:
-        if (
-            words[0] in UNADDRESSED
-            and self.cluster_ids
-            and runtime.monotonic() - self.checked_s > CHECK_VALID_S
-        ):
-            self.ask_nodes()  # a node can change clusters without closing its connections
+        if words[0] in UNADDRESSED:
+            self.check_again()
         return self.call("CLUSTER", *words)
 
     def cluster_each(self, requests: Iterable[Sequence[Word]], but: str = "") -> list[Reply]:
@@ -248,6 +244,11 @@ class Member(ConnectedServer):
         self.check_cluster(nodes)
         return nodes
 
+    def check_again(self) -> None:
+        """A node can change clusters without closing its connections. Raises OtherCluster."""
+        if self.cluster_ids and runtime.monotonic() - self.checked_s > CHECK_VALID_S:
+            self.ask_nodes()
+
     def check_cluster(self, nodes: Sequence[DiscoveredNode]) -> None:
         """Raise OtherCluster if this view of the node is that of another cluster. One without slots is none yet."""
         if any(node.slots for node in nodes):
@@ -278,6 +279,7 @@ class Member(ConnectedServer):
 
     def bus(self) -> list[Word]:
         """The arguments with which CLUSTER MEET finds the node."""
+        self.check_again()  # meeting it would merge two clusters
         words: list[Word] = [ip_of(self.address), self.address.port]
         if self.me.bus_port not in (0, self.address.port + 10000):
             words.append(self.me.bus_port)
@@ -335,11 +337,13 @@ def join_member(session: Session, address: Address, cluster_ids: frozenset[str] 
     return member
 
 
-def join_named(session: Session, seeds: Sequence[Address], message: str = "") -> Member:
+def join_named(
+    session: Session, seeds: Sequence[Address], message: str = "", cluster_ids: frozenset[str] = frozenset()
+) -> Member:
     """Connect to the first of the user's addresses that answers. If none does, say why and stop with `message`."""
     for seed in seeds:
         try:
-            return join_member(session, seed)
+            return join_member(session, seed, cluster_ids)
         except Unreachable as error:
             problem = error
     session.print_error_for(problem)
@@ -434,6 +438,12 @@ class ClusterView:
         if self.absent:
             absent = ", ".join(str(node.address) for node in self.absent)
             raise Stop(f"[ERR] {absent} does not answer: restart or forget it first.")
+
+    def lacks_primary(self, shard: str) -> Stop:
+        return Stop(
+            f"[ERR] No primary of {shard} answers. Restart it, or run `gossamer cluster fix {self.members[0]}` if no "
+            "replica takes over. Then run the same command again."
+        )
 
     def reread(self) -> None:
         """Ask all members again, and drop those that someone has removed from the cluster."""
