@@ -12,7 +12,7 @@ import gossamer
 from gossamer.cli import values
 from gossamer.ops.backup.archive import moment_text
 from gossamer.ops.cluster.view import format_address
-from gossamer.ops.common import channel, console
+from gossamer.ops.common import console, runtime
 from gossamer.ops.common.progress import duration_text, size_text
 from gossamer.ops.common.targets import Address, TargetError, parse_target, without_passwords
 from gossamer.ops.files import check_rdb, rdb_report
@@ -204,7 +204,7 @@ def test_no_part_of_a_password_is_printed_or_dialled(text, password, monkeypatch
         dialled.append(host)
         raise ConnectionRefusedError
 
-    monkeypatch.setattr(channel, "connect_tcp", refuse)
+    monkeypatch.setattr(runtime, "connect", refuse)
     if password is None:
         with pytest.raises(TargetError):
             parse_target(text)

@@ -18,7 +18,7 @@ from gossamer.ops.cluster.dns_lookup import Lookup
 from gossamer.ops.cluster.plan import Move, cost_of
 from gossamer.ops.cluster.steps import DesiredLayout
 from gossamer.ops.cluster.view import ClusterView, open_view
-from gossamer.ops.common import channel
+from gossamer.ops.common import channel, runtime
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.parallel import FIRST_THREADS, in_parallel
 from gossamer.ops.common.session import Session, SessionOptions
@@ -208,7 +208,7 @@ def test_the_search_for_twins_asks_a_sentinel_only_about_the_named_primary():
 def all_waited_for(start, monkeypatch):
     """Adds the ghosts to CLUSTER NODES. A connection to one times out once the tool waits for all of them."""
     together, arrived = threading.Event(), set()
-    exchange, connect_tcp = Connection.exchange, channel.connect_tcp
+    exchange, connect_tcp = Connection.exchange, runtime.connect
     gave_up = threading.Event()
 
     def with_ghosts(connection, words):
@@ -228,7 +228,7 @@ def all_waited_for(start, monkeypatch):
         raise TimeoutError
 
     monkeypatch.setattr(Connection, "exchange", with_ghosts)
-    monkeypatch.setattr(channel, "connect_tcp", hanging)
+    monkeypatch.setattr(runtime, "connect", hanging)
     return together
 
 
@@ -307,13 +307,13 @@ def test_a_low_soft_limit_of_open_files_is_raised(start):
 
 def test_a_node_for_which_no_file_is_left_is_not_taken_for_dead(start, monkeypatch, sent):
     cluster = start(3, 1)
-    connect_tcp = channel.connect_tcp
+    connect_tcp = runtime.connect
 
     def without_files(host, port, timeout_s):
         if port == cluster.nodes[1].port:
             raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
         return connect_tcp(host, port, timeout_s)
 
-    monkeypatch.setattr(channel, "connect_tcp", without_files)
+    monkeypatch.setattr(runtime, "connect", without_files)
     status, output, _ = run_tool(["cluster", "fix", str(address_of(cluster)), "--yes"])
     assert not sent["CLUSTER FAILOVER"] and status == 1 and "ulimit" in output

@@ -20,9 +20,8 @@ MOVING: Final = RENAMING | frozenset(b"LMOVE RPOPLPUSH SMOVE".split())  # into t
 COMBINING_SETS: Final = frozenset(
     b"SDIFFSTORE SINTERSTORE SUNIONSTORE ZDIFFSTORE ZINTERSTORE ZUNIONSTORE".split()
 )
-STORING: Final = COMBINING_SETS | frozenset(
-    b"ZRANGESTORE GEOSEARCHSTORE BITOP PFMERGE".split()
-)  # into the first
+# These store their result in the first key.
+STORING: Final = COMBINING_SETS | frozenset(b"ZRANGESTORE GEOSEARCHSTORE BITOP PFMERGE".split())
 OBSERVED: Final = COUNTING | MOVING | STORING | frozenset(b"HINCRBY HPEXPIREAT".split())
 
 

@@ -301,6 +301,7 @@ class SimulatedRuntime:
 
     def run_shell(self, command):
         """The only command is `restart PORT`. Like a child process, it continues if the tool is killed."""
+        guard.check_change(f"run {command}")
         server = self.world.server_at(int(command.removeprefix("restart ")))
         if not server.is_running:
             return 1

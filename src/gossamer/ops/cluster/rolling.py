@@ -18,7 +18,6 @@ from gossamer.ops.cluster.takeover import accept_choice, hand_over, read_candida
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.waiting import wait_for
@@ -128,7 +127,6 @@ def restart(session: Session, view: ClusterView, member: Member, command: str) -
     for name, value in words.items():
         command = command.replace("{" + name + "}", quote_word(value))
     session.print_line(f">>> Restarting {member}: {command}")
-    check_change(f"run {command}")
     status = runtime.run_shell(command)
     if status != 0:
         raise Stop(f"[ERR] The command ended with status {status}{RESUME}")

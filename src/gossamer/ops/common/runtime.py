@@ -11,6 +11,7 @@ from __future__ import annotations
 import os
 import time
 
+from gossamer.ops.common.guard import check_change
 from gossamer.system.connecting import connect_tcp
 
 TYPE_CHECKING = False
@@ -195,4 +196,5 @@ def run_shell(command: str) -> int:
     """Run a user's command without input. Returns its exit status."""
     import subprocess
 
+    check_change(f"run {command}")
     return subprocess.run(command, shell=True, stdin=subprocess.DEVNULL, check=False).returncode

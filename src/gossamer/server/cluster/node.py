@@ -411,9 +411,8 @@ class ClusterNode:
         is_importing: bool = replacement.applies(self.machine.core) and len(self.state.importing) > 0
         if (myself.votes() or is_importing) and not is_complete:
             replica_endpoints = [endpoint_of(node) for node in myself.replicas]
-            for (
-                node
-            ) in self.state.nodes.values():  # just after a failover, nodes.conf still has their former roles
+            # Just after a failover, nodes.conf still has the former roles of the shard.
+            for node in self.state.nodes.values():
                 if node is not myself and node.shard_id == myself.shard_id and node.slot_count == 0:
                     replica_endpoints.append(endpoint_of(node))
             self.replication.replicas.safe_start.expected = frozenset(replica_endpoints)
