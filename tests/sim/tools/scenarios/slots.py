@@ -1,5 +1,15 @@
 """The subcommands of `gossamer cluster` that move slots."""
 
+from gossamer.cluster import replacement, stepping_down
+from gossamer.cluster.core import Core
+from gossamer.ops.cluster import move_job, slot_mover
+from gossamer.ops.cluster.fix import Fixer
+from gossamer.ops.cluster.move_job import MoveJob
+from gossamer.ops.cluster.slot_mover import Mover
+from gossamer.server.cluster.node import ClusterNode, SystemClusterBackend
+from sim.simulation import edit
+from sim.tools.histories import Case
+from sim.tools.mutants import Mutant
 from sim.tools.scenario import Scenario
 from sim.tools.systems import QUORUM, Cluster, keys_in, own_row
 from sim.tools.world import HOST
@@ -32,9 +42,10 @@ class SlotScenario(Scenario):
         """A shard of Gossamer nodes with a replica loses no key to one fault, and one with a quorum never does."""
         if self.settings == QUORUM:
             return []
-        faults = sum(" !! " in line and "@" in line for line in self.world.transcript)
-        if faults > 1 or not self.replicas or not self.world.is_simulated:
+        if self.fault_count() > 1 or not self.world.is_simulated:
             return HIDDEN + UNSAVED
+        if not self.replicas:
+            return UNSAVED
         return HIDDEN if self.hides_keys else []
 
     def build(self):
@@ -53,6 +64,18 @@ class SlotScenario(Scenario):
         is_fixable = self.injector.down and self.advice_in(self.last)
         if self.last.status and (is_fixable or "moves no further slot" in self.last.text):
             super().recover()
+
+    def fault_count(self):
+        return sum(" !! " in line and "@" in line for line in self.world.transcript)
+
+    def check(self):
+        if self.world.runs[0].status and not self.fault_count():
+            self.world.violate("false failure", self.world.runs[0].text[-200:])
+        super().check()
+        moving = keys_in(self.moving, 12)
+        for kind, keys in self.models[0].differences().items():
+            if kind != "unserved" and (others := [key for key in keys if key not in moving]):
+                self.world.violate(kind, f"{others[0]}, which no message about the moving slots excuses")
 
     def sizes_now(self):
         return tuple(sum(own_row(server).slot_count for server in shard) for shard in self.cluster.shards)
@@ -82,17 +105,19 @@ class ReshardWithoutReplicas(ReshardByKey):
     name = "reshard-no-replicas"
     tool_faults = ("kill-tool",)  # reshard-keys has the others
     replicas, repeats = 0, 1
+    settings = {"cluster_require_full_coverage": "no"}  # clients continue while a shard is down
     server_faults = ("crash", "kill", "freeze", "isolate")
 
 
 class ReshardAsValkey(ReshardByKey):
-    """Replicas know the open slots."""
+    """Replicas know the open slots. Only the journal tells which nodes form a shard."""
 
     name = "reshard-valkey"
     tool_faults = ("kill-tool",)  # reshard-keys has the others
     compat = "valkey:9.1"
     repeats = 1
-    hides_keys = runs_on_peers = False
+    hides_keys = False
+    settings = {"user": "default on nopass ~* &* +@all -cluster|shards"}
 
 
 class ReshardWithQuorum(ReshardByKey):
@@ -132,6 +157,11 @@ class Drain(Rebalance):
     name = "rebalance-drain"
     sizes, wanted = (2, 8191, 8191), (0, 8191, 8193)
     victims = ("a0",)
+
+    def build(self):
+        super().build()
+        (key,) = keys_in([0])  # its shard gets the highest offset, which wins an election
+        self.cluster.route([["SET", f"{key}:large", "x" * 50_000], ["DEL", f"{key}:large"]])
 
 
 class DrainByKey(Drain):
@@ -179,3 +209,87 @@ class FixDeadPrimary(FixOpenSlot):
         self.injector.steps.clear()
         self.world.note("!! kill:b0@the start")
         return super().play()
+
+
+def returning(owner, name, value):
+    return [(owner, name, lambda _: lambda *_: value)]
+
+
+UNGUARDED_DRAIN = edit(Mover, "move_between", "if is_last else", "if False else")
+MUTANTS = [
+    Mutant(
+        "slots-outdated-new-primary-imports",
+        returning(SystemClusterBackend, "may_lack_data", False)
+        + returning(Core, "lacks_claim", False)
+        + edit(stepping_down, "check_for_lost_data", "replacement.applies(core)", "False"),
+        Case(
+            "rebalance-grow",
+            ("crash:c0@c0 logs Slot handover electing claimed#1", "freeze-tool@a0 CLUSTER MIGRATESLOTS#2"),
+        ),
+        "lost",
+        is_in_server=True,
+    ),
+    Mutant(
+        "slots-importing-primary-starts-unguarded",
+        edit(ClusterNode, "data_loaded", " or is_importing", ""),
+        Case("rebalance-grow-keys", ("crash:c0@c0 CLUSTER SETSLOT NODE#1",)),
+        "lost",
+        is_in_server=True,
+    ),
+    Mutant(
+        "slots-replaced-source-keeps-its-keys",
+        returning(replacement, "applies", False),
+        Case("reshard-keys", ("kill:a0@a0 MIGRATE#1",)),
+        "unhealthy",
+        is_in_server=True,
+    ),
+    Mutant(
+        "slots-loss-is-not-reported",
+        returning(move_job, "report_losses", False),
+        Case("reshard-no-replicas", ("crash:b0@b0 CLUSTER SETSLOT NODE#1",)),
+        "lost",
+    ),
+    Mutant(
+        "slots-hidden-keys-only-warn",
+        returning(slot_mover, "may_have_deleted", False),
+        Case("reshard-keys", ("failover:a0@a0 MIGRATE#2",)),
+        "returned",
+    ),
+    Mutant(
+        "slots-shard-stays-split",
+        returning(MoveJob, "successors", {}),
+        Case("reshard-keys", ("isolate:b0@b0 CLUSTER SETSLOT NODE#1",)),
+        "unhealthy",
+    ),
+    Mutant(
+        "slots-old-snapshot-counts-as-current",
+        returning(MoveJob, "drop_copies", None),
+        Case("reshard-no-replicas", ("kill:a0@a0 BGSAVE#1",)),
+        "returned",
+    ),
+    Mutant(
+        "slots-keys-move-back",
+        edit(Fixer, "close_slot", "heir in strays", "False")
+        + returning(slot_mover, "may_have_deleted", False),
+        Case("fix-dead", ("freeze-tool@b1 CLUSTER SETSLOT IMPORTING#1",)),
+        "returned",
+    ),
+    Mutant(
+        "slots-peer-drained-replica-is-elected",
+        UNGUARDED_DRAIN,
+        Case("rebalance-drain-keys", ("kill:c0@c0 BGSAVE#1",), peer="redis-server-8.8"),
+        "lost",
+    ),
+    Mutant(
+        "slots-peer-replaced-target-is-overlooked",
+        edit(slot_mover, "reason_to_stay_open", " or not (shard or node.slots)", ""),
+        Case("reshard-valkey", ("kill:b0@b0 CLUSTER SETSLOT NODE#1",), peer="valkey-server-9"),
+        "lost",
+    ),
+    Mutant(
+        "slots-peer-drain-fails-without-a-fault",
+        UNGUARDED_DRAIN + returning(slot_mover, "has_given_up", False),
+        Case("rebalance-drain-keys", peer="valkey-server-9"),
+        "false failure",
+    ),
+]
