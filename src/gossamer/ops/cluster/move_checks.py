@@ -120,7 +120,8 @@ class KeyCountsBefore:
         self.target = target
         self.before = self.removals()
         self.keys = sum(source.counts(slots).values())
-        self.expected = self.keys + (sum(target.counts(slots).values()) if merges else 0)
+        self.at_target = target.counts(slots) if merges else {}
+        self.expected = self.keys + sum(self.at_target.values())
 
     def removals(self) -> tuple[int, int, int]:
         """Three counters from INFO that can explain missing keys.

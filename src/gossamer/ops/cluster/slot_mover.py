@@ -272,11 +272,12 @@ class Mover:
         source, target = keys.source, keys.target
         taken = target.slots()  # an interrupted run may have updated only the target
         check_target([slot for slot in slots if slot not in source.me.migrating], source, target)
-        balance = KeyCountsBefore(slots, source, target, merges=True)
         opening = [slot for slot in slots if slot not in taken]
         target.cluster_each(("SETSLOT", slot, "IMPORTING", source.node_id) for slot in opening)
-        # Redis 8 shows such keys only now.
-        if hidden := target.counts([slot for slot in opening if slot not in source.me.migrating]):
+        # Redis 8 counts the target's keys only while it imports their slots.
+        balance = KeyCountsBefore(slots, source, target, merges=True)
+        closed = set(opening).difference(source.me.migrating)
+        if hidden := {slot: count for slot, count in balance.at_target.items() if slot in closed}:
             self.report_hidden(hidden, source)
         source.cluster_each(("SETSLOT", slot, "MIGRATING", target.node_id) for slot in opening)
         keys.duplicates = 0

@@ -1,5 +1,7 @@
 """The subcommands of `gossamer cluster` that move slots."""
 
+from contextlib import nullcontext
+
 from gossamer.cluster import replacement, stepping_down
 from gossamer.cluster.core import Core
 from gossamer.ops.cluster import move_job, slot_mover
@@ -64,9 +66,22 @@ class SlotScenario(Scenario):
         is_fixable = self.injector.down and self.advice_in(self.last)
         if self.last.status and (is_fixable or "moves no further slot" in self.last.text):
             super().recover()
+        if (
+            self.injector.down and self.last.status == 0
+        ):  # the clients will now overwrite every key that they change
+            (model,) = self.models
+            model.stop()
+            if "unserved" not in model.differences():
+                self.check_keys(model)
+            model.start()
+
+    def fault_delay(self, server):
+        """As on a busy machine. It decides a race between real servers, and does not count as a fault."""
+        server.freeze()
+        self.injector.last_for(1, lambda: server.freeze(False))
 
     def fault_count(self):
-        return sum(" !! " in line and "@" in line for line in self.world.transcript)
+        return sum(" !! " in line and "@" in line and "delay:" not in line for line in self.world.transcript)
 
     def check(self):
         if self.world.runs[0].status and not self.fault_count():
@@ -166,6 +181,7 @@ class Drain(Rebalance):
 
 class DrainByKey(Drain):
     name = "rebalance-drain-keys"
+    sizes, wanted = (2, 5461, 5460, 5461), (0, 5461, 5462, 5461)  # three shards remain, for an election
     options = "--no-atomic"
     hides_keys = True
 
@@ -215,7 +231,12 @@ def returning(owner, name, value):
     return [(owner, name, lambda _: lambda *_: value)]
 
 
-UNGUARDED_DRAIN = edit(Mover, "move_between", "if is_last else", "if False else")
+def keep_only_the_source(session, view, source):
+    """Its replica leaves first. Without any guard, gossip decides that order."""
+    source.call("CONFIG", "SET", "cluster-allow-replica-migration", "no")
+    return nullcontext([])
+
+
 MUTANTS = [
     Mutant(
         "slots-outdated-new-primary-imports",
@@ -226,7 +247,7 @@ MUTANTS = [
             "rebalance-grow",
             ("crash:c0@c0 logs Slot handover electing claimed#1", "freeze-tool@a0 CLUSTER MIGRATESLOTS#2"),
         ),
-        "lost",
+        "stale",
         is_in_server=True,
     ),
     Mutant(
@@ -276,7 +297,7 @@ MUTANTS = [
     ),
     Mutant(
         "slots-peer-drained-replica-is-elected",
-        UNGUARDED_DRAIN,
+        edit(Mover, "move_between", "if is_last else", "if False else"),
         Case("rebalance-drain-keys", ("kill:c0@c0 BGSAVE#1",), peer="redis-server-8.8"),
         "lost",
     ),
@@ -284,12 +305,13 @@ MUTANTS = [
         "slots-peer-replaced-target-is-overlooked",
         edit(slot_mover, "reason_to_stay_open", " or not (shard or node.slots)", ""),
         Case("reshard-valkey", ("kill:b0@b0 CLUSTER SETSLOT NODE#1",), peer="valkey-server-9"),
-        "lost",
+        "stale",
     ),
     Mutant(
         "slots-peer-drain-fails-without-a-fault",
-        UNGUARDED_DRAIN + returning(slot_mover, "has_given_up", False),
-        Case("rebalance-drain-keys", peer="valkey-server-9"),
+        [(slot_mover, "kept_in_shard", lambda _: keep_only_the_source)]
+        + returning(slot_mover, "has_given_up", False),
+        Case("rebalance-drain-keys", ("delay:a1@c0 CLUSTER SETSLOT NODE#1",), peer="valkey-server-9"),
         "false failure",
     ),
 ]
