@@ -96,6 +96,8 @@ class SlotScenario(Scenario):
         return tuple(sum(own_row(server).slot_count for server in shard) for shard in self.cluster.shards)
 
     def unmet_goal(self):
+        if list(self.world.directory.rglob(f"{self.last.words[1]}-*.json")):
+            return "its journal remains"
         sizes = self.sizes_now()
         return "" if sorted(sizes) == sorted(self.wanted) else f"the shards have {sizes} slots"
 
