@@ -366,3 +366,13 @@ def test_an_open_slot_is_left_to_its_run_for_a_minute_unless_its_source_has_fail
     replaced = state.members[1].me
     replaced.role, replaced.primary, replaced.slots = "primary", "", state.members[0].me.slots
     assert "claim slot 0" in next_step(state, wanted).why
+
+
+def test_no_slot_is_moved_to_a_drained_primary_that_has_loaded_old_keys() -> None:
+    state = pods_after_lost_volumes([])
+    drained = state.members[1].me
+    drained.role, drained.primary, drained.importing = "primary", "", {0: "id0"}
+    state.statuses["id1"], state.open_s = holding(5), {0: 61.0}
+    assert "old snapshot" in next_step(state, DesiredLayout(3, 2)).why
+    state.members[0].me.migrating = {0: "id1"}
+    assert isinstance(next_step(state, DesiredLayout(3, 2)), Migrate)

@@ -118,6 +118,10 @@ def test_a_quorum_member_that_has_just_stepped_down_stays_empty_after_its_reset(
     check("del-node-quorum", "failover:a0@a1 CLUSTER RESET#1")
 
 
+def test_a_replica_that_is_elected_during_its_removal_is_not_forgotten():
+    assert "Can't forget" not in check("del-node", "failover:a1@b0 CLUSTER FORGET#1").transcript
+
+
 def test_two_agents_make_one_cluster(world):
     cluster = Cluster(world, ())
     list_in_dns(world, [cluster.add_spare(f"n{number}") for number in range(6)])

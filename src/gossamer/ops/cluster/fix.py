@@ -30,7 +30,6 @@ from gossamer.ops.cluster.view import (
     Member,
     ranges_of,
     ranges_text,
-    settled_view,
     shard_ids,
     slots_of,
 )
@@ -52,10 +51,11 @@ HEAL_TIMEOUT_S = 15.0
 def run_fix(
     session: Session, migration: MigrationOptions, search_multiple_owners: bool, fix_unreachable: bool
 ) -> int:
-    with settled_view(session) as view:
+    journal = Journal("fix", [*map(str, session.options.seeds)], session.options.journal)
+    with journal.open_view(session) as view:
         report_keys(session, view)
         check(session, view)
-        fixer = Fixer(session, migration, view, fix_unreachable)
+        fixer = Fixer(session, migration, view, fix_unreachable, journal)
         with stop_on(Refused, Unreachable, DataError):
             if any(member.fenced_slots() for member in view.primaries()):
                 raise Stop(
@@ -94,7 +94,12 @@ class Fixer:
     """Makes the decisions, prints them and carries them out."""
 
     def __init__(
-        self, session: Session, migration: MigrationOptions, view: ClusterView, fix_unreachable: bool
+        self,
+        session: Session,
+        migration: MigrationOptions,
+        view: ClusterView,
+        fix_unreachable: bool,
+        journal: Journal,
     ) -> None:
         self.session = session
         self.migration = migration
@@ -104,8 +109,7 @@ class Fixer:
         self.kept_open: dict[int, str] = {}  # with the reason
         self.primaries = view.primaries()
         self.mover = Mover(session, migration, view, "lines")
-        options = session.options
-        self.job = MoveJob(self.mover, Journal("fix", [*map(str, options.seeds)], options.journal))
+        self.job = MoveJob(self.mover, journal)
 
     def act(self, text: str, reason: str) -> bool:
         """Print a decision. Returns whether to carry it out: not in a dry run."""

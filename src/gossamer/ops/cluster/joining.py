@@ -68,6 +68,7 @@ def next_step(state: State, wanted: DesiredLayout) -> Step | None:
         unowned(members, wanted)
         or orphaned(state, members)
         or (long_dead(state, members, wanted) if state.has_replaced_target else None)
+        or drained_with_keys(state, members, wanted)
         or left_open(state, members)
         or disputed(members)
         or new_shards(state, members, wanted)
@@ -177,6 +178,18 @@ def unowned(members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
         for index, member in enumerate(chosen)
     }
     return Assign(f"all slots, to {', '.join(map(str, chosen))}", slots)
+
+
+def drained_with_keys(state: State, members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
+    """A drained primary that restarts from an old snapshot imports its former slots. That is no move to finish."""
+    for member in members if len(serving(members)) >= wanted.shards else ():
+        if member.is_primary and member.me.importing and not member.me.slots:
+            if state.statuses[member.node_id].copy.keys and not any(each.me.migrating for each in members):
+                return Wait(
+                    f"{member} has keys of slots {ranges_text(member.me.importing)}, which nobody moves to it. If it "
+                    "has loaded an old snapshot, empty it with FLUSHALL. Then run `gossamer cluster fix`"
+                )
+    return None
 
 
 def left_open(state: State, members: Sequence[Member]) -> Step | None:

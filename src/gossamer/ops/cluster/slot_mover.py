@@ -132,12 +132,12 @@ class Mover:
         close_on_replicas(view)
 
     def save_senders(self, shards: Mapping[str, Sequence[str]]) -> None:
-        """After `settle`. A Gossamer node with a replica needs no snapshot: it does not go back to one."""
+        """After `settle`. A Gossamer node with slots and a replica needs no snapshot: it does not go back to one."""
         exposed = [
             source
             for source in self.primaries_of(self.senders - self.receivers, shards)
             if source.node_id not in self.receivers
-            and not (source.is_gossamer() and self.view.replicas_of(source.node_id))
+            and not (source.is_gossamer() and source.me.slots and self.view.replicas_of(source.node_id))
         ]
         if self.are_receivers_saved:  # otherwise the old snapshots are the only ones with these keys
             save_each(

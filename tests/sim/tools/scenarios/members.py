@@ -9,6 +9,7 @@ from gossamer.cluster import roles
 from gossamer.ops.cluster import fix, joining, members, replace_nodes
 from gossamer.ops.cluster.dns_lookup import Lookup
 from gossamer.ops.cluster.plan import Journal
+from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common import runtime
 from gossamer.ops.common.targets import Address
@@ -25,14 +26,13 @@ KEYS = keys_in([0, 1], 4)
 
 
 def cluster_of(world, shards, sizes=None, **settings):
-    """A cluster whose shards differ, such as `a0 a1, b0, c0`. Its `replicas` are those of the first."""
-    cluster = Cluster(world, (), **settings)
+    """A cluster whose shards differ, such as `a0 a1, b0, c0`. No replica migrates to a shard without one."""
+    cluster = Cluster(world, (), 0, cluster_migration_barrier=9, **settings)
     cluster.shards = [[cluster.new_node(name) for name in shard.split()] for shard in shards.split(",")]
     count = len(cluster.shards)
     sizes = sizes or [len(range(index, SLOT_COUNT, count)) for index in range(count)]
     for server in cluster.servers:
         cluster.start_node(server, cluster.shards, sizes)
-    cluster.replicas = 0
     return cluster.wait_until_ok()
 
 
@@ -468,10 +468,10 @@ MUTANTS = [
         "dead end",
     ),
     Mutant(
-        "del-node-forgets-a-candidate",
-        edit(members, "remove_node", "reset_softly(member)", "pass"),
-        Case("del-node", ("failover:a1@b0 CLUSTER FORGET#1",)),
-        "dead end",
+        "drained-primary-keeps-its-snapshot",
+        edit(Mover, "save_senders", "source.me.slots and ", ""),
+        Case("join-in", ("crash:a0@a1 CLUSTER REPLICATE#1",)),
+        "unhealthy",
     ),
     Mutant(
         "reset-keeps-the-snapshot",
