@@ -5,6 +5,7 @@ import json
 import pytest
 
 from gossamer.ops.cluster.slot_mover import Mover
+from sim.tools.histories import check
 from sim.tools.kit import KitWorld
 from sim.tools.systems import Cluster, keys_in, own_row
 from sim.tools.world import HOST
@@ -154,3 +155,7 @@ def test_small_slots_share_their_round_trips():
         assert cluster.target.value("DBSIZE") == 90
     assert [data.count(b"\nMIGRATE\r") for data in sent if b"\nMIGRATE\r" in data] == [10, 10, 10]
     assert sum(b"GETKEYSINSLOT" in data for data in sent) == 4  # one more for the estimate
+
+
+def test_a_quorum_member_that_has_synchronized_during_a_move_keeps_no_slot_open():
+    check("reshard-quorum", "freeze:b0@b0 CLUSTER SETSLOT NODE#1")

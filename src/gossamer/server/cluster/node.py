@@ -384,9 +384,10 @@ class ClusterNode:
     def moves(self) -> list[tuple[bytes, bytes]]:
         """The slots being migrated, as aux fields of a snapshot for replicas.
 
-        Open slots are included only if the replica will also learn when they close.
+        Open slots are included only if the replica will also learn when they close. A member of a quorum reads them
+        from the log once it leads.
         """
-        is_replicated = self.state.settings.compat.replicates_setslot or self.group.exists()
+        is_replicated = self.state.settings.compat.replicates_setslot
         open_slots = open_slots_text(self.state) if is_replicated else b""
         fields = [(OPEN_SLOTS, open_slots), (IMPORTS, self.router.slot_jobs.imports_text())]
         return [field for field in fields if field[1]]
