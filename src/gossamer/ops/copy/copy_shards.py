@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from gossamer.base.copies import CONTINUES, Copy, relation
+from gossamer.base.peers import HELLO_CHANNEL
 from gossamer.ops.backup.primaries import ShardFeed
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
@@ -74,8 +75,12 @@ def confirmed_info(primary: RouterLink) -> Info:
 
 
 def is_data(unit: Unit) -> bool:
-    """False for the records that `gossamer standby` keeps in the source."""
-    return not all(len(argv) > 1 and argv[1].startswith(STANDBY_PREFIX) for _, argv in unit)
+    """False for the records that `gossamer standby` keeps in the source, and for the Sentinels' messages."""
+    return not all(
+        len(argv) > 1
+        and (argv[1].startswith(STANDBY_PREFIX) or (argv[1] == HELLO_CHANNEL and argv[0] == b"PUBLISH"))
+        for _, argv in unit
+    )
 
 
 @dataclass(order=True)
