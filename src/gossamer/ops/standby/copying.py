@@ -9,13 +9,14 @@ import threading
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
+from itertools import chain
 from typing import Final
 
 from gossamer.base.copies import Copy
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable, Word
-from gossamer.ops.common.discovery import Connect, Shard
+from gossamer.ops.common.discovery import SLOTS, Connect, Shard
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.replication import stream_status
@@ -24,7 +25,7 @@ from gossamer.ops.copy.applier import Applier
 from gossamer.ops.copy.copy_job import CopyJob
 from gossamer.ops.copy.copy_shards import DISCOVERY_PERIOD_S, SourceShards
 from gossamer.ops.copy.mirror import Mirror
-from gossamer.ops.copy.source_guard import ShardPosition, SourceGuard, SourceLostData, recorded
+from gossamer.ops.copy.source_guard import ShardPosition, SourceGuard, SourceLostData, endangered, recorded
 from gossamer.ops.data.dataset import DataError, KeyTally, loss_lines
 from gossamer.ops.data.removed_keys import NOWHERE, default_directory
 from gossamer.ops.data.router import SystemRouter
@@ -124,6 +125,7 @@ class StandbyCopy(CopyJob):
         self.threads: list[threading.Thread] = []
         self.is_switching = False
         self.survives_full_target = True
+        self.has_saved_foreign_keys = False
         self.discovery_s = self.round_s = self.beat_s = 0.0
         self.written: list[int] | None = None  # the offsets of the last writes before the last round
         self.reported_as: tuple[int, bytes] | None = (
@@ -148,6 +150,8 @@ class StandbyCopy(CopyJob):
         self.heartbeats = self.router(standby, standby.connect_writer)
         self.resources.callback(self.release)
         self.every(HEARTBEAT_S, self.beat)
+        if not self.is_switching:
+            self.findings.note_protection(standby.protection.protect(standby.router.addresses).values())
         self.reading, self.writing = self.router(active), self.router(standby, continuous(standby, True))
         forwarding = self.router(standby, continuous(standby, False))
         forwarding.on_primaries(lambda link: link.open())
@@ -264,6 +268,23 @@ class StandbyCopy(CopyJob):
             if self.round_s < now_s:
                 self.wake()
             runtime.sleep(ROUND_S / 4)
+
+    def before_snapshot(self) -> None:
+        """If applications could write to the standby, save what they may have written: it is about to be replaced."""
+        if not self.findings.needs_audit or self.has_saved_foreign_keys:
+            return
+        if self.options.removed_directory != NOWHERE and self.pair.standby.key_count():
+            with closing(self.compare()) as comparison:
+                names = (name for name, _ in endangered(comparison, set(range(SLOTS))))
+                if first := next(names, None):
+                    path = self.shards.guard.save(chain([first], names))
+                    self.print_line(
+                        f"warning: {self.target} was writable; its keys that differ are in {path}"
+                    )
+        self.has_saved_foreign_keys = True
+
+    def before_repair(self) -> None:
+        self.before_snapshot()
 
     def on_target_failover(self) -> None:
         raise StandbyChanged(f"{self.target} has failed over or restarted")

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import chain
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import PrintLine
 from gossamer.ops.data.router import Router
@@ -42,6 +44,11 @@ class Findings:
         for line in lines:
             if line not in earlier:
                 self.print_line(prefix + line)
+
+    def note_protection(self, primaries: Iterable[NodeProtection]) -> None:
+        """Takes the results of protecting the standby."""
+        if any(node.was_changed or node.is_protected is False for node in primaries):
+            self.needs_audit, self.writable_s = True, runtime.monotonic()
 
     def key_losses(self) -> list[str]:
         """The kinds that a comparison of the keys repairs."""

@@ -190,6 +190,8 @@ class SiteKeeper:
         findings, subject = self.findings, f"protection {self.target}"
         answering = list(site.inspector.marks(site.nodes()))  # a silent replica must not delay the next check
         nodes = site.protection.protect(answering)
+        if site.known_state.role == STANDBY:
+            findings.note_protection(node for at, node in nodes.items() if at in site.router.addresses)
         site.renew_marks()
         writable = {address: node.problem for address, node in nodes.items() if node.is_protected is False}
         if site.known_state.role == FORMER:
@@ -202,9 +204,6 @@ class SiteKeeper:
         ]
         findings.set_problems(subject, [])
         findings.set_warnings(subject, lines + restart_warnings(nodes) + node_warnings(nodes))
-        primaries = [node for address, node in nodes.items() if address in site.router.addresses]
-        if any(node.was_changed or node.is_protected is False for node in primaries):
-            findings.needs_audit, findings.writable_s = True, runtime.monotonic()
 
     def report(self, site: Site) -> None:
         """Tell `status` why nothing is copied."""

@@ -4,7 +4,7 @@ import math
 import re
 
 from gossamer.ops.standby import durability, full_memory, promotion
-from gossamer.ops.standby.copying import StandbyGuard
+from gossamer.ops.standby.copying import StandbyCopy, StandbyGuard
 from gossamer.ops.standby.keeper import SiteKeeper
 from gossamer.ops.standby.protection import WriteProtection
 from gossamer.ops.standby.site import Site
@@ -429,6 +429,12 @@ class Rejoin(Sites):
 
 WITHOUT_STAMPS = edit(Stamps, "has_gone_back", "if slot in slots", "if False")
 MUTANTS = [
+    Mutant(
+        "standby-replaces-foreign-writes-unsaved",
+        edit(StandbyCopy, "before_snapshot", "not self.findings.needs_audit", "True"),
+        Case("standby-rejoin", ("away:a0@b0 mark#1",)),
+        "lost",
+    ),
     Mutant(
         "standby-role-only-in-the-keys",
         edit(WriteProtection, "run_step", "mark_in(reading)", "''"),
