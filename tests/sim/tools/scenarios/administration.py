@@ -138,9 +138,12 @@ class ConfigSet(Administration):
         return f"config set {self.everyone()} {pairs} --yes --wait {5 * self.world.failure_s} {self.options}"
 
     def recover(self):
-        if "again when it is back" in self.last.text and not self.injector.down:
-            self.operate()
         super().recover()
+        if "again when it is back" in self.last.text and not self.injector.down:
+            self.world.until(lambda: all(server.info() for server in self.system.answering()))
+            self.operate()
+            self.injector.wait_until_over()
+            super().recover()
 
     def unmet_goal(self):
         for server in self.system.servers:
