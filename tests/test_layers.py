@@ -372,6 +372,8 @@ def sends_promotion(source: str) -> bool:
             items = node.args
         else:
             items = getattr(node, "elts", [])
+        if len(items) > 4 and all(isinstance(each, ast.Constant) for each in items):
+            continue  # a table of command names
         values = [each.value for each in items if isinstance(each, ast.Constant)]
         words = {each.decode("latin-1") if isinstance(each, bytes) else each for each in values}
         if "DRYRUN" not in words and any(
