@@ -139,9 +139,12 @@ class Member(ConnectedServer):
     def __str__(self) -> str:
         return format_address(self.address)
 
-    def cluster(self, *words: Word) -> Reply:
-        if words[0] in UNADDRESSED:
+    def call(self, *words: Word) -> Reply:
+        if words[0] == "CLUSTER" and not UNADDRESSED.isdisjoint(words[1:2]):
             self.check_again()
+        return super().call(*words)
+
+    def cluster(self, *words: Word) -> Reply:
         return self.call("CLUSTER", *words)
 
     def cluster_each(self, requests: Iterable[Sequence[Word]], but: str = "") -> list[Reply]:
