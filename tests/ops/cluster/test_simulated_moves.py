@@ -159,3 +159,7 @@ def test_small_slots_share_their_round_trips():
 
 def test_a_quorum_member_that_has_synchronized_during_a_move_keeps_no_slot_open():
     check("reshard-quorum", "freeze:b0@b0 CLUSTER SETSLOT NODE#1")
+
+
+def test_a_drained_source_that_died_before_the_handover_brings_no_old_key_back():
+    check("rebalance-drain-keys", "kill:a0@c0 CLUSTER SETSLOT NODE#1")

@@ -151,9 +151,15 @@ class Mover:
         """The primaries of these nodes' shards. Raises Stop for one that neither answers nor has been forgotten."""
         found: dict[str, Member] = {}
         for node_id in sorted(node_ids):
-            if primary := self.view.current_primary(node_id, shards.get(node_id, ())):
+            primary = self.view.current_primary(node_id, shards.get(node_id, ()))
+            entry = self.view.entry_of(node_id)
+            if primary and entry and entry.role == "primary" and self.view.find(node_id) is None:
+                # A drained shard's replicas have only joined the target, so their primary would return with its keys.
+                if any(primary.node_id in shard and node_id not in shard for shard in shards.values()):
+                    primary = None
+            if primary:
                 found[primary.node_id] = primary
-            elif self.view.entry_of(node_id):
+            elif entry:
                 raise self.absence_of(node_id, "its files may be from before the move")
         return list(found.values())
 
