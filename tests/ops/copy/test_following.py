@@ -9,7 +9,7 @@ from gossamer.ops.copy.copy_shards import ShardCopy
 from gossamer.ops.data.dataset import MARKER
 from ops.copy.simulated import Node, shards, single
 from sim.tools.scenarios.copies import CountingModel
-from sim.tools.systems import QUORUM, Replicated
+from sim.tools.systems import QUORUM, Cluster, Replicated
 from support.tools.data_path import data, do
 from support.tools.live_copies import converges, copying, eventually
 
@@ -101,6 +101,16 @@ def test_only_a_flush_of_the_selected_database_needs_a_repair(source, target):
         do(source, "SELECT 1", "FLUSHDB ASYNC", "SELECT 0", "FLUSHDB")
     (repair,) = (line for line in running.lines if "repair" in line)
     assert repair.endswith("repair the copy: the source has run FLUSHDB") and not data(target)
+
+
+def test_the_pause_of_a_cluster_outlasts_a_failover(world, target):
+    primary, replica = Cluster(world, (16384,)).servers
+    with copying(primary.port, target.port) as running:
+        running.switch_over()
+    primary.kill()
+    replica.value("CLUSTER", "FAILOVER", "TAKEOVER")
+    eventually(lambda: replica.call("GET", "late") is None)
+    assert replica.call("SET", "late", 1) != b"OK" and replica.call("GET", "late") is None
 
 
 def test_a_copy_follows_failovers_of_a_source_and_a_target_with_a_quorum(world):

@@ -10,13 +10,13 @@ pause does not depend on the size of the data set.
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common import runtime
-from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.copy.applier import Applier
@@ -322,7 +322,11 @@ class LiveCopy(CopyJob):
             )
             if differences and not self.options.allows_loss:
                 raise DataError(f"not safe to switch: {differences}")
-            self.pause_replicas(paused)
+            self.pause_replicas(paused, on_failure)
+            if runtime.monotonic() > deadline_s:
+                raise DataError(
+                    "not safe to switch: half of the pause has passed; run the same command again"
+                )
             on_failure.pop_all()
         self.print_line(f"compared {comparison.source_keys:,} keys: {differences or 'equal'}")
         return (
@@ -343,12 +347,12 @@ class LiveCopy(CopyJob):
             self.unpause()
             self.wait_for_failovers()
             return False
+        target = InfoSnapshot(self.writing)
+        return self.is_still_paused(paused) and not target.has_failed_over_since(self.mirror.info_snapshot)
+
+    def is_still_paused(self, paused: InfoSnapshot) -> bool:
         source = InfoSnapshot(self.reading)
-        return (
-            paused.processes() >= source.processes()
-            and not source.has_failed_over_since(paused)
-            and not InfoSnapshot(self.writing).has_failed_over_since(self.mirror.info_snapshot)
-        )
+        return paused.processes() >= source.processes() and not source.has_failed_over_since(paused)
 
     def wait_for_failovers(self) -> None:
         """Wait until neither side has a failover in progress, then copy again what a failover has dropped."""
@@ -370,19 +374,24 @@ class LiveCopy(CopyJob):
         repaired |= names
         self.applier.mark_stale(map(self.scope.in_source, names))
 
-    def pause_replicas(self, source: InfoSnapshot) -> None:
-        """Pause the source's replicas too, so that a failover by the Sentinels does not end the pause.
+    def pause_replicas(self, source: InfoSnapshot, on_failure: ExitStack) -> None:
+        """Pause the source's replicas too, so that an automatic failover does not end the pause.
 
         The pause blocks the Sentinels' PUBLISH, so they consider the primary down.
         This comes last, because a paused replica no longer passes on the replication stream.
         """
-        if not self.reading.failover_check.sentinels or any(
-            QuorumStatus(fields).state for fields in source.nodes.values()
-        ):
+        fails_over = self.reading.is_cluster() or self.reading.failover_check.sentinels
+        if not fails_over or any(QuorumStatus(fields).state for fields in source.nodes.values()):
             return
-        self.pause_successors(
-            [node.address for node in self.reading.system.shards[0].replicas if node.is_connected]
-        )
+        replicas = [node for shard in self.reading.system.shards for node in shard.replicas]
+        addresses = [node.address for node in replicas if node.is_connected and not node.is_failing()]
+        on_failure.callback(self.unpause, addresses)
+        self.pause_successors(addresses)
+        self.reading.refresh()
+        if not self.is_still_paused(source):
+            raise DataError(
+                f"not safe to switch: {self.source} has failed over or restarted; run the same command again"
+            )
 
     def members(self) -> list[Address]:
         """The followers in a self-electing group. A paused one still replicates and votes."""
@@ -392,13 +401,18 @@ class LiveCopy(CopyJob):
     def pause_successors(self, addresses: list[Address]) -> None:
         for address in addresses:
             try:
-                self.reading.link(address).call("CLIENT", "PAUSE", PAUSE_MS, "WRITE")
+                with Connection(
+                    address, self.source.access
+                ) as connection:  # a router's timeout outlasts the pause
+                    connection.call("CLIENT", "PAUSE", PAUSE_MS, "WRITE")
             except (Unreachable, Refused) as error:
                 self.print_line(f"warning: the pause ends early if this replica is promoted: {error}")
 
-    def unpause(self) -> None:
-        for address in [*self.reading.addresses, *self.members()] if not self.source.read_only else ():
+    def unpause(self, replicas: Sequence[Address] = ()) -> None:
+        addresses = replicas or [*self.reading.addresses, *self.members()]
+        for address in addresses if not self.source.read_only else ():
             try:
-                self.reading.link(address).call("CLIENT", "UNPAUSE")
+                with Connection(address, self.source.access) as connection:
+                    connection.call("CLIENT", "UNPAUSE")
             except (Unreachable, Refused) as error:
                 self.print_line(f"warning: a pause may last for up to {PAUSE_MS // 1000} s: {error}")

@@ -8,11 +8,12 @@ from gossamer.ops.copy import live_copy
 from gossamer.ops.copy.applier import Applier
 from gossamer.ops.data import destination
 from gossamer.ops.data.dataset import MARKER
+from gossamer.ops.data.router import WAIT_LIMIT_S
 from gossamer.resp.reply_reader import ErrorReply
 from sim.simulation import edit
 from sim.tools.faults import Fault, is_request
 from sim.tools.histories import Case
-from sim.tools.model import ACKNOWLEDGED, CONFIRMATION_MS, UNKNOWN, Model, Write
+from sim.tools.model import ACKNOWLEDGED, CONFIRMATION_MS, SAVED, UNKNOWN, Model, Write
 from sim.tools.mutants import Mutant
 from sim.tools.scenario import Scenario
 from sim.tools.systems import Cluster, Replicated, keys_in
@@ -258,6 +259,16 @@ class Follow(Copying):
     def meanwhile(self):
         self.world.sleep(0.6)
 
+    def fault_failover(self, server):
+        """The other clients may be waiting at a paused node, so a new one writes to the new primary."""
+        super().fault_failover(server)
+        if server in self.source.servers:
+            key = f"{next(iter(self.copied.writes))}:late"
+            level = self.copied.level_of(self.source.call("SET", key, 1), 0) or UNKNOWN
+            self.copied.writes.setdefault(key, [Write(None, SAVED, 0)]).append(
+                Write(b"1", level, self.world.now())
+            )
+
     def is_equal(self):
         return self.last.has_ended or self.copied.values_in(self.source) == self.copied.values_in(self.target)
 
@@ -266,7 +277,7 @@ class Follow(Copying):
         if run.wait_for_text(" follows ", 300):
             self.meanwhile()
             self.copied.stop()
-            if not self.world.until(self.is_equal, 10 * self.world.failure_s + 15, 0.5):
+            if not self.world.until(self.is_equal, WAIT_LIMIT_S + 5 * self.world.failure_s, 0.5):
                 self.world.violate("diverged", str(self.copied.values_in(self.target)))
             self.copied.start()
             run.signal("SIGUSR1")
@@ -291,8 +302,8 @@ class FollowCluster(Follow):
 
     @classmethod
     def faults_at(cls, step):
-        """The third shard repeats the steps of the second."""
-        return [] if step.startswith("sc") else super().faults_at(step)
+        """The other shards repeat the steps of the first. One of them shows a pause that is half done."""
+        return [] if step.startswith(("sb1", "sc")) else super().faults_at(step)
 
     def build(self):
         self.source = self.watch(Cluster(self.world, name="s"))
@@ -399,6 +410,12 @@ MUTANTS = [
         "a copy is safe to switch to before a replica has its keys",
         without(live_copy, "await_replicas"),
         Case("follow-cluster", ("isolate:ta0@sc1 PSYNC#1",)),
+        "lost",
+    ),
+    Mutant(
+        "a copy is safe to switch to although a failover has ended the pause",
+        edit(live_copy.LiveCopy, "pause_replicas", "not self.is_still_paused(source)", "False"),
+        Case("follow-cluster", ("failover:sa0@sa1 CLIENT PAUSE#1",)),
         "lost",
     ),
     Mutant(
