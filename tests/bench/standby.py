@@ -36,6 +36,8 @@ POLL_S: Final = 0.004  # of the probe key
 VALUE_BYTES: Final = 64
 WITHIN_S: Final = 3600.0
 SET: Final = b"*3\r\n$3\r\nSET\r\n$%%d\r\nkey:%%d\r\n$%d\r\n%%s\r\n" % VALUE_BYTES
+INCR: Final = b"*2\r\n$4\r\nINCR\r\n$16\r\n%s\r\n"
+EXPIRE: Final = b"*3\r\n$6\r\nEXPIRE\r\n$16\r\n%s\r\n$2\r\n10\r\n"
 COUNTERS: Final = [encode(["INCR", f"counter:{number}"]) for number in range(1000)]
 SESSIONS: Final = [
     encode(["SET", f"session:{number}", "x" * VALUE_BYTES, "EX", 60]) for number in range(1000)
@@ -47,17 +49,23 @@ GOALS: Final = {LAG: 1000.0, PAUSE: 2.0, PROMOTION: 5.0}
 class Writer(threading.Thread):
     """Loads one site while that accepts writes, and otherwise tries one write in each tick."""
 
-    def __init__(self, server: Node, keys: int, rate: int) -> None:
+    def __init__(self, server: Node, keys: int, rate: int, load: str) -> None:
         super().__init__(daemon=True)
         self.server = server
         self.keys = keys
+        self.requests = self.mixed_requests if load == "mixed" else self.new_counters
         self.batch = max(1, round(rate * TICK_S))
         self.sent_s: list[float] = []  # by the probe's value
         self.acknowledged_s: list[float] = []
         self.ending = threading.Event()
         self.start()
 
-    def requests(self) -> list[bytes]:
+    def new_counters(self) -> list[bytes]:
+        """INCR and EXPIRE of new keys, as from a rate limiter."""
+        keys = [b"%016x" % random.getrandbits(64) for _ in range(self.batch // 2)]
+        return [request % key for key in keys for request in (INCR, EXPIRE)]
+
+    def mixed_requests(self) -> list[bytes]:
         """70% SET of an existing key, 20% INCR, and 10% SET with a TTL."""
         value = os.urandom(VALUE_BYTES // 2).hex().encode()
         numbers = [int(random.random() * self.keys) for _ in range(self.batch * 7 // 10)]
@@ -148,7 +156,7 @@ class Measurement:
         print(f"{self.keys:,} keys: {name}: {figure:.2f}", file=sys.stderr, flush=True)
 
     def start_writer(self, site: Site) -> Writer:
-        writer = Writer(site.servers[0], self.keys, self.options.rate)
+        writer = Writer(site.servers[0], self.keys, self.options.rate, self.options.load)
         self.stack.callback(writer.stop)
         return writer
 
@@ -268,6 +276,7 @@ def main() -> int:
     add = parser.add_argument
     add("--keys", type=int, nargs="+", default=[1_000_000, 10_000_000])
     add("--rate", type=int, default=20_000, help="writes a second")
+    add("--load", choices=("mixed", "new-counters"), default="mixed", help="new-counters: INCR and EXPIRE")
     add("--seconds", type=float, default=20, help="of measuring the lag, with 100 probes in each")
     add("--round-trip-ms", type=float, default=50)
     add("--server", default="gossamer", help="or a peer, such as redis-server-8.8")

@@ -37,8 +37,8 @@ from gossamer.ops.data.router import Pipeline, Router, SystemRouter, is_transien
 from gossamer.ops.data.shards import SlotsMoved
 from gossamer.ops.data.surplus import held_keys
 from gossamer.rdb.transfer.conversion import Losses
-from gossamer.replication.early_expiry import Field
-from gossamer.replication.forwarding import Forwarder, NodeBatch
+from gossamer.replication.early_expiry import Doubts
+from gossamer.replication.forwarding import FIELD_CHECK, STRING_CHECK, Forwarder, NodeBatch
 from gossamer.resp.write_stream import Unit
 
 BATCH_UNITS: Final = 500  # writes or transactions; the target works on one batch while the next is encoded
@@ -59,6 +59,7 @@ class KeyFinder:
                 case [bytes(name), _, list(flags), int(first), int(last), int(step), *_]:
                     if first and b"movablekeys" not in flags:
                         self.positions[name.upper()] = (first, last, step)
+        self.positions[FIELD_CHECK] = self.positions[STRING_CHECK] = (1, 1, 1)
 
     def ordinary_positions(self) -> dict[bytes, tuple[int, int, int]]:
         """The key positions (first, last, step) of the commands that need no special case in `names`."""
@@ -161,22 +162,15 @@ class Applier:
             self.stale.clear()
             return self.hold(names)
 
-    def pop_doubtful(self) -> list[Name]:
-        with self.lock:
-            names = sorted(self.forwarder.doubtful - self.stale)
-            self.forwarder.doubtful.clear()
-            return names
-
-    def pop_doubtful_fields(self) -> list[Field]:
+    def pop_doubts(self) -> Doubts:
         """The streams have caught up since the last call."""
         with self.lock:
             expiry = self.forwarder.early_expiry
-            fields = sorted(each for each in expiry.doubtful_fields if each[0] not in self.stale)
-            expiry.doubtful_fields.clear()
+            doubts = expiry.pop_doubts(self.stale)
             if runtime.monotonic() - self.forgotten_s >= RECENT_WRITES_S:
                 self.forgotten_s = runtime.monotonic()
                 expiry.forget_earlier()
-            return fields
+            return doubts
 
     def hold(self, names: set[Name]) -> list[Name]:
         """Skip the writes to keys that are about to be copied."""

@@ -10,12 +10,13 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field, fields
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.router import Router
 
 Ranges = list[tuple[int, int]]  # the first and last slot of each
+ADDED_FIELDS: Final = {"has_expiring_sets": False}  # the checkpoints of 0.6.0 lack them
 
 
 class Position(NamedTuple):
@@ -49,6 +50,7 @@ class Checkpoint:
     is_resharding: bool = False
     databases: list[int] = field(default_factory=list)
     has_imported: bool = False
+    has_expiring_sets: bool = False
     # The names of what was copied besides keys, in hexadecimal.
     libraries: list[str] = field(default_factory=list)
     indexes: list[str] = field(default_factory=list)
@@ -73,6 +75,7 @@ class Checkpoint:
                 )
                 for each in body.pop("streams")
             ]
+            body = ADDED_FIELDS | body
             return Checkpoint(streams, **{each.name: body[each.name] for each in fields(Checkpoint)[1:]})
         except (ValueError, TypeError, KeyError, AttributeError):
             return None

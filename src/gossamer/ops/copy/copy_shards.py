@@ -38,6 +38,7 @@ from gossamer.ops.data.reader import DataReader, slot_ranks
 from gossamer.ops.data.replica_feed import Gap
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.data.router import WAIT_LIMIT_S, RouterLink
+from gossamer.ops.data.server_info import may_have_expiring_sets
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.data.write_stream import WriteStream, first_database
 from gossamer.rdb.transfer.entry_batches import split_by_slots
@@ -174,6 +175,10 @@ class ShardCopy:
             applier.add(units[start:], self.origin, self.owned, self.is_defining)
             applier.flush()
             self.applied = reached
+
+    def has_all_writes(self, slot: int) -> bool:
+        """Whether no other stream can change the keys of a slot."""
+        return self.owned is None or (slot in self.owned and slot not in self.applier.forwarder.importers)
 
     def raise_sent(self, position: Position) -> None:
         if position.offset >= self.sent.offset:
@@ -442,6 +447,8 @@ class SourceShards:
             infos = self.reading.on_primaries(confirmed_info)
         primaries = data_shards(self.reading.system)
         self.infos, self.asked_s = infos, asked_s
+        if any(map(may_have_expiring_sets, infos.values())):
+            self.applier.forwarder.early_expiry.has_expiring_sets = True
         continued: dict[ShardCopy, tuple[Shard, int]] = {}
         for shard in primaries:
             fields = infos[shard.primary.address]

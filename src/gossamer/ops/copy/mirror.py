@@ -23,7 +23,7 @@ from gossamer.ops.common.targets import Address
 from gossamer.ops.copy.change_log import ChangeLog
 from gossamer.ops.copy.copy_checkpoint import Checkpoint, Position, slot_ranges
 from gossamer.ops.copy.copy_shards import ReadKeys, ShardCopy, SourceChanged, SourceShards
-from gossamer.ops.copy.field_checks import FieldChecks
+from gossamer.ops.copy.counter_checks import CounterChecks
 from gossamer.ops.copy.offset_reader import OffsetReader, Reading
 from gossamer.ops.data.dataset import KeyTally, Name, key_text, label, library_name
 from gossamer.ops.data.destination import InfoSnapshot, carry_libraries
@@ -72,7 +72,7 @@ class Mirror:
         self.info_snapshot = InfoSnapshot(self.writing)
         self.libraries: set[bytes] = set()  # the names of the function libraries that were copied
         self.reader = OffsetReader(self.reading)
-        self.field_checks = FieldChecks(shards)
+        self.key_checks, self.field_checks = CounterChecks(shards), CounterChecks(shards)
         self.verified = Checkpoint()  # the last one; it counts while `shards.is_verified`
         self.complete_s = 0.0  # the target has every write from before this time; 0: unknown
         self.repairs = 0
@@ -98,13 +98,12 @@ class Mirror:
             with self.applier.lock:
                 if not self.applier.needs_repair:
                     self.observe_resharding()
-                    reached, doubtful = self.current(), self.applier.pop_doubtful()
-                    fields = self.applier.pop_doubtful_fields()
+                    reached, doubts = self.current(), self.applier.pop_doubts()
                     break
-        if fields:
-            doubtful = sorted({*doubtful, *self.field_checks.insert(fields)})
-            self.settle()  # so that a key which differs is copied before this checkpoint counts
-        self.rewrite_doubtful(doubtful)
+        unchecked = self.key_checks.insert([(name, None) for name in doubts.counters])
+        unchecked |= self.field_checks.insert(doubts.fields)
+        self.rewrite_doubtful(sorted(unchecked.union(doubts.keys)))
+        self.settle()  # so that a key which differs is copied before this checkpoint counts
         self.copy_with_linked(self.applier.pop_stale())
         self.settle()
         with self.applier.lock:
@@ -169,6 +168,7 @@ class Mirror:
             is_resharding=forwarder.is_resharding,
             databases=sorted(forwarder.databases),
             has_imported=forwarder.has_imported,
+            has_expiring_sets=forwarder.early_expiry.has_expiring_sets,
             libraries=hex_names(self.libraries),
             indexes=hex_names(definitions.indexes),
             aliases=hex_names(definitions.aliases),
@@ -191,6 +191,7 @@ class Mirror:
                 forwarder.importers.setdefault(slot, set()).add(origin)
         forwarder.is_resharding, forwarder.has_imported = checkpoint.is_resharding, checkpoint.has_imported
         forwarder.early_expiry.recent.is_complete = False
+        forwarder.early_expiry.has_expiring_sets = checkpoint.has_expiring_sets
         forwarder.databases.update(checkpoint.databases)
         self.libraries.update(map(bytes.fromhex, checkpoint.libraries))
         definitions.indexes.update(map(bytes.fromhex, checkpoint.indexes))
@@ -284,12 +285,10 @@ class Mirror:
         self, readings: list[Reading], copies: dict[Address, ShardCopy]
     ) -> dict[tuple[ShardCopy, int], list[Reading]]:
         """Those readings whose keys can get later writes only from the stream that gave their offset."""
-        importers = self.applier.forwarder.importers
         groups: dict[tuple[ShardCopy, int], list[Reading]] = defaultdict(list)
         for reading in readings:
             if reading.node is not None and (copy := copies.get(reading.node)) is not None:
-                slot = 0 if copy.owned is None else int(key_slot(reading.name[1]))
-                if copy.owned is None or (slot in copy.owned and slot not in importers):
+                if copy.owned is None or copy.has_all_writes(int(key_slot(reading.name[1]))):
                     groups[copy, reading.offset].append(reading)
         return groups
 
