@@ -89,6 +89,9 @@ class Copying(Scenario):
     def fault_failover(self, server):
         self.injector.fault_failover(server)
         self.last_primaries = {each: each.primary() for each in self.systems if isinstance(each, Replicated)}
+        for pair in self.last_primaries:  # or a restart would bring back the old role, with or without a tool
+            for each in pair.answering() if server in pair.servers else ():
+                each.call("CONFIG", "REWRITE")
 
     def replicated(self, name, replicas=1):
         return self.watch(
