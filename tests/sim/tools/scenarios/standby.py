@@ -217,6 +217,8 @@ class Sites(Scenario):
             run = self.world.run(f"standby status {name}")
             found = re.findall(r"^problem: +(.*)", run.text, re.MULTILINE) if run.status != 1 else [run.text]
             lines += [line for line in found if REPAIRED not in line]
+        if sum("belongs to no pair" in line for line in lines) == 2:  # both refer to the output of `run`
+            lines += re.findall(r".*`gossamer standby promote.*", self.service.text)[-1:]
         return lines
 
     def reach_health(self):
@@ -428,10 +430,11 @@ class Rejoin(Sites):
 
 
 WITHOUT_STAMPS = edit(Stamps, "has_gone_back", "if slot in slots", "if False")
+WITHOUT_SAVING = edit(StandbyCopy, "before_snapshot", "not self.findings.needs_audit", "True")
 MUTANTS = [
     Mutant(
         "standby-replaces-foreign-writes-unsaved",
-        edit(StandbyCopy, "before_snapshot", "not self.findings.needs_audit", "True"),
+        WITHOUT_SAVING,
         Case("standby-rejoin", ("away:a0@b0 mark#1",)),
         "lost",
     ),
@@ -486,6 +489,7 @@ MUTANTS = [
     Mutant(
         "standby-rejoins-a-restarted-site",
         [
+            *WITHOUT_SAVING,
             *edit(Site, "set_admitted", "if processes and", "if False and"),
             *edit(promotion, "rejoin", "node.is_protected is None", "False"),
         ],
