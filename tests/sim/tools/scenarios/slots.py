@@ -262,7 +262,7 @@ MUTANTS = [
     Mutant(
         "slots-replaced-source-keeps-its-keys",
         returning(replacement, "applies", False),
-        Case("reshard-keys", ("kill:a0@a0 MIGRATE#1",)),
+        Case("reshard-keys", ("kill:a0@a0 MIGRATE#1",), seed=3),  # the order of gossip decides
         "unhealthy",
         is_in_server=True,
     ),
