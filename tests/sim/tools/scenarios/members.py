@@ -371,6 +371,10 @@ class Departure:
         super().build()
         self.other = self.add_bystander(Cluster(self.world, [SLOT_COUNT], 0, "other-"))
 
+    def check(self):
+        self.other.wait_until_ok()  # a node that has just joined refuses requests for a moment
+        super().check()
+
     def remove_named(self, then):
         """The tool waits meanwhile, as at a prompt."""
 
