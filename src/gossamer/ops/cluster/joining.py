@@ -260,8 +260,7 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
             return release(members, wanted)
         ordered = interleave([*primaries, *sorted(empty, key=lambda member: member.address)])
         recipients = [member for member in ordered if member in empty]
-        if state.quorums:  # prefer the nodes that already have replicas for their quorum group
-            recipients.sort(key=lambda member: -len(replicas_of(member.node_id, members)))
+        recipients.sort(key=lambda member: -len(replicas_of(member.node_id, members)))
         recipients = recipients[:missing]
         if step := found_groups(state, members, recipients, wanted):
             return step

@@ -64,7 +64,7 @@ def incomplete_quorum(state: State, members: Sequence[Member], primaries: Sequen
 def found_groups(
     state: State, members: Sequence[Member], recipients: Sequence[Member], wanted: DesiredLayout
 ) -> Step | None:
-    """The next step in forming a quorum group for each of `recipients`, the new primaries that have no slots yet."""
+    """The next step in giving the new primaries replicas, also without a quorum: a crash would lose moved keys."""
     kept = staying(members, wanted)
     shards = shards_of(members, kept)
     primaries = {primary.node_id for primary in [*recipients, *serving(members)]}
@@ -83,15 +83,16 @@ def found_groups(
         for m in replicas
     ]
     for index, recipient in enumerate(recipients):
-        if recipient.node_id not in state.quorums:
-            continue
+        needed = max(wanted.replicas, MEMBERS_MIN - 1 if recipient.node_id in state.quorums else 0)
         replicas = replicas_of(recipient.node_id, members)
-        if len(replicas) < max(wanted.replicas, MEMBERS_MIN - 1) and (free or spare):
+        if len(replicas) < needed and (free or spare):
             own = [member for member, chosen in zip(free, planned, strict=True) if chosen == index]
             candidates: list[tuple[Member, list[Member]]] = [(member, []) for member in own or free] or spare
             gains = [gain(member, source, groups[index]) for member, source in candidates]
             return attach(candidates[gains.index(max(gains))][0], recipient)
-    return incomplete_quorum(state, members, recipients)
+    new_replicas = [replica for each in recipients for replica in replicas_of(each.node_id, members)]
+    waits = (Wait(f"{each} is not in sync yet") for each in new_replicas if each.node_id in state.syncing)
+    return incomplete_quorum(state, members, recipients) or next(waits, None)
 
 
 def guarded(state: State, members: Sequence[Member], step: Step | None) -> Step | None:

@@ -305,7 +305,7 @@ class JoinOut(Job):
     name = "join-out"
     subcommands = ("cluster join",)
     layout, spares, victims = "a0 a1", "n0 n1", ("n0",)
-    stepped = r"n. (after )?CLUSTER (MEET|REPLICATE)"
+    stepped = r"n. (after )?CLUSTER (MEET|REPLICATE)|n0 BGSAVE"
     members = "a0 a1 n0 n1"
     shards, options = 2, ""
 
@@ -442,6 +442,12 @@ class JoinWithDeparture(Departure, JoinOut):
 
 
 MUTANTS = [
+    Mutant(
+        "new-shard-without-a-replica",
+        edit(joining, "new_shards", "found_groups(state, members, recipients, wanted)", "None"),
+        Case("join-out", ("crash:n0@n0 BGSAVE#1",)),
+        "lost",
+    ),
     Mutant(
         "move-names-old-primary",
         edit(
