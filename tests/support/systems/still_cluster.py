@@ -58,7 +58,9 @@ class StillNode:
         self.folder = tempfile.TemporaryDirectory(prefix="still-")
         directory = Path(self.folder.name)
         # Gossamer moves no slot while a replica from before its start may have more data, so the replica joins later.
-        saved = nodes.replace(f" slave {ME} ", " master - ") if kind == "gossamer" else nodes
+        saved = (
+            re.sub(rf"(,,shard-id=\w+)? slave {ME} ", " master - ", nodes) if kind == "gossamer" else nodes
+        )
         (directory / "nodes.conf").write_text(saved + "vars currentEpoch 9 lastVoteEpoch 0\n")
         if snapshot:
             (directory / "dump.rdb").write_bytes(snapshot)

@@ -414,7 +414,7 @@ class ClusterNode:
             replica_endpoints = [endpoint_of(node) for node in myself.replicas]
             # Just after a failover, nodes.conf still has the former roles of the shard.
             for node in self.state.nodes.values():
-                if node is not myself and node.shard_id == myself.shard_id and node.slot_count == 0:
+                if node is not myself and node.shard_id == myself.shard_id != b"" and node.slot_count == 0:
                     replica_endpoints.append(endpoint_of(node))
             self.replication.replicas.safe_start.expected = frozenset(replica_endpoints)
 
