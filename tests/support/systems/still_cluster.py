@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from gossamer.cluster.nodes_file import read_file
-from gossamer.cluster.wire import PONG, Message
+from gossamer.cluster.wire import EXT_SHARD_ID, HAS_EXTENSIONS, PONG, Extension, Message
 from gossamer.cluster.wire import encode as packet_of
 from support.servers import PEERS, ServerProcess, free_port, wait_until
 from support.wire import Argument, WireClient, encode
@@ -92,6 +92,9 @@ class StillNode:
                 message.config_epoch, message.slots, message.current_epoch = node.config_epoch, node.slots, 9
                 if node.primary is state.myself:
                     message.primary, message.slots = state.myself.node_id, state.myself.slots
+                    if node.shard_id:
+                        message.message_flags |= HAS_EXTENSIONS
+                        message.extensions = [Extension(EXT_SHARD_ID, node.shard_id)]
                 link.sendall(packet_of(message))
         replicas = len(state.myself.replicas)
         wait_until(
