@@ -19,7 +19,7 @@ from gossamer.base.errors import ConfigError
 from gossamer.cluster import former_shard, left_keys, replacement, stepping_down
 from gossamer.cluster.interfaces import ClusterBackend
 from gossamer.cluster.machine import TICK_MS, TICKS_A_SECOND, Cluster
-from gossamer.cluster.nodes import Link, Node, State, new_myself
+from gossamer.cluster.nodes import Link, Node, State, is_suspect, new_myself
 from gossamer.cluster.nodes_file import file_text, open_slots_text, read_open_slots
 from gossamer.cluster.routing import Router
 from gossamer.cluster.wire import NO_DEFINITIONS, Message
@@ -412,8 +412,8 @@ class ClusterNode:
         is_importing: bool = replacement.applies(self.machine.core) and len(self.state.importing) > 0
         if (myself.votes() or is_importing) and not is_complete:
             replica_endpoints = [endpoint_of(node) for node in myself.replicas]
-            # Just after a failover, nodes.conf still has the former roles of the shard.
-            for node in self.state.nodes.values():
+            # Just after a planned failover, nodes.conf still lists the former primary as one, without slots.
+            for node in [each for each in self.state.nodes.values() if not is_suspect(each)]:
                 if node is not myself and node.shard_id == myself.shard_id != b"" and node.slot_count == 0:
                     replica_endpoints.append(endpoint_of(node))
             self.replication.replicas.safe_start.expected = frozenset(replica_endpoints)

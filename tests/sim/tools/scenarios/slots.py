@@ -260,6 +260,13 @@ MUTANTS = [
         is_in_server=True,
     ),
     Mutant(
+        "slots-successor-yields-to-the-failed-primary",
+        edit(ClusterNode, "data_loaded", " if not is_suspect(each)", ""),
+        Case("fix-dead", ("crash:b1@b1 logs FAIL message received from about#1",), seed=10377),
+        "lost",
+        is_in_server=True,
+    ),
+    Mutant(
         "slots-replaced-source-keeps-its-keys",
         returning(replacement, "applies", False),
         Case("reshard-keys", ("kill:a0@a0 MIGRATE#1",), seed=3),  # the order of gossip decides
