@@ -64,7 +64,12 @@ def test_a_file_or_a_flag_overrides_them(serve, given):
 def test_a_server_with_a_password_does_not_warn(serve, line):
     with serve(line) as server:
         server.wait_for_log("Ready to accept connections")
-        assert WARNING not in server.log_tail()
+        assert WARNING not in server.log_tail() and "requirepass has no effect" not in server.log_tail()
+
+
+def test_a_server_warns_of_a_password_that_a_user_line_overrides(serve):
+    with serve("user default on nopass ~* +@all\nrequirepass added") as server:
+        server.wait_for_log("requirepass has no effect, and the default user needs no password")
 
 
 def test_every_link_emulates_the_default_release(monkeypatch):

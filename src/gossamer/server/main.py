@@ -190,6 +190,7 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
     server.notify_supervisor = functools.partial(notify_supervisor, supervisor)
     log_start(log, config)
     warn_of_open_access(log, server)
+    warn_of_ignored_password(log, server)
     warn_of_overcommit(log, "/proc/sys/vm/overcommit_memory")
     avoid_huge_pages(log, config.settings.disable_thp, "/sys/kernel/mm/transparent_hugepage/enabled")
     log.notice("Server initialized")
@@ -289,6 +290,17 @@ def log_start(log: Log, config: Config) -> None:
     log.notice(f"Running in {mode} mode")
     log.notice(f"Port: {port}")
     log.notice(f"PID: {os.getpid()}")
+
+
+def warn_of_ignored_password(log: Log, server: Server) -> None:
+    """CONFIG REWRITE writes a `user default` line, after which an edit of requirepass has no effect."""
+    password, user = server.config.settings.requirepass, server.engine.acl.default
+    if password and user.enabled and (user.needs_no_password or not user.accepts(password)):
+        effect = "needs no password" if user.needs_no_password else "has another password"
+        log.warning(
+            f"WARNING requirepass has no effect, and the default user {effect}. "
+            "Change that user in the ACL file, or delete the line `user default` from the configuration."
+        )
 
 
 def warn_of_open_access(log: Log, server: Server) -> None:
