@@ -3,7 +3,7 @@
 import pytest
 
 from sim.tools.kit import KitWorld
-from sim.tools.systems import Replicated
+from sim.tools.systems import Cluster, Replicated, keys_in
 
 pytestmark = pytest.mark.slow
 
@@ -29,3 +29,21 @@ def test_a_restore_needs_one_replica_to_confirm_unless_none_is_connected():
         assert run.status == 1 and f"no replica of {primary} confirms its writes" in run.text
         primary.value("CLIENT", "KILL", "TYPE", "replica")
         assert duration_s() < 0.5
+
+
+@pytest.mark.parametrize("closes_link", [False, True])
+def test_deleting_keys_fails_on_a_primary_that_is_cut_off_and_warns_if_its_replica_is_down(closes_link):
+    with KitWorld() as world:
+        cluster = Cluster(world)
+        (primary, replica), line = cluster.shards[0], f"keys delete {cluster} * --yes"
+        primary.call_each([["SET", *keys_in([0]), 1], ["WAIT", 1, 1000]])
+        primary.isolate()
+        if closes_link:
+            primary.value("CLIENT", "KILL", "TYPE", "replica")
+            replica.value("CLIENT", "KILL", "TYPE", "master")
+        for _ in range(2):  # the second run finds no key
+            run = world.run(f"{line} --wait 0.3")
+            assert run.status == 1 and "confirms its writes" in run.text
+        primary.isolate(False)
+        replica.kill()
+        assert f"no replica of {primary} is online" in world.succeed(line).text

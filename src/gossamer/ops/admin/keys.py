@@ -17,16 +17,16 @@ from itertools import product
 from typing import Final
 
 from gossamer.ops.common import runtime
-from gossamer.ops.common.client import Refused, Reply, unless_denied
+from gossamer.ops.common.client import Refused, Reply, Unreachable, unless_denied
 from gossamer.ops.common.inquiries import databases_of
 from gossamer.ops.common.key_names import name_text
-from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.scanning import SlotsKeepMoving, passes, scan
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, find_system, open_system
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import STANDBY_PREFIX, is_standby_record
 from gossamer.ops.data.replica_target import replica_refusal
+from gossamer.ops.data.replicated_writes import await_replica
 from gossamer.ops.data.shards import Layout
 from gossamer.ops.shell.key_sampling import key_text
 from gossamer.ops.standby.ending import FoundMarks
@@ -37,7 +37,6 @@ from gossamer.resp.reply_reader import ErrorReply
 SCAN_COUNT: Final = 500
 SHARE: Final = 0.25  # the largest fraction of a server's time that the tool uses
 REST_MAX_S: Final = 1.0
-REPLICA_WAIT_S: Final = 2.0
 EXAMPLES: Final = 5
 REPORT_EVERY_S: Final = 5.0
 
@@ -65,13 +64,28 @@ class Found:
 
 
 def watch_primaries(session: Session, target: Target) -> Callable[[], str]:
-    """Wait until the target's keys may be changed. Returns a function that describes any failover since; "" if none."""
+    """Wait until the target's keys may be changed.
+
+    Returns a function that waits for the replicas, and says why the changes since may be lost; "" if they are safe.
+    """
     check = FailoverCheck(target, find_system(target, session.connect), session.connect)
     with stop_on(FailoverInProgress, prefix="[ERR] Nothing was changed, because ", suffix="."):
         primaries = {} if session.options.dry_run else check.primaries()
     if refusal := replica_refusal(check):
         raise Stop(f"[ERR] {refusal}.")
-    return partial(check.failover_since, primaries)
+
+    def risk() -> str:
+        limit_s = min(session.options.wait_s or check.wait_limit_s, check.wait_limit_s)
+        try:
+            for shard in check.system.shards:
+                if shard.replicas and (address := shard.primary.address) in primaries:
+                    with unless_denied(), session.connect(address, target.access) as primary:
+                        await_replica(primary, shard, check, limit_s)
+        except (FailoverInProgress, Unreachable) as error:
+            return check.failover_since(primaries) or str(error)
+        return check.failover_since(primaries)
+
+    return risk
 
 
 @contextmanager
@@ -100,6 +114,11 @@ def run_keys(session: Session, target: Target, job: KeysJob) -> int:
     target = tracked(target)
     writes = job.verb != "count" and not session.options.dry_run
     failover = watch_primaries(session, target) if job.verb != "count" else lambda: ""
+
+    def confirm() -> None:
+        if writes and (reason := failover()):
+            raise Stop(f"[ERR] The changes may have been lost, because {reason}. Run the command again.")
+
     with open_primaries(session, target) as opened:
         each_pass = partial(primaries_by_pass, session, target, opened)
         used = sorted({each for server in opened.servers for each in databases_of(server)})
@@ -116,12 +135,13 @@ def run_keys(session: Session, target: Target, job: KeysJob) -> int:
         )
         marks = FoundMarks(opened.system, target.access, session.connect) if ends_pair else None
         if not writes or not (found.keys or found.problem or (marks and marks.nodes)):
+            confirm()  # an interrupted run may have made the changes
             return 0
         what = "Delete them" if job.verb == "delete" else f"Expire them in {job.ttl_ms / 1000:g} s"
         if not session.accepts(f"{what}?"):
             return 1
         with stop_on(SlotsKeepMoving, prefix="[ERR] Only the keys that were found are changed. "):
-            status = change(session, each_pass(), job, databases, failover)
+            status = change(session, each_pass(), job, databases, confirm)
         for line in marks.remove() if marks and status == 0 else []:
             session.print_line(f"[WARNING] {line}")
         return status
@@ -207,23 +227,12 @@ def apply(server: InspectedServer, job: KeysJob, keys: list[bytes]) -> list[Repl
     ]
 
 
-def wait_for_replica(session: Session, server: InspectedServer) -> None:
-    """A primary that is cut off accepts changes until it is replaced, and then discards them."""
-    limit_ms = max(int(1000 * min(REPLICA_WAIT_S, session.options.wait_s / 2 or REPLICA_WAIT_S)), 1)
-    with unless_denied():
-        has_replica = any(is_online for _, is_online in status_of(server, "replication").replicas)
-        if has_replica and server.call("WAIT", 1, limit_ms) == 0:
-            session.print_line(
-                f"[WARNING] No replica of {server} has confirmed the changes. If it fails over, run the command again."
-            )
-
-
 def change(
     session: Session,
     each_pass: Iterable[Servers],
     job: KeysJob,
     databases: Sequence[int],
-    failover: Callable[[], str],
+    confirm: Callable[[], None],
 ) -> int:
     """Change each key. Returns 1 if a server refused some, else 0."""
     seen, done, refused = 0, 0, Counter[str]()
@@ -242,10 +251,7 @@ def change(
             if runtime.monotonic() - reported_s > REPORT_EVERY_S:
                 reported_s = runtime.monotonic()
                 session.print_error(f"{done} keys so far")
-        for server in servers:
-            wait_for_replica(session, server)
-    if reason := failover():
-        raise Stop(f"[ERR] The changes may have been lost, because {reason}. Run the command again.")
+    confirm()
     word = "deleted" if job.verb == "delete" else "will expire"
     session.print_line(f"[OK] {done} keys {word}.")
     if job.verb == "expire" and not job.extends and (sooner := seen - done - refused.total()) > 0:

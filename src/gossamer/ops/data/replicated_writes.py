@@ -6,34 +6,38 @@ that they will be lost. The offsets in INFO decide, because WAIT covers only one
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 from gossamer.ops.common import runtime
-from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.client import Refused, Unreachable, unless_denied
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Shard
-from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.common.inquiries import ServerInfo, info_of
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.waiting import attempts
-from gossamer.ops.data.router import RouterLink, SystemRouter
+from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.data.shards import data_shards
-from gossamer.ops.topology.failover_check import POLL_S, FailoverInProgress
+from gossamer.ops.topology.failover_check import POLL_S, FailoverCheck, FailoverInProgress
 
 WAIT_MS: Final = 200
+DETECTION_S: Final = 35.0  # by default, Cluster and Sentinel replace a silent primary within this time
 GOSSIP_S: Final = 3.0  # a primary that was frozen or cut off learns of its successor within this time
 
 
 def await_replicas(router: SystemRouter, limit_s: float = 0.0) -> None:
     """Wait until one replica of each primary has its writes so far. The caller then checks for a failover.
 
-    Raises FailoverInProgress if a primary's replicas stay connected, but silent for `limit_s`.
-    Its default is the time that a failover may take.
+    Raises FailoverInProgress if a primary's replicas are silent or cut off for `limit_s`, whose default is the time
+    that a failover may take. Warns, once for each primary, if its replicas are down or still synchronizing.
     """
     limit_s = limit_s or router.wait_limit_s
     for shard in data_shards(router.system):
         link = router.link(shard.primary.address)
         for _ in attempts(limit_s, POLL_S) if shard.replicas else ():
             try:
-                await_replica(link, shard, limit_s)
+                with unless_denied():
+                    await_replica(link, shard, router.failover_check, limit_s)
                 break
             except (Unreachable, Refused):  # the caller's check reports a primary that stays away
                 router.refresh()
@@ -41,33 +45,50 @@ def await_replicas(router: SystemRouter, limit_s: float = 0.0) -> None:
                     break
 
 
-def await_replica(link: RouterLink, shard: Shard, limit_s: float) -> None:
-    first = status = ReplicationStatus(info_of(link, "replication"))
+def await_replica(primary: ServerInfo, shard: Shard, check: FailoverCheck, limit_s: float) -> None:
+    """`await_replicas` for one shard. Also raises Unreachable and Refused."""
+    address = shard.primary.address
+    first = status = ReplicationStatus(info_of(primary, "replication"))
     if (goal := first.known_offset) is None or first.quorum.state:
         return
-    expects_replica = any(node.node_id and not node.is_failing() for node in shard.replicas)
     reached: int | None = -1
     count, changed_s = 1, runtime.monotonic()
     while status.is_primary and status.replication_id == first.replication_id:
         if (offset := acknowledged_offset(status)) != reached:
             reached, changed_s = offset, runtime.monotonic()
         waited_s = runtime.monotonic() - changed_s
-        if offset is None:
-            if (
-                not (expects_replica and status.connected_replicas == status.stream_readers)
-                or waited_s > GOSSIP_S
-            ):
-                return
-        elif offset >= goal:
+        if offset is not None and offset >= goal:
             return
-        elif waited_s > limit_s:
-            raise FailoverInProgress(f"no replica of {link.address} confirms its writes")
-        try:
-            link.call("WAIT", count, min(1 + int(waited_s * 1000), WAIT_MS))
-        except Refused:  # only a short cut: replicas also acknowledge every second
-            runtime.sleep(POLL_S / 4)
-        status = ReplicationStatus(info_of(link, "replication"))
+        if offset is None and not may_be_cut_off(status, shard, check, waited_s):
+            if address not in check.unreplicated:
+                check.unreplicated.add(address)
+                print_error(
+                    f"warning: no replica of {address} is online, so a failover would lose the changes"
+                )
+            return
+        if waited_s > limit_s:
+            raise FailoverInProgress(f"no replica of {address} confirms its writes")
+        pause_ms, asked_s = min(1 + int(waited_s * 1000), WAIT_MS), runtime.monotonic()
+        with suppress(Refused):  # only a short cut: replicas also acknowledge every second
+            primary.call("WAIT", count, pause_ms)
+        runtime.sleep(max(asked_s + pause_ms / 1000 - runtime.monotonic(), 0.0))
+        status = ReplicationStatus(info_of(primary, "replication"))
         count = status.connected_replicas + 1  # so that WAIT asks them, whatever this connection has written
+
+
+def may_be_cut_off(primary: ReplicationStatus, shard: Shard, check: FailoverCheck, waited_s: float) -> bool:
+    """Whether a primary without an online replica may be about to be replaced."""
+    if primary.connected_replicas > primary.stream_readers or not (check.sentinels or shard.primary.node_id):
+        return False
+    for node in shard.replicas:
+        if fields := check.ask(node.address, lambda replica: info_of(replica, "replication")):
+            theirs = ReplicationStatus(fields)
+            has_just_left = theirs.is_primary or 0 <= (theirs.unlinked_s or 0) < DETECTION_S
+            if has_just_left and primary.replication_id in theirs.history_ids:
+                return True
+        elif node.node_id and not node.is_failing() and waited_s <= GOSSIP_S:
+            return True
+    return False
 
 
 def acknowledged_offset(primary: ReplicationStatus) -> int | None:

@@ -199,12 +199,6 @@ class KeysDelete(Administration):
     def command(self):
         return f"{self.subcommands[0]} {self.system.shards[2][0]} old:* --yes {self.options}"
 
-    def recover(self):
-        if "If it fails over, run the command again" in self.last.text:
-            self.system.settle()
-            self.operate()
-        super().recover()
-
     def is_changed(self, ttl):
         return ttl == -2
 
