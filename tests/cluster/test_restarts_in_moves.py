@@ -118,8 +118,9 @@ def test_a_crash_at_the_first_claim_of_a_new_shard_loses_no_later_write(no_failo
         assert keys_on(cluster.heir) == keys_on(cluster.target) == KEYS
 
 
-def test_no_slot_moves_from_or_to_a_restarted_primary_before_its_replica_has_reported():
-    with Layout("0-49", "50-99", cluster_node_timeout=15_000) as cluster:
+@pytest.mark.parametrize("timeout_ms", [15_000, 1000], ids=["silent", "failed"])
+def test_no_slot_moves_from_or_to_a_restarted_primary_before_its_replica_has_reported(timeout_ms):
+    with Layout("0-49", "50-99", cluster_node_timeout=timeout_ms) as cluster:
         source, target = cluster.source, cluster.target
         cluster.fill()
         cluster.successor.pause()
@@ -139,6 +140,33 @@ def test_no_slot_moves_from_or_to_a_restarted_primary_before_its_replica_has_rep
         cluster.successor.resume()
         cluster.clock.shift(8)
         assert cluster.successor.execute("MGET", *KEYS) == [b"old", b"old"]
+
+
+@pytest.mark.parametrize("event", ["primary dies", "both restart", "replica keeps its history"])
+def test_a_replica_from_another_shard_does_not_take_over_before_its_sync(event):
+    with Layout("0-49", "50-99", cluster_node_timeout=1000, cluster_replica_validity_factor=0) as cluster:
+        primary, moved = cluster.source, cluster.heir
+        cluster.target.execute("SET", f"{{{tag_of(50)}}}", "x" * 5000)
+        cluster.fill()
+        cluster.successor.kill()
+        primary.execute("SAVE")
+        moved.execute("SAVE")
+        primary.execute("CONFIG", "SET", "repl-diskless-sync", "yes", "repl-diskless-sync-delay", 100)
+        moved.execute("CLUSTER", "REPLICATE", primary.node_id)
+        cluster.clock.shift(1.5)
+        assert keys_on(moved) != KEYS
+        primary.kill()
+        if event == "replica keeps its history":  # as Redis does
+            state_of(moved).unsynced.clear()
+            moved.execute("CLUSTER", "SAVECONFIG")
+        if event == "primary dies":
+            cluster.clock.shift(5)
+        else:
+            crash(moved)
+        primary.restart()
+        cluster.clock.shift(8)
+        assert keys_on(primary) == keys_on(moved) == KEYS
+        assert not state_of(primary).unsynced and not state_of(moved).unsynced
 
 
 def test_slots_move_again_once_a_restarted_primary_has_its_replica_back():

@@ -73,6 +73,8 @@ def is_outside_group(core: Core) -> bool:
 
 def has_recent_data(core: Core) -> bool:
     """Whether this replica's data is recent enough for a failover (cluster-replica-validity-factor)."""
+    if core.state.myself.node_id in core.state.unsynced:
+        return False
     settings = core.state.settings
     factor: i64 = settings.replica_validity_factor
     if factor == 0:

@@ -160,9 +160,13 @@ class ClusterBackend:
         """Whether this server has started with less data than a replica, which should then replace it."""
         return False
 
-    def may_lack_data(self) -> bool:
-        """Whether lacks_data() holds, or may still come to hold because a replica has not reconnected yet."""
-        return self.lacks_data()
+    def confirm_data(self) -> bool:
+        """Rule out that lacks_data() comes to hold. False if it holds, or a former replica has yet to reconnect."""
+        return not self.lacks_data()
+
+    def has_shard_data(self, node: Node) -> bool:
+        """Whether this node, or one of its replicas, has completed a sync."""
+        return True
 
     def forget_replicas(self) -> None:
         """Stop counting the former replicas for lacks_data(), because this node is leaving its cluster."""

@@ -283,6 +283,7 @@ class State:
         self.unconfirmed: UnconfirmedClaim | None = None
         self.handovers: dict[bytes, Handover] = {}  # by name; a replica copies its primary's
         self.imported: dict[bytes, set[int]] = {}  # see imported.py: node id -> slots it may still claim
+        self.unsynced: set[bytes] = set()  # node ids; see unsynced.py
         # Used by logged_slots.py.
         self.unannounced: bytes = NO_SLOTS  # imported slots whose new owner the log has not committed yet
         self.reclaimable: set[int] = set()  # importing slots that are this shard's according to the log

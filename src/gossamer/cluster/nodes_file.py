@@ -6,10 +6,11 @@ comma as the hostname.
 
     ID ip:port@bus[,hostname[,shard-id=...]...] flags primary|- ping pong epoch connected 0-99 200 [5->-ID] [7-<-ID]
     vars currentEpoch 6 lastVoteEpoch 5 [term 4] [replaced-ID EPOCH]... [unclaimed-FIRST-SLOT LAST-SLOT]...
+         [unsynced-ID 1]...
          [unheardClaim FORMER-EPOCH,SLOTS-IN-HEX,SOURCE-ID...] [handover RECORD]... [imported SOURCE-ID,SLOTS-IN-HEX]...
 
 Gossamer's own variables are explained in succession.py (`term`, `replaced`), migration/unconfirmed.py (`unheardClaim`),
-migration/record.py (`handover`) and imported.py. Redis and Valkey skip a variable that they do not know; earlier
+migration/record.py (`handover`), imported.py and unsynced.py. Redis and Valkey skip an unknown variable; earlier
 Gossamer releases skip it if its value is a number.
 
 Invariant: `read_file` restores the state that `file_text` wrote, whenever it was written, except that a replica
@@ -178,6 +179,7 @@ def variables_line(state: State) -> bytes:
     if state.not_claimed:
         for first, last in ranges_in(bitmap_of([int(slot) for slot in state.not_claimed])):
             parts.append(b"unclaimed-%d %d" % (first, last))
+    parts += [b"unsynced-%b 1" % node_id for node_id in sorted(state.unsynced)]
     claim = state.unconfirmed
     if claim is not None:
         words = [b"%d" % claim.former_epoch, claim.slots.hex().encode(), *sorted(claim.sources)]
@@ -317,6 +319,8 @@ def build_state(rows: list[list[bytes]], epochs: dict[bytes, i64], now_ms: i64) 
     myself.term = epochs.get(b"term", 0)
     for node in state.order:
         node.replaced_epoch = epochs.get(b"replaced-" + node.node_id, 0)
+        if b"unsynced-" + node.node_id in epochs:
+            state.unsynced.add(node.node_id)
         state.current_epoch = max(state.current_epoch, node.config_epoch)
     read_unclaimed(state, epochs)
     return state

@@ -7,6 +7,7 @@ its position in the cluster and its replication change together, and only here.
 from __future__ import annotations
 
 from gossamer.base.event_log import LOG_WARNING
+from gossamer.cluster import unsynced
 from gossamer.cluster.core import Core, Election, ManualFailover
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.wire import MIGRATE_TO, NO_ID, PRIMARY, REPLICA, Message, slots_of
@@ -37,6 +38,8 @@ def read_role(core: Core, message: Message, sender: Node) -> None:
         sender.flags |= REPLICA
     if primary is not None and primary is not sender and sender.primary is not primary:
         is_new: bool = sender.primary is None and primary is not state.my_primary()
+        if primary is state.myself:
+            unsynced.on_new_replica(core, sender)
         state.attach(sender, primary)
         if is_new:
             core.is_outdated = True
@@ -98,6 +101,7 @@ def follow(core: Core, primary: Node) -> None:
         myself.shard_id = primary.shard_id
     core.backend.follow(primary.ip, primary.port)
     if changes_shard:
+        unsynced.record(core, myself)
         core.backend.forget_history()
     core.left_slots.clear()
     core.forget_shard()

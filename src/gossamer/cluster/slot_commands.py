@@ -263,7 +263,7 @@ def check_data_is_current(core: Core) -> None:
 
     A source would give away slots without their keys, and a target would lose the keys that it imports.
     """
-    if core.backend.may_lack_data():
+    if not core.backend.confirm_data():
         raise CommandError(b"TRYAGAIN This node has restarted, and a replica may have more data")
 
 

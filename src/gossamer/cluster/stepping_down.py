@@ -42,7 +42,7 @@ def successor(core: Core, with_data: bool) -> Node | None:
         offset: i64 = replica.offset
         if with_data:
             offset = max(offset, core.backend.offset_asked_by(replica))
-            if offset == 0:
+            if offset == 0 or replica.node_id in core.state.unsynced:
                 continue
         if best is None or offset > most or (offset == most and replica.node_id < best.node_id):
             best = replica

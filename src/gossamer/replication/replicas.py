@@ -78,6 +78,7 @@ class Replicas(ReplicationBackend):
         self.log: EventLog = engine.backends.log
         self.stream: ReplicationStream = ReplicationStream(replication_id)
         self.stream.free_later = engine.state.lazyfree.free_later
+        self.oldest_valkey_version: i64 = -1  # of all replicas so far; -1 before the first
         self.by_client: dict[i64, Replica] = {}
         self.without_replicas_since_us: i64 = 0
         self.disconnected_us: dict[bytes, int] = {}  # when a Gossamer replica disconnected, by its endpoint
@@ -217,6 +218,8 @@ class Replicas(ReplicationBackend):
             client.reply.error(b"NOMASTERLINK Cannot send the data set: " + explanation(replica, missing))
             return
         client.is_replica = True
+        if replica.is_server and not 0 <= self.oldest_valkey_version <= replica.valkey_version:
+            self.oldest_valkey_version = replica.valkey_version
         if replica.port != 0 or replica.quorum_log:  # not a tool that fetches a snapshot
             client.mark_as_peer()
         client.set_flag(CLIENT_REPLY_SUPPRESSED, True)
@@ -396,7 +399,9 @@ class Replicas(ReplicationBackend):
 
     def count_slot_aware_replicas(self, version: i64) -> i64:
         replicas = [each for each in self.by_client.values() if each.state != HANDSHAKE and each.is_server]
-        if not replicas or not all([replica.valkey_version >= version for replica in replicas]):
+        if not replicas:  # one that returns may read the commands from the backlog
+            return 0 if self.oldest_valkey_version >= version else -1
+        if not all([replica.valkey_version >= version for replica in replicas]):
             return -1
         return sum([1 for replica in replicas if replica.state == ONLINE])
 

@@ -16,7 +16,7 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.errors import ConfigError
-from gossamer.cluster import former_shard, left_keys, replacement, stepping_down
+from gossamer.cluster import former_shard, left_keys, replacement, stepping_down, unsynced
 from gossamer.cluster.interfaces import ClusterBackend
 from gossamer.cluster.machine import TICK_MS, TICKS_A_SECOND, Cluster
 from gossamer.cluster.nodes import Link, Node, State, is_suspect, new_myself
@@ -161,9 +161,27 @@ class SystemClusterBackend(ClusterBackend):
             return len(self.node.state.myself.replicas) > 0
         return node.replication.replicas.safe_start.holds_for_cluster()
 
-    def may_lack_data(self) -> bool:
-        safe_start = self.node.replication.replicas.safe_start
-        return self.lacks_data() or (safe_start.guards_cluster_node() and self.node.expects_replica())
+    def confirm_data(self) -> bool:
+        if self.lacks_data():
+            return False
+        replicas = self.node.replication.replicas
+        if replicas.safe_start.guards_cluster_node():
+            servers = [each for each in replicas.attached() if each.is_server]
+            if len(self.node.shard_peers()) > len(servers):  # counted, since their addresses may have changed
+                return False
+        replicas.safe_start.expected = frozenset()
+        return True
+
+    def has_shard_data(self, node: Node) -> bool:
+        link = self.node.replication
+        myself = self.node.state.myself
+        if link.replicas.quorum.is_on():
+            return True  # the group's own rules apply
+        if node is myself:
+            return link.has_data
+        online = [each.endpoint() for each in link.replicas.attached() if each.is_server and each.is_online()]
+        are_all_online: bool = node.primary is myself and len(online) >= len(myself.replicas)
+        return are_all_online or endpoint_of(node) in online
 
     def forget_replicas(self) -> None:
         self.node.replication.replicas.safe_start.decide()
@@ -172,6 +190,7 @@ class SystemClusterBackend(ClusterBackend):
         link = self.node.replication
         if self.node.is_loaded and not link.has_data and not link.replicas.quorum.is_on():
             link.drop_history()
+            link.guard.is_reassigned = True
 
     def offset_asked_by(self, replica: Node) -> i64:
         return self.node.replication.replicas.safe_start.asked.get(endpoint_of(replica), 0)
@@ -411,12 +430,20 @@ class ClusterNode:
         is_complete: bool = self.config.settings.appendonly and has_keys(self.engine)
         is_importing: bool = replacement.applies(self.machine.core) and len(self.state.importing) > 0
         if (myself.votes() or is_importing) and not is_complete:
-            replica_endpoints = [endpoint_of(node) for node in myself.replicas]
-            # Just after a planned failover, nodes.conf still lists the former primary as one, without slots.
-            for node in [each for each in self.state.nodes.values() if not is_suspect(each)]:
-                if node is not myself and node.shard_id == myself.shard_id != b"" and node.slot_count == 0:
-                    replica_endpoints.append(endpoint_of(node))
-            self.replication.replicas.safe_start.expected = frozenset(replica_endpoints)
+            holders = [node for node in self.shard_peers() if node.node_id not in self.state.unsynced]
+            self.replication.replicas.safe_start.expected = frozenset([endpoint_of(node) for node in holders])
+        if myself.is_replica() and myself.node_id in self.state.unsynced:
+            self.machine.backend.forget_history()
+
+    def shard_peers(self) -> list[Node]:
+        """This primary's replicas. Just after a planned failover, the former roles may still be listed."""
+        myself = self.state.myself
+        peers = list(myself.replicas)
+        for node in self.state.order:
+            if node is not myself and node.shard_id == myself.shard_id != b"" and node.slot_count == 0:
+                if node.primary is not myself and not is_suspect(node):
+                    peers.append(node)
+        return peers
 
     def keep_arriving(self, slots: list[int]) -> None:
         """Record the slots being imported in a file next to nodes.conf. Raises OSError."""
@@ -523,6 +550,8 @@ class ClusterNode:
 
     def save_and_send(self) -> None:
         self.decide()
+        if len(self.state.unsynced) > 0:
+            unsynced.update(self.machine.core)
         self.machine.core.save_if_due()
         self.bus.end_iteration()
         if self.engine.blocking.slots_moved and not self.engine.loop_state.runs_command():

@@ -296,7 +296,7 @@ MUTANTS = [
     ),
     Mutant(
         "failover in a cluster: the new primary restarts and overwrites its shard",
-        edit(ClusterNode, "data_loaded", "node is not myself", "False"),
+        edit(ClusterNode, "shard_peers", "node is not myself", "False"),
         Case("failover-cluster", ("crash:a2@a2 logs Replica asks for synchronization#1",)),
         "stale",
         is_in_server=True,

@@ -503,7 +503,8 @@ MUTANTS = [
     ),
     Mutant(
         "moved-replica-keeps-its-history",
-        edit(roles, "follow", "if changes_shard:", "if False:"),
+        edit(roles, "follow", "if changes_shard:", "if False:")
+        + edit(roles, "read_role", "unsynced.on_new_replica(core, sender)", "pass"),
         Case("join-in", ("crash:b0@a0 CLUSTER REPLICATE#1",)),
         "lost",
         is_in_server=True,

@@ -242,7 +242,7 @@ def keep_only_the_source(session, view, source):
 MUTANTS = [
     Mutant(
         "slots-outdated-new-primary-imports",
-        returning(SystemClusterBackend, "may_lack_data", False)
+        returning(SystemClusterBackend, "confirm_data", True)
         + returning(Core, "lacks_claim", False)
         + edit(stepping_down, "check_for_lost_data", "replacement.applies(core)", "False"),
         Case(
@@ -261,7 +261,8 @@ MUTANTS = [
     ),
     Mutant(
         "slots-successor-yields-to-the-failed-primary",
-        edit(ClusterNode, "data_loaded", " if not is_suspect(each)", ""),
+        edit(ClusterNode, "shard_peers", " and not is_suspect(node)", "")
+        + returning(SystemClusterBackend, "confirm_data", True),
         Case("fix-dead", ("crash:b1@b1 logs FAIL message received from about#1",), seed=10377),
         "lost",
         is_in_server=True,
