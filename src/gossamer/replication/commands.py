@@ -62,7 +62,7 @@ def role_of(client: Caller) -> Role:
 
 
 def failover(client: Caller, argv: list[bytes]) -> None:
-    """FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]"""
+    """FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds] [REWRITE]"""
     control = role_of(client).failover
     if client.engine.backends.cluster is not None:
         text = b"ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead."
@@ -77,6 +77,7 @@ def failover(client: Caller, argv: list[bytes]) -> None:
     port: i64 = 0
     timeout_ms: i64 = 0
     forced = False
+    saves_role = False
     i = 1
     while i < len(argv):
         word = argv[i].lower()
@@ -92,9 +93,15 @@ def failover(client: Caller, argv: list[bytes]) -> None:
         elif word == b"force" and not forced:
             forced = True
             i += 1
+        elif word == b"rewrite" and not saves_role:
+            is_renamed = b"config" not in client.engine.commands.by_name
+            if is_renamed or not client.user.may_run(b"config|rewrite"):
+                raise CommandError(b"NOPERM FAILOVER with REWRITE needs the permission for 'config|rewrite'")
+            saves_role = True
+            i += 1
         else:
             raise CommandError(SYNTAX)
-    control.begin(host, port, forced, timeout_ms)
+    control.begin(host, port, forced, timeout_ms, saves_role)
     client.reply.ok()
 
 
@@ -151,7 +158,7 @@ def psync(client: Caller, argv: list[bytes]) -> None:
     check_address(replicas, client)
     if len(argv) == 4:
         require_member(client)
-        role_of(client).take_over(argv[1])
+        role_of(client).take_over(argv[1], to_int64(argv[2]) if is_int64(argv[2]) else i64(0))
     if len(client.reply.out) > 0 or client.transport.unsent_bytes() > 0:
         raise CommandError(PENDING_OUTPUT)
     if not is_int64(argv[2]):

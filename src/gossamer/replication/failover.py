@@ -16,6 +16,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.config.file import rewrite
 from gossamer.engine.clients.pausing import BY_FAILOVER
 from gossamer.replication.primary_link import PrimaryLink
 from gossamer.replication.replica import Replica
@@ -46,9 +47,10 @@ class Failover:
         self.host: bytes = b""  # address of the target; empty: the first replica to catch up
         self.port: i64 = 0
         self.forced: bool = False
+        self.saves_role: bool = False  # the option REWRITE
         self.until_us: i64 = 0  # deadline for the replica to catch up; 0: none
 
-    def begin(self, host: bytes, port: i64, forced: bool, timeout_ms: i64) -> None:
+    def begin(self, host: bytes, port: i64, forced: bool, timeout_ms: i64, saves_role: bool = False) -> None:
         """FAILOVER: pause writes, and wait for a replica to catch up. Raises CommandError."""
         replicas = self.replicas
         engine = replicas.engine
@@ -73,6 +75,7 @@ class Failover:
         self.host = host
         self.port = port
         self.forced = forced
+        self.saves_role = saves_role
         self.until_us = engine.loop_state.now_us + timeout_ms * 1000 if timeout_ms else 0
         self.state = WAITS_FOR_SYNC
         engine.pausing.hold_writes(BY_FAILOVER)
@@ -99,6 +102,7 @@ class Failover:
         self.clear()
         if handed_over:
             self.promote()
+            self.save_role()
 
     def clear(self) -> None:
         self.state = NOTHING
@@ -142,6 +146,15 @@ class Failover:
         self.state = IN_PROGRESS
         self.link.requests_failover = True
         self.follow(self.host, self.port)
+        self.save_role()  # before the handshake, so that a crash cannot leave two primaries
+
+    def save_role(self) -> None:
+        config = self.replicas.engine.config
+        if self.saves_role and config.config_file and not config.is_role_elected:
+            try:
+                rewrite(config)
+            except OSError as error:
+                self.replicas.log.warning(f"The new role is not in the configuration file: {error.strerror}")
 
     def answered(self, succeeded: bool) -> None:
         """Handle the target's reply to PSYNC ... FAILOVER."""

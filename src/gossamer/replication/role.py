@@ -128,13 +128,19 @@ class Role(RoleBackend):
         self.engine.become_replica()
         self.replicas.become_replica()
 
-    def take_over(self, replication_id: bytes) -> None:
+    def take_over(self, replication_id: bytes, next_offset: i64) -> None:
         """PSYNC ... FAILOVER: this server's primary asks it to take over. Raises CommandError."""
+        stream = self.replicas.stream
         if self.is_primary():
+            if replication_id.lower() == stream.second_id and next_offset == stream.second_offset:
+                return  # the first reply was lost; a refusal would make the sender a second primary
             raise CommandError(b"ERR PSYNC FAILOVER can't be sent to a master.")
-        if replication_id.lower() != self.replicas.stream.replication_id:
+        if replication_id.lower() != stream.replication_id:
             raise CommandError(b"ERR PSYNC FAILOVER replid must match my replid.")
         if self.link.health.is_unpromotable():
             raise CommandError(b"ERR PSYNC FAILOVER refused: this replica has diverged from its primary.")
+        # FAILOVER FORCE may promote a replica that lags, but not one that has gone back to its files.
+        if not self.link.has_data and not self.link.is_electable() and stream.offset() + 1 < next_offset:
+            raise CommandError(b"ERR PSYNC FAILOVER refused: this replica has restarted, and lacks writes.")
         self.promote()
         self.link.log.notice("Failover request received: this server is the primary now")

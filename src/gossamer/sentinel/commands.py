@@ -272,12 +272,27 @@ def reset(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> None:
 
 
 def failover_now(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> None:
-    """SENTINEL FAILOVER name: start a failover without the agreement of other Sentinels."""
-    primary = named_primary(core, argv[2], reply)
+    """SENTINEL FAILOVER name: start a failover without the agreement of other Sentinels.
+
+    A client that has paused the primary sends "name IF config-epoch uptime", with the latest uptime in seconds at which
+    its pause is long enough. That is one argument, so that the command keeps its arity.
+    """
+    words = argv[2].rsplit(b" ", 3)
+    has_condition = (
+        argv[2] not in core.state.primaries
+        and len(words) == 4
+        and words[1] == b"IF"
+        and is_int64(words[2])
+        and is_int64(words[3])
+    )
+    primary = named_primary(core, words[0] if has_condition else argv[2], reply)
     if primary is None:
         return
+    uptime_s = (core.now_ms - core.started_ms) // 1000
     if primary.flags & FAILOVER_IN_PROGRESS:
         reply.error(b"INPROG Failover already in progress")
+    elif has_condition and (primary.config_epoch != int(words[2]) or uptime_s > int(words[3])):
+        reply.error(b"OUTDATED The configuration epoch has changed, or the deadline has passed")
     elif failover.select_replica(core, primary) is None:
         reply.error(b"NOGOODSLAVE No suitable replica to promote")
     else:

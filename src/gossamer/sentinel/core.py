@@ -63,6 +63,7 @@ class SentinelCore:
         self.backend: SentinelBackend = backend
         self.event_log: EventLog = event_log
         self.now_ms: int = 0
+        self.started_ms: int = 0
         self.unsaved: bool = False  # the last save failed
         self.save_failed_ms: int = 0
         self.has_unsaved_changes: bool = False  # something was learned that is not in the file

@@ -51,6 +51,7 @@ class Sentinel(SentinelCore):
     def start(self, now_ms: int) -> None:
         """Generate an id if needed, and emit +monitor events. Called once; OSError if a new id cannot be saved."""
         self.now_ms = now_ms
+        self.started_ms = now_ms
         state = self.state
         state.previous_tick_ms = now_ms
         if not state.my_id:

@@ -42,6 +42,7 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import (
     HELLO_CHANNEL,
+    OTHER_SERVER,
     DiscoveredNode,
     System,
     discover,
@@ -96,7 +97,9 @@ def run_failover(session: Session, target: Target, request: FailoverRequest) -> 
     if earlier and earlier.followers:  # the named server may have stopped during that run
         others = [each for each in (earlier.successor, *earlier.followers) if each not in target.seeds]
         others = [
-            each for each in others if earlier.concerns(status_at(each, target.access, session.connect))
+            each
+            for each in others
+            if earlier.concerns(status_at(each, target.access, session.connect, "server"))
         ]
         target = replace(target, seeds=(*target.seeds, *others))
     system = find_system(target, session.connect)
@@ -149,12 +152,17 @@ def declined(session: Session) -> int:
 
 
 def in_replication(
-    session: Session, target: Target, request: FailoverRequest, earlier: Attempt | None
+    session: Session,
+    target: Target,
+    request: FailoverRequest,
+    earlier: Attempt | None,
+    absent: Sequence[Address] = (),
 ) -> int:
+    """`absent` are the servers of an earlier failover that did not answer."""
     journal = FailoverJournal(session, target)
     if earlier:
         with suppress(Unreachable), session.connect(earlier.primary, target.access) as connection:
-            if earlier.concerns(status_of(connection, "replication")):
+            if earlier.concerns(status_of(connection)):
                 wait_for_handover(session, connection, earlier.successor)
     with open_system(target, session.connect) as opened:
         address = opened.system.shards[0].primary.address
@@ -166,10 +174,11 @@ def in_replication(
             opened.refuse_absent()
             raise Stop(f"[ERR] {address} does not answer.")
         named = [*target.seeds, *([request.to] if request.to else [])]
-        named += [earlier.successor, *earlier.followers] if earlier else []
+        named += [earlier.successor, *earlier.followers] if earlier else absent
+        named += [node.address for node, why in opened.absent if why != OTHER_SERVER]
         silent = add_named(session.connect, target.access, opened, named)
         if not opened.primaries():
-            return without_primary(session, target, opened, request)
+            return without_primary(session, target, opened, request, silent)
         primary, *rivals = opened.primaries()
         is_outdated = has_lost_data(primary, opened)
         if request.to == primary.address and not (is_outdated or earlier or rivals or request.force):
@@ -180,7 +189,7 @@ def in_replication(
             earlier = None
         refuse_two_primaries(opened, earlier.successor if earlier else request.to)
         if is_outdated:
-            return without_primary(session, target, opened, request)
+            return without_primary(session, target, opened, request, silent)
         left = left_behind(opened, primary, earlier, request)
         if not (earlier or left):
             journal.end()
@@ -192,20 +201,18 @@ def in_replication(
             refuse_guarded(primary, successor)
             if request.force and not rejected_writes(successor):
                 session.print_error(f"warning: --force has no effect: {primary} answers")
-            return direct_failover(session, target, opened, primary, successor)
+            return direct_failover(session, target, opened, primary, successor, silent)
         if not agreed(
             session, f"An earlier failover was interrupted: the other servers now follow {primary}"
         ):
             return declined(session)
-        for each in silent:
-            report_absent(session, each, primary)
-        follow(session, primary, left)
+        follow(session, primary, left, silent)
         journal.end()
         is_leaving = request.steps_down and opened.find(target.seeds[0]) is primary
         is_done = earlier is None or opened.find(earlier.successor) is primary
         if request.to is None and not is_leaving and is_done:
             return report_primary(session, primary)
-    return in_replication(session, target, request, None)
+    return in_replication(session, target, request, None, silent)
 
 
 def refuse_two_primaries(opened: OpenSystem, preferred: Address | None) -> None:
@@ -225,7 +232,7 @@ def following(address: Address, primary: InspectedServer) -> str:
     return cli_command(str(address), "REPLICAOF", primary.address.host, primary.address.port)
 
 
-def report_absent(session: Session, address: Address | str, primary: InspectedServer) -> None:
+def report_absent(session: Session, address: Address, primary: InspectedServer) -> None:
     directive = f"replicaof {primary.address.host} {primary.address.port}"
     session.print_line(f"*** {address} does not answer: start it with `{directive}`, not as a primary.")
 
@@ -312,7 +319,12 @@ def chosen(session: Session, opened: OpenSystem, request: FailoverRequest) -> In
 
 
 def direct_failover(
-    session: Session, target: Target, opened: OpenSystem, primary: InspectedServer, successor: InspectedServer
+    session: Session,
+    target: Target,
+    opened: OpenSystem,
+    primary: InspectedServer,
+    successor: InspectedServer,
+    absent: Sequence[Address] = (),
 ) -> int:
     """Send FAILOVER: the primary waits until the successor has all data, and then hands over."""
     at = str(primary.address)  # replicas of replicas keep their primary
@@ -326,15 +338,7 @@ def direct_failover(
     started_s = runtime.monotonic()
     journal = FailoverJournal(session, target)
     if not opened.system.is_self_electing:
-        addresses = [each.address for each in (primary, *others)]
-        journal.write(
-            Attempt(
-                quorum_of(primary).group or status_of(primary).replication_id,
-                primary.address,
-                successor.address,
-                addresses,
-            )
-        )
+        journal.begin(primary.address, successor, [primary, *others], absent)
     with stop_on(Unreachable, suffix=RESUME):
         hand_over_directly(session, primary, successor)
         if quorum_of(successor).group:
@@ -342,11 +346,10 @@ def direct_failover(
                 send_replicaof(other, successor.address)
             wait_until_serving(session, successor)
     session.print_line(f"[OK] {successor} is the primary, after {runtime.monotonic() - started_s:.1f} s.")
-    follow(session, successor, [primary, *others])
+    follow(session, successor, [primary, *others], absent)
     journal.end()
-    for node, _ in opened.absent:
-        outcome = "rejoins by itself" if opened.system.is_self_electing else f"still follows {primary}"
-        session.print_line(f"*** {node.address} does not answer: it {outcome}.")
+    for node, _ in opened.absent if opened.system.is_self_electing else ():
+        session.print_line(f"*** {node.address} does not answer: it rejoins by itself.")
     return 0
 
 
@@ -357,7 +360,9 @@ def send_replicaof(server: InspectedServer, primary: Address) -> None:
         server.call("REPLICAOF", primary.host, primary.port)
 
 
-def follow(session: Session, successor: InspectedServer, others: list[InspectedServer]) -> None:
+def follow(
+    session: Session, successor: InspectedServer, others: list[InspectedServer], absent: Sequence[Address]
+) -> None:
     """Make all others replicas of the new primary. Each saves its role at once, because a restart would undo it."""
 
     def require_primary() -> None:
@@ -370,12 +375,21 @@ def follow(session: Session, successor: InspectedServer, others: list[InspectedS
             return False  # it may still be linked to the former primary
         return status.is_linked
 
+    for address in absent:
+        report_absent(session, address, successor)
     with stop_on(Unreachable, prefix="[ERR] Not every server has saved its new role: ", suffix=RESUME):
-        save_role(session, successor)
-        for other in others:
+        failures = []
+        # The former primary comes first, so that no two files describe a primary.
+        for server in sorted([successor, *others], key=lambda each: each is successor or not each.is_primary):
             require_primary()
-            send_replicaof(other, successor.address)
-            save_role(session, other)
+            try:
+                if server is not successor:
+                    send_replicaof(server, successor.address)
+                save_role(session, server)
+            except Unreachable as error:  # the others must not go on following it
+                failures.append(error)
+        if failures:
+            raise failures[0]
         if not wait_for(lambda: all(map(is_following, others)), session.options.wait_s, require_primary):
             raise Stop(
                 f"[ERR] {successor} is the primary, but not all others have reached it: see their logs."
@@ -424,16 +438,14 @@ def by_election(session: Session, target: Target, group: QuorumGroup, request: F
         return declined(session)
     started_s = runtime.monotonic()
     journal, status = FailoverJournal(session, target), status_of(successor)
+    absent = [address for member in group.missing() if (address := member.parsed_address())]
     if status.primary:
-        addresses = [each.server.address for each in group.participants]
-        journal.write(Attempt(status.quorum.group, status.primary, successor.address, addresses))
+        journal.begin(status.primary, successor, [each.server for each in group.participants], absent)
     others = group.point_at(successor)
     wait_until_serving(session, successor)
     session.print_line(f"[OK] {successor} is the primary, after {runtime.monotonic() - started_s:.1f} s.")
-    follow(session, successor, others)
+    follow(session, successor, others, absent)
     journal.end()
-    for member in group.missing():
-        report_absent(session, member.address, successor)
     return 0
 
 
@@ -446,7 +458,9 @@ def has_lost_data(primary: InspectedServer, opened: OpenSystem) -> bool:
     return not status.copy.keys and not status.quorum.group and bool(why_worse_than(primary, unlinked))
 
 
-def without_primary(session: Session, target: Target, opened: OpenSystem, request: FailoverRequest) -> int:
+def without_primary(
+    session: Session, target: Target, opened: OpenSystem, request: FailoverRequest, silent: list[Address]
+) -> int:
     """Promote a replica of a primary that is down or has lost data. Writes that it had not sent are lost."""
     old = opened.primaries()
     name = old[0].address if old else status_of(opened.servers[0]).primary or opened.servers[0].address
@@ -457,7 +471,11 @@ def without_primary(session: Session, target: Target, opened: OpenSystem, reques
         problem += f" (safe-start-guard: {guard})"
     statuses = [(server, status_of(server)) for server in opened.servers]
     orphans = [server for server, status in statuses if status.is_link_down or follows(status, name)]
-    forced = ("failover", ",".join(map(str, [*orphans, *old])), "--force")
+    forced = (
+        "failover",
+        ",".join(map(str, [*orphans, *old, *(each for each in silent if each != name)])),
+        "--force",
+    )
     if not orphans:
         raise Stop(f"[ERR] {problem}. Name its replicas: `gossamer failover REPLICA,REPLICA --force`.")
     if not request.force:
@@ -487,14 +505,12 @@ def without_primary(session: Session, target: Target, opened: OpenSystem, reques
     if old and not has_lost_data(old[0], opened):
         raise Stop(f"[ERR] {name} has accepted writes meanwhile: nothing has changed.")
     journal = FailoverJournal(session, target)
-    addresses = [each.address for each in followers]
-    journal.write(Attempt(status_of(successor).replication_id, name, successor.address, addresses))
+    absent = silent if name in silent or opened.find(name) else [name, *silent]
+    journal.begin(name, successor, followers, absent)
     with stop_on(Unreachable, suffix=RESUME):
         promote_alone(successor)
     session.print_line(f"[OK] {successor} is the primary. Do not restart {name} as a primary.")
-    if not opened.find(name):
-        report_absent(session, name, successor)
-    follow(session, successor, followers)
+    follow(session, successor, followers, absent)
     journal.end()
     return 0
 

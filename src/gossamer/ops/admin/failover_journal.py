@@ -5,12 +5,14 @@ The servers cannot tell a chain of replicas or a priority that an interrupted ru
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from gossamer.ops.cluster.plan import Journal
-from gossamer.ops.common.replication import ReplicationStatus
+from gossamer.ops.common.replication import ReplicationStatus, status_of
 from gossamer.ops.common.session import Session
+from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.targets import Address, Target, TargetError, parse_address
 from gossamer.ops.topology.sentinel_promotion import PriorityChanges
 
@@ -24,9 +26,12 @@ class Attempt:
         default_factory=list
     )  # without Sentinels: the successor's future replicas
     priorities: PriorityChanges = field(default_factory=dict)
+    run_ids: list[str] = field(default_factory=list)  # a server forgets `history` after two more promotions
 
     def concerns(self, status: ReplicationStatus) -> bool:
         """False for another system at the same addresses."""
+        if status.info.run_id in self.run_ids:
+            return True
         return bool(self.history) and self.history in (*status.history_ids, status.quorum.group)
 
 
@@ -41,14 +46,31 @@ class FailoverJournal:
         try:
             primary, successor, *followers = map(parse_address, content["servers"])
             priorities = {parse_address(at): (int(own), int(new)) for at, own, new in content["priorities"]}
-            return Attempt(str(content["history"]), primary, successor, followers, priorities)
+            run_ids = list(map(str, content.get("run_ids", ())))
+            return Attempt(str(content["history"]), primary, successor, followers, priorities, run_ids)
         except (KeyError, TypeError, ValueError, AttributeError, TargetError):
             return None
+
+    def begin(
+        self,
+        old: Address,
+        new: InspectedServer,
+        followers: Sequence[InspectedServer],
+        absent: Sequence[Address],
+    ) -> None:
+        """Record a failover without Sentinels."""
+        status = status_of(new, "replication")
+        run_ids = [run_id for each in (new, *followers) if (run_id := each.info("server").run_id)]
+        addresses = [*(each.address for each in followers), *absent]
+        self.write(
+            Attempt(status.quorum.group or status.replication_id, old, new.address, addresses, {}, run_ids)
+        )
 
     def write(self, attempt: Attempt) -> None:
         self.file.write(
             {
                 "history": attempt.history,
+                "run_ids": attempt.run_ids,
                 "servers": [str(each) for each in (attempt.primary, attempt.successor, *attempt.followers)],
                 "priorities": [[str(address), *values] for address, values in attempt.priorities.items()],
             }

@@ -59,6 +59,10 @@ def set_list(
     addresses_in(value)
     servers = [each for each in opened.servers if each is new or quorum_of(each).is_self_electing]
     for server in servers:
+        if (
+            server is new
+        ):  # it joins at once, and must not restart without the list; errors are reported below
+            server.connection.call_each([["CONFIG", "SET", GROUP_MEMBERS, value], ["CONFIG", "REWRITE"]])
         server.call("CONFIG", "SET", GROUP_MEMBERS, value)
     for server in servers:
         server.save_settings(

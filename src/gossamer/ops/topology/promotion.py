@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Literal
 
-from gossamer.ops.common.client import Refused, Unreachable, text_of
+from gossamer.ops.common.client import Refused, Unreachable, Word, text_of
 from gossamer.ops.common.inquiries import ServerInfo
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
@@ -27,11 +27,22 @@ def promote_alone(replica: ServerInfo) -> None:
     replica.call("REPLICAOF", "NO", "ONE")
 
 
+def call_extended(server: ServerInfo, words: Sequence[Word], extended: Sequence[Word] | None) -> None:
+    """Send Gossamer's extended form of a request; the plain one if the release lacks that, or the user may not."""
+    try:
+        server.call(*(extended or words))
+    except Refused as error:
+        if not extended or error.code() not in ("ERR", "NOPERM"):
+            raise
+        server.call(*words)
+
+
 def hand_over_directly(session: Session, primary: InspectedServer, successor: InspectedServer) -> None:
     """FAILOVER: the primary pauses writes until the successor has them all, and then follows it. Raises Stop."""
     address, wait_s = successor.address, session.options.wait_s
+    words: list[Word] = ["FAILOVER", "TO", address.host, address.port, "TIMEOUT", int(wait_s * 1000)]
     try:
-        primary.call("FAILOVER", "TO", address.host, address.port, "TIMEOUT", int(wait_s * 1000))
+        call_extended(primary, words, [*words, "REWRITE"] if primary.is_gossamer() else None)
     except Refused as error:
         if error.is_denial():
             reason = "that needs Redis 6.2 or later, and the right to send FAILOVER"

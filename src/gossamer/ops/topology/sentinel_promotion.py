@@ -2,6 +2,8 @@
 
 SENTINEL FAILOVER neither stops the old primary's writes nor waits for a replica, so writes are paused around it.
 Invariant: the pause is ended only once the paused server is a replica, or the Sentinels are not replacing it.
+A Gossamer Sentinel refuses a request that comes too late for the pause, or after another failover. Other Sentinels
+cannot, so that is checked just before the request, and again after it.
 """
 
 from __future__ import annotations
@@ -11,21 +13,23 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, TypeVar
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, address_in, pairs, text_of
 from gossamer.ops.common.discovery import as_list, read_sentinel
-from gossamer.ops.common.membership import status_at
+from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, open_system
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.common.waiting import attempts, retry_refused, wait_for
-from gossamer.ops.topology.promotion import pause_until_replicated, pause_writes
+from gossamer.ops.topology.promotion import call_extended, pause_until_replicated, pause_writes
 
 RETRY_S: Final = 1.0
 ATTEMPTS: Final = 5
 CATCH_UP_S: Final = 10.0
 DEMOTION_S: Final = 30.0  # after a failover, Sentinels need up to 20 s to make the old primary a replica
-NOT_YET: Final = ("NOGOODSLAVE", "INPROG")  # after a failover, Sentinels first check the replicas again
+# After a failover, Sentinels first check the replicas again.
+NOT_YET: Final = ("NOGOODSLAVE", "INPROG", "OUTDATED")
 REPLACING: Final = frozenset(("o_down", "failover_in_progress"))
 T = TypeVar("T")
 
@@ -136,26 +140,42 @@ class SentinelPromotion:
             limit_s = min(CATCH_UP_S, self.wait_s)
             try:
                 for pause_s in (limit_s, self.pause_s):  # a run that is killed early leaves the short pause
+                    deadline_s = runtime.monotonic() + pause_s - DEMOTION_S
                     if not pause_until_replicated(primary, offsets, pause_s, limit_s):
                         raise Stop(
                             f"[ERR] The replicas of {primary} did not catch up within {limit_s:.0f} s."
                         )
-                self.request(old)
+                # The Sentinel hears of another one's failover only after the promotion.
+                if not all(status_of(replica, "replication").is_in_sync for replica in replicas):
+                    raise Stop(f"[ERR] A replica has just left {primary}: run the same command again.")
+                self.request(old, deadline_s)
             finally:
                 new = self.release(old)
             return new
 
-    def request(self, old: Address) -> None:
+    def request(self, old: Address, deadline_s: float) -> None:
+        """`deadline_s`: the last moment at which a failover can begin, and still end during the pause."""
         with self.session.connect(self.sentinel, self.target.access) as sentinel:
+            fields, view = info_of(sentinel, "server"), read_sentinel(sentinel, self.name)
             if primary_by(sentinel, self.name) != old:
                 return
+            if (left_s := deadline_s - runtime.monotonic()) < 0:
+                raise Stop(f"[ERR] Too little is left of the pause of {old}: run the same command again.")
+            conditional = None
+            if "gossamer_version" in fields and (uptime_s := fields.number("uptime_in_seconds")) is not None:
+                condition = f"IF {view.sentinel_epoch} {uptime_s + int(left_s)}"
+                conditional = ["SENTINEL", "FAILOVER", f"{self.name} {condition}"]
             sentinel.set_timeout(self.pause_s)  # a request that is given up could still arrive later
-            sentinel.call("SENTINEL", "FAILOVER", self.name)
+            call_extended(sentinel, ["SENTINEL", "FAILOVER", self.name], conditional)
+            is_late = runtime.monotonic() > deadline_s + DEMOTION_S
             replaced = read_sentinel(sentinel, self.name).shards[0].primary
-        if replaced.address != old and "failover_in_progress" in replaced.flags:
-            # Another failover came first, so the request applies to a primary that is not paused yet.
+        if "failover_in_progress" in replaced.flags and (is_late or replaced.address != old):
             self.on(replaced.address, lambda server: pause_writes(server, self.pause_s))
-            self.release(replaced.address)
+            new = self.release(replaced.address)
+            raise Stop(
+                f"[ERR] {new} is the primary, but {replaced.address} was not paused when its failover began: "
+                "its last writes may be lost."
+            )
 
     def outcome(self, sentinel: Connection, old: Address) -> Address:
         """The primary, once the Sentinel has replaced `old` or is not about to. Raises Stop."""
@@ -170,8 +190,15 @@ class SentinelPromotion:
 
     def release(self, old: Address) -> Address:
         """End the pause of a server that is or was the primary. Returns the primary."""
-        new = self.on(self.sentinel, lambda sentinel: self.outcome(sentinel, old))
-        if new != old and not status_at(old, self.target.access, self.session.connect).is_replica:
-            self.send(old, "REPLICAOF", new.host, new.port)  # or it would accept the paused writes
-        self.send(old, "CLIENT", "UNPAUSE")
-        return new
+
+        def demote_and_unpause(server: Connection) -> Address:
+            # A Sentinel that changes the server's role closes this connection, so no outdated order arrives.
+            new = self.on(self.sentinel, lambda sentinel: self.outcome(sentinel, old))
+            if new != old and not status_of(server, "replication").is_replica:
+                server.call("REPLICAOF", new.host, new.port)  # or it would accept the paused writes
+                with suppress(Refused):  # the Sentinels then demote it after a restart
+                    server.call("CONFIG", "REWRITE")
+            server.call("CLIENT", "UNPAUSE")
+            return new
+
+        return self.on(old, demote_and_unpause)
