@@ -17,7 +17,8 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
-from gossamer.ops.cluster.view import ClusterView, EarlierRun, Member, address_at, ranges_text, settled_view
+from gossamer.ops.cluster.earlier_run import EarlierRun, resumed_view
+from gossamer.ops.cluster.view import ClusterView, Member, address_at, ranges_text
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import text_of
 from gossamer.ops.common.console import print_error
@@ -192,7 +193,7 @@ class Journal:
         """`settled_view` of the cluster that this command line began with, also if the named node has left it."""
         seeds = [str(seed) for seed in session.options.seeds]
         earlier = self.earlier_run(seeds)
-        with settled_view(session, earlier) as view:
+        with resumed_view(session, earlier) as view:
             nodes = {member.node_id: str(member) for member in view.members}
             if earlier and earlier.node_ids.isdisjoint(view.members[0].cluster_ids.union(nodes)):
                 session.print_line(

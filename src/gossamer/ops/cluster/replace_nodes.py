@@ -22,6 +22,7 @@ from gossamer.ops.cluster.bans import wait_out_bans
 from gossamer.ops.cluster.best_copy import refuse_last_copy
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.create import NOT_EMPTY, choose_roles, is_empty, replicate, wait_to_join
+from gossamer.ops.cluster.earlier_run import EarlierRun, resumed_view
 from gossamer.ops.cluster.members import (
     confirm_forgotten,
     forget_everywhere,
@@ -48,13 +49,11 @@ from gossamer.ops.cluster.takeover import (
 )
 from gossamer.ops.cluster.view import (
     ClusterView,
-    EarlierRun,
     Member,
     address_at,
     join_named,
     ranges_text,
     serving,
-    settled_view,
 )
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
@@ -95,7 +94,7 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
     earlier = earlier_run(journaled, addresses, str(journal.path)) if journaled.get("shards") else None
     if journaled.get("is_retiring"):  # an old node that has returned may still claim its slots
         options.seeds = addresses
-    with settled_view(session, earlier) as view, closing(ClusterView([])) as opened:
+    with resumed_view(session, earlier) as view, closing(ClusterView([])) as opened:
         if earlier is None or earlier.node_ids.isdisjoint(view.members[0].cluster_ids):
             journaled = {}
             if not check(session, view, quiet=True).is_healthy():

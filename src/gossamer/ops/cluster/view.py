@@ -38,7 +38,7 @@ from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.system_nodes import ConnectedServer
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import wait_for
-from gossamer.ops.topology.identity import Match, ids_in, match_nodes
+from gossamer.ops.topology.identity import ids_in, match_nodes
 from gossamer.ops.topology.tracking import CHECK_VALID_S
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -353,38 +353,6 @@ def join_named(
     raise Stop(message)
 
 
-@dataclass(frozen=True)
-class EarlierRun:
-    """The cluster that an interrupted run worked on."""
-
-    node_ids: frozenset[str]
-    addresses: Sequence[Address]
-    journal: str  # the path of the file
-
-
-def join_earlier(session: Session, earlier: EarlierRun) -> Member | None:
-    """Connect to the node that knows most of that cluster, preferably a named one. None if no address leads to it."""
-    found: list[Member] = []
-    covered: set[Address] = set()
-
-    def rank(member: Member) -> tuple[Match, int]:
-        return match_nodes(earlier.node_ids, member.known), len(earlier.node_ids & ids_in(member.known))
-
-    for address in dict.fromkeys([*session.options.seeds, *earlier.addresses]):
-        if address not in covered:
-            with suppress(Unreachable, Refused, NoCluster):  # if all fail, the caller reports the named one
-                found.append(member := join_member(session, address, earlier.node_ids))
-                if rank(member)[0] == Match.SAME:
-                    break
-                if rank(member)[0] and not unowned_slots(member.known):
-                    covered.update(node.address for node in member.known if not node.is_failing())
-    best = max((member for member in found if rank(member)[0]), key=rank, default=None)
-    ClusterView([member for member in found if member is not best]).close()
-    if best is not None and best.address not in session.options.seeds:
-        session.print_line(f"*** Continuing through {best}, a node of the cluster of the interrupted run.")
-    return best
-
-
 class ClusterView:
     """The nodes of a cluster.
 
@@ -571,32 +539,19 @@ class ClusterView:
 
 
 @contextmanager
-def open_view(session: Session, earlier: EarlierRun | None = None) -> Iterator[ClusterView]:
-    """The cluster of the earlier run, or else the one that the options name. Reports nodes that do not answer."""
+def open_view(session: Session, first: Member | None = None) -> Iterator[ClusterView]:
+    """The cluster of `first`, or else the one that the options name. Reports nodes that do not answer."""
     with closing(ClusterView([])) as view:
         with stop_on(Refused):
-            found = join_earlier(session, earlier) if earlier else None
-            view.members.append(found or join_named(session, session.options.seeds))
+            view.members.append(first or join_named(session, session.options.seeds))
             check_cluster_node(view.members[0].connection, view.members[0].known, session.connect)
             view.find_others(session)
-            if earlier and not found:
-                refuse_other_cluster(view, earlier)
         yield view
 
 
-def refuse_other_cluster(view: ClusterView, earlier: EarlierRun) -> None:
-    """A whole new cluster without keys is taken for the old one, created again."""
-    first = view.members[0]
-    if earlier.node_ids & ids_in(first.known) or view.uncovered() or any(m.databases() for m in view.members):
-        raise Stop(
-            f"[ERR] {first} is not in the cluster of an interrupted run of this command, and no node of that "
-            f"cluster answers. To work on the cluster of {first} instead, delete {earlier.journal}."
-        )
-
-
 @contextmanager
-def settled_view(session: Session, earlier: EarlierRun | None = None) -> Iterator[ClusterView]:
+def settled_view(session: Session, first: Member | None = None) -> Iterator[ClusterView]:
     """`open_view` for verbs that change the cluster: gives gossip of earlier changes a moment to arrive."""
-    with open_view(session, earlier) as view:
+    with open_view(session, first) as view:
         wait_for(view.settled, SETTLE_S)
         yield view
