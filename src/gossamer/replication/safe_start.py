@@ -166,6 +166,7 @@ class SafeStart:
         if self.waiting and (replica.is_server or self.engine.keyspace.size() == 0):
             return WAITING
         self.history.is_shared = True
+        self.stop_expecting(replica.endpoint())
         return b""
 
     def needs_key_count(self, replica: Replica, offset: i64) -> bool:
@@ -265,12 +266,16 @@ class SafeStart:
         is_late: bool = not self.holding and self.engine.loop_state.now_us - self.since_us > CLUSTER_GUARD_US
         return len(self.expected) > 0 and not self.decided and not is_late
 
+    def stop_expecting(self, endpoint: bytes) -> None:
+        self.expected = frozenset([each for each in self.expected if each != endpoint])
+
     def refuses_for_cluster(self, endpoint: bytes, replication_id: bytes, offset: i64) -> bool:
         """Without `safe-start-guard`: whether a former replica has another history, or is ahead of this node."""
         if not self.guards_cluster_node() or endpoint not in self.expected:
             return False  # writes accepted here in the meantime take precedence
         if replication_id == b"?" or offset <= 1:
-            return False  # it has never replicated
+            self.stop_expecting(endpoint)  # it has never replicated
+            return False
         stream = self.stream
         if stream.shares_history(replication_id, offset) and offset <= stream.offset() + 1:
             self.decide()
