@@ -99,6 +99,50 @@ def test_a_resumed_move_reports_no_loss_after(event):
         assert event != "a deletion" or not list(cluster.target.directory.glob("*.rdb"))
 
 
+def test_a_new_key_does_not_conceal_a_lost_one():
+    with KitWorld() as world:
+        cluster = TwoShards(world)
+        cluster.interrupt_reshard()
+        cluster.crash(cluster.target)
+        assert cluster.call("SET", f"{MOVED}:new", 1) == b"OK"
+        run = cluster.reshard()
+        assert run.status == 1 and "may have lost keys" in run.text
+        assert cluster.reshard().status == 0
+
+
+def test_a_failover_after_the_last_move_counts_as_no_loss():
+    assert "may be missing" not in check("reshard-keys", "kill:b0@b0 BGSAVE#1").transcript
+
+
+def test_a_move_is_not_complete_before_a_replica_has_its_keys():
+    with KitWorld() as world:
+        cluster = TwoShards(world, replicas=1)
+        replica = cluster.shards[1][1]
+        replica.value("CONFIG", "SET", "masteruser", "nobody", "masterauth", "wrong")
+        replica.value("CLIENT", "KILL", "TYPE", "master")
+        run = cluster.reshard("--slots 1 --timeout 500")
+        assert run.status == 1 and "No replica" in run.text
+        replica.value("CONFIG", "SET", "masteruser", "", "masterauth", "")
+        cluster.assert_whole(cluster.reshard())
+        assert replica.value("DBSIZE") == len(KEYS)
+
+
+@pytest.mark.parametrize("settings", [{"save": '""'}, {"appendonly": "yes"}], ids=str)
+def test_a_removed_replica_restarts_without_the_keys_of_its_full_sync(settings):
+    with KitWorld() as world:
+        cluster = TwoShards(world, **settings)
+        replica = cluster.add_spare("n0")
+        world.succeed(f"cluster add-node {replica} {cluster} --replica --primary-id {cluster.source.id}")
+        assert world.until(lambda: replica.call("DBSIZE") == len(KEYS))
+        assert "old keys" not in world.succeed(f"cluster del-node {cluster.source} {replica.id}").text
+        cluster.crash(replica)
+        assert replica.value("DBSIZE") == 0
+
+
+def test_a_replica_that_was_down_while_its_slots_were_closed_closes_them():
+    check("reshard-valkey", "kill:b1@a0 MIGRATE#1")
+
+
 def test_a_journal_without_shards_and_method_resumes():
     with KitWorld() as world:
         cluster = TwoShards(world)

@@ -1,12 +1,12 @@
 """`gossamer cluster join`: makes the servers behind a DNS name one healthy cluster, and keeps it healthy.
 
 Owns the rounds: ask DNS, ask all nodes, run the next step, repeat. `joining.py` decides what the next step
-is. This process, the agent, keeps no files, and needs no rights except those of a client of the servers.
+is. This process, the agent, needs no rights except those of a client of the servers.
 
 Several agents may run, but only one makes changes at a time. An agent that wants to make a change first sets
 its own client name on its connections to all nodes. Then it checks whether another agent has done the same.
 Of two agents, the one with the smaller name continues, and the other one waits. The names vanish with the
-connections, so a killed agent leaves nothing behind.
+connections, so a killed agent blocks no other.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from gossamer.ops.cluster.drained_shards import change_primary
 from gossamer.ops.cluster.joining import absent_nodes, assumes_nat, families, next_step
 from gossamer.ops.cluster.members import forget_everywhere
 from gossamer.ops.cluster.placement import are_numbered, staying
-from gossamer.ops.cluster.plan import MigrationOptions
+from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move
 from gossamer.ops.cluster.replaced_targets import reason_to_stay_open
 from gossamer.ops.cluster.resetting import reset_softly
 from gossamer.ops.cluster.search_warnings import warn_before_assigning
@@ -89,6 +89,9 @@ class Agent:
     def __init__(self, session: Session, joining: JoinOptions) -> None:
         self.session = session
         self.joining = joining
+        words = map(str, (joining.lookup.address, joining.wanted.shards, joining.wanted.replicas))
+        self.journal = Journal("join", list(words), session.options.journal)
+        self.has_damage = False  # a move has reported that keys may be wrong
         self.token = runtime.token_hex(8)
         self.pool = GrowingPool([session.options.access])
         self.asked: dict[Address, Future[Member | None]] = {}
@@ -132,6 +135,7 @@ class Agent:
         self.state.has_seen_cluster = self.state.has_seen_cluster or any(
             node.slots for m in members.values() for node in m.known
         )
+        self.state.has_unfinished_job = bool(self.journal.read())
         self.remember()
         statuses = self.state.statuses = {node_id: status_of(member) for node_id, member in members.items()}
         self.state.quorums = {i: status.quorum for i, status in statuses.items() if status.quorum.state}
@@ -293,9 +297,7 @@ class Agent:
                 )
                 by_id[node_id].cluster("ADDSLOTS", *slots)
         elif isinstance(step, Migrate):
-            from gossamer.ops.cluster.slot_mover import Mover  # most agents never need its memory
-
-            Mover(self.session, self.joining.migration, view).carry_out(step.moves)
+            self.migrate(view, step.moves)
         elif isinstance(step, Attach):
             change_primary(view, by_id[step.replica], step.primary)
         elif isinstance(step, Release):
@@ -315,6 +317,18 @@ class Agent:
                 raise_epoch(view, replica)
         elif isinstance(step, Forget):
             forget_everywhere(view, step.node_id)
+
+    def migrate(self, view: ClusterView, moves: Sequence[Move]) -> None:
+        from gossamer.ops.cluster.move_job import MoveJob  # most agents never need its memory
+        from gossamer.ops.cluster.slot_mover import Mover
+
+        mover = Mover(self.session, self.joining.migration, view)
+        job = MoveJob(mover, self.journal)
+        try:
+            if not job.resume():
+                job.carry_out(moves)
+        finally:
+            self.has_damage |= mover.has_damage
 
     def renews_banned(self, members: Sequence[Member]) -> bool:
         """Give banned nodes new IDs. Returns whether there were any. Raises Stop for one that must keep its ID."""
@@ -435,5 +449,7 @@ def run_join(session: Session, joining: JoinOptions) -> int:
                     return 0
                 runtime.sleep(max(joining.interval_s - ROUND_S, 0))
         except (Unreachable, Refused, Stop) as error:
+            if joining.once and agent.has_damage:
+                raise
             agent.report(f"*** {str(error).strip()}")
     raise Stop(f"[ERR] Not done within {session.options.wait_s:.0f} s. {agent.last_report}")

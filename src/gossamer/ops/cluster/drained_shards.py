@@ -26,7 +26,7 @@ MIGRATION: Final = "cluster-allow-replica-migration"
 
 @contextmanager
 def kept_in_shard(session: Session, view: ClusterView, source: Member) -> Iterator[list[Member]]:
-    """While `source` gives its last slots away, keep it and its replicas from following their new owner.
+    """While `source` gives its last slots away, or gets its first, keep it and its replicas in their shard.
 
     Yields the replicas that refuse the directive, and so need `detach`. A former primary is no candidate anyway.
     """
@@ -43,17 +43,16 @@ def kept_in_shard(session: Session, view: ClusterView, source: Member) -> Iterat
                 except Refused as error:
                     session.print_error(f"*** {MIGRATION} cannot be turned off ({error}).")
                     following = [replica for replica in replicas if not replica.is_gossamer()]
-        for replica in following:
-            session.print_error(f"*** {replica} becomes an empty primary once the keys have left its shard.")
         yield following
     finally:
         for member in changed:
             restore_migration(session, member, source)
 
 
-def detach(view: ClusterView, replicas: Iterable[Member]) -> None:
+def detach(session: Session, view: ClusterView, replicas: Iterable[Member]) -> None:
     """Make the replicas of a shard without keys empty primaries. They keep their IDs, but forget the other nodes."""
     for replica in replicas:
+        session.print_error(f"*** {replica} becomes an empty primary, now that its shard has no keys.")
         reset_softly(replica, view.primaries())
 
 

@@ -1,7 +1,7 @@
 """For `gossamer cluster join`: finds the next step that brings nodes in any state closer to one healthy cluster.
 
-Owns the decisions, but makes no changes: `agent.py` does. No plan is stored: the state after a killed run
-is handled like any other state.
+Owns the decisions, but makes no changes: `agent.py` does. Apart from a batch of slot moves, no plan is stored:
+the state after a killed run is handled like any other state.
 
     a family is a set of nodes that know each other, directly or not; a family with slots is a cluster
     no cluster:    wait for the wanted number of nodes, introduce them, assign the slots
@@ -68,6 +68,7 @@ def next_step(state: State, wanted: DesiredLayout) -> Step | None:
         unowned(members, wanted)
         or orphaned(state, members)
         or (long_dead(state, members, wanted) if state.has_replaced_target else None)
+        or unfinished_job(state, members, wanted)
         or drained_with_keys(state, members, wanted)
         or left_open(state, members)
         or disputed(members)
@@ -178,6 +179,17 @@ def unowned(members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
         for index, member in enumerate(chosen)
     }
     return Assign(f"all slots, to {', '.join(map(str, chosen))}", slots)
+
+
+def unfinished_job(state: State, members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
+    """No role changes before the last moves are checked and saved. The later rules wait for a missing owner."""
+    if not state.has_unfinished_job or disputed(members):
+        return None
+    view = ClusterView(members)
+    if any(node.slots or view.slots_moving_to(node.node_id) for node in absent_nodes(members).values()):
+        return None
+    removal = long_dead(state, members, wanted)
+    return removal if isinstance(removal, Forget) else Migrate("the slots of an interrupted step")
 
 
 def drained_with_keys(state: State, members: Sequence[Member], wanted: DesiredLayout) -> Step | None:

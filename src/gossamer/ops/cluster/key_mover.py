@@ -79,6 +79,7 @@ class KeyMover:
         self.pace = BatchSizer(migration.pipeline, migration.max_latency_ms)
         self.source_wins = migration.replace  # whether different copies at the target are replaced
         self.duplicates = 0  # keys that both nodes had
+        self.conflicts: set[int] = set()  # slots in which the source's value has replaced a different one
 
     def drain(self, slot: int, database: int, on_batch: Callable[[], None]) -> None:
         """Move the keys that a migrating slot has in one database."""
@@ -315,6 +316,7 @@ class KeyMover:
                 f"{self.target} with different values: {names}\n*** With --cluster-replace those of {self.source} win."
             )
         for key in differing:
+            self.conflicts.add(slot)
             keep(self.session, slot, self.target, key, doubled[key][1])
 
     def return_to_owner(self, slot: int) -> None:

@@ -98,16 +98,21 @@ def check_target(slots: Sequence[int], source: Member, target: Member) -> None:
                         )
 
 
-def may_have_deleted(member: Member) -> bool:
-    """Whether it has run a command that may delete keys, even in vain, or lacks the statistics that would tell."""
+def write_calls(member: Member, ignored: frozenset[str]) -> int | None:
+    """How many write commands it has run, even in vain. None if it does not tell."""
     calls = member.info("commandstats").calls()
-    names = sorted(name for name in calls or () if name.partition("|")[0] not in KEEPS_KEYS)
-    if not names:
-        return calls is None
-    entries = member.connection.call_each([["COMMAND", "INFO", *names]])[0]
+    if calls is None:
+        return None
+    names = sorted(name for name in calls if name.partition("|")[0] not in ignored)
+    entries = member.connection.call_each([["COMMAND", "INFO", *names]])[0] if names else []
     if not isinstance(entries, list):
-        return True
-    return any(isinstance(entry, list) and b"write" in entry[2] for entry in entries)
+        return None
+    described = zip(names, entries, strict=False)
+    return sum(calls[name] for name, entry in described if isinstance(entry, list) and b"write" in entry[2])
+
+
+def may_have_deleted(member: Member) -> bool:
+    return write_calls(member, KEEPS_KEYS) != 0
 
 
 class KeyCountsBefore:

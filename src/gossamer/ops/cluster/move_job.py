@@ -10,11 +10,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import asdict
 from functools import partial
 
 from gossamer.ops.cluster.key_mover import RETRY_FOR_S, RETRY_S, KeyMover, is_transient
-from gossamer.ops.cluster.moved_keys import Baseline, baseline_from_journal, report_losses
+from gossamer.ops.cluster.moved_keys import Baseline, baseline_from_journal, position_of, report_losses
 from gossamer.ops.cluster.plan import RESUME, Journal, Move, moves_from_journal
 from gossamer.ops.cluster.slot_mover import Mover, resumable
 from gossamer.ops.cluster.view import Member, ranges_text, serving
@@ -42,13 +41,23 @@ class MoveJob:
         return bool(self.content.get("by_key"))
 
     def write(self) -> None:
-        self.content.update(baseline=asdict(self.baseline))
+        self.content.update(baseline=vars(self.baseline))
         self.journal.write_moves(self.moves, **self.content)
 
     def record_method(self) -> None:
-        if not self.is_by_key:
+        if not self.is_by_key or self.baseline.positions:
+            self.baseline.positions.clear()
             self.content["by_key"] = True
             self.write()
+
+    def record_positions(self) -> None:
+        """After the last move. A later failover loses no moved key if the successor has got this far."""
+        view, baseline = self.view, self.baseline
+        for target in view.primaries():
+            if target.node_id in self.mover.receivers and baseline.has_every_write(view, target):
+                if position := position_of(target):
+                    baseline.positions[baseline.first_primary(target.node_id)] = position
+        self.write()
 
     def begin(self, moves: Sequence[Move]) -> None:
         """Record a new plan."""
@@ -168,6 +177,11 @@ class MoveJob:
 
     # -- runs -----------------------------------------------------------------------------------------------
 
+    def carry_out(self, moves: Sequence[Move]) -> None:
+        self.begin(moves)
+        self.mover.move(moves)
+        self.finish(self.slots())
+
     def resume(self) -> bool:
         """Complete an earlier run. False if there was none, or if its plan no longer fits the cluster."""
         session, view, mover = self.session, self.view, self.mover
@@ -184,6 +198,9 @@ class MoveJob:
             session.print_line(
                 f">>> Resuming the run of {self.content.get('begun')}: {len(left)} of {len(self.moves)} slots are left."
             )
+            if left:
+                self.baseline.positions.clear()
+                self.write()
             untouched = {move.slot for move in left}.difference(view.open_slots())
             begun = [move for move in self.moves if move.slot not in untouched]
             mover.is_resuming = self.is_by_key
@@ -200,13 +217,14 @@ class MoveJob:
         """After the last move: check the result, save it, and remove the journal."""
         mover = self.mover
         with resumable():
+            self.record_positions()
             mover.settle(self.baseline.shards)
             if self.rejoin_shards():
                 mover.settle(self.baseline.shards)
             if left := self.remaining():
                 raise Stop(f"\n[ERR] A failover has undone the move of slot {left[0].slot}{RESUME}")
-            has_lost = report_losses(self.session, self.view, self.baseline, moved, self.is_by_key)
-            if has_lost or mover.has_damage:
+            mover.has_damage |= report_losses(self.session, self.view, self.baseline, moved, self.is_by_key)
+            if mover.has_damage:
                 self.baseline.keys.clear()
                 self.write()  # without a journal, a retry would move further slots
                 raise Stop(

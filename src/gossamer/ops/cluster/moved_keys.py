@@ -9,12 +9,17 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import Final
 
+from gossamer.ops.cluster.move_checks import write_calls
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.saving import NO_PERSISTENCE, has_aof, save_keys
 from gossamer.ops.common.session import Session
+
+# What a move itself sends, and common commands that cannot add a key.
+ADDS_NO_KEYS: Final = frozenset(("cluster", "del", "function", "info", "migrate", "restore-asking", "unlink"))
 
 
 @dataclass
@@ -25,6 +30,8 @@ class Baseline:
     run_ids: dict[str, str] = field(default_factory=dict)  # by node ID
     shards: dict[str, list[str]] = field(default_factory=dict)  # node IDs, by that of the primary
     kept_slots: dict[str, int] = field(default_factory=dict)  # by primary: a slot that does not move
+    writes: dict[str, int | None] = field(default_factory=dict)  # by node ID: calls that may add keys
+    positions: dict[str, tuple[str, int]] = field(default_factory=dict)  # by primary, after the last move
 
     def add_shard(self, view: ClusterView, primary: Member, moving: Collection[int]) -> None:
         if any(primary.node_id in shard for shard in self.shards.values()):
@@ -34,6 +41,7 @@ class Baseline:
             self.kept_slots[primary.node_id] = max(kept)
         for member in [primary, *view.replicas_of(primary.node_id)]:
             self.run_ids[member.node_id] = run_id_of(member)
+            self.writes[member.node_id] = write_calls(member, ADDS_NO_KEYS)
 
     def first_primary(self, node_id: str) -> str:
         return next((primary for primary, shard in self.shards.items() if node_id in shard), node_id)
@@ -51,6 +59,20 @@ class Baseline:
             return False
         return not primary.is_gossamer() or all(map(self.has_reloaded, view.replicas_of(primary.node_id)))
 
+    def may_have_new_keys(self, view: ClusterView) -> bool:
+        """Whether clients may have added keys to these shards since. Replicas count their primary's commands too."""
+        for member in view.primaries():
+            if member.node_id in self.writes:
+                before = self.writes[member.node_id] if self.is_same_process(member) else 0
+                if before is None or write_calls(member, ADDS_NO_KEYS) != before:
+                    return True
+        return False
+
+    def has_moved_keys(self, view: ClusterView, primary: Member) -> bool:
+        """Whether its process or its replication history proves that it has lost no moved key."""
+        position = self.positions.get(self.first_primary(primary.node_id))
+        return self.has_every_write(view, primary) or bool(position and has_reached(primary, *position))
+
     def has_every_write(self, view: ClusterView, primary: Member) -> bool:
         """Whether it is the shard's first primary, or that process follows it without a full sync."""
         first = view.find(self.first_primary(primary.node_id))
@@ -66,6 +88,21 @@ def run_id_of(member: Member) -> str:
     return member.info("server").run_id or ""
 
 
+def position_of(primary: Member) -> tuple[str, int] | None:
+    """Its replication ID and offset. Without a backlog, writes do not advance the offset."""
+    status = status_of(primary, "replication")
+    if status.info.get("repl_backlog_active") == "1" and status.replication_id and status.known_offset:
+        return status.replication_id, status.known_offset
+    return None
+
+
+def has_reached(member: Member, history: str, offset: int) -> bool:
+    status = status_of(member, "replication")
+    if status.replication_id == history:
+        return status.known_offset is not None and status.known_offset >= offset
+    return status.promoted_from == history and (status.info.number("second_repl_offset") or 0) > offset
+
+
 def baseline_from_journal(content: object) -> Baseline:
     """Empty if the journal has none, or a damaged one."""
     if isinstance(content, dict):
@@ -75,6 +112,8 @@ def baseline_from_journal(content: object) -> Baseline:
                 dict(content["run_ids"]),
                 {primary: list(ids) for primary, ids in dict(content.get("shards", ())).items()},
                 {primary: int(slot) for primary, slot in dict(content.get("kept_slots", ())).items()},
+                dict(content.get("writes", ())),
+                {key: (str(name), int(at)) for key, (name, at) in dict(content.get("positions", ())).items()},
             )
     return Baseline()
 
@@ -84,33 +123,33 @@ def report_losses(
 ) -> bool:
     """After these slots have moved, print how many keys a restarted or replaced target lacks.
 
-    Clients may have deleted them. So this returns True only if the event can lose moved keys: a return to a snapshot,
-    or a failure during a key-by-key move, which does not wait for replicas.
+    Returns True if the event can lose moved keys, and nothing shows that it has not. Such events are a return to a
+    snapshot, and a failure during a key-by-key move. Key counts show it only if no client has added keys.
     """
     has_lost = False
     for target in view.primaries():
         slots = sorted(target.slots().intersection(moved, baseline.keys))
-        if not slots or baseline.has_every_write(view, target):
+        if not slots or baseline.has_moved_keys(view, target):
             continue
         found = target.counts(slots)
         missing = {slot: count for slot in slots if (count := baseline.keys[slot] - found.get(slot, 0)) > 0}
-        has_reverted = baseline.has_reverted(view, target)
-        if not missing:
-            if has_reverted:
-                session.print_error(
-                    f"\n*** {target} has restarted during the move. The key counts show no loss, but new keys can "
-                    "conceal one."
-                )
-            continue
         is_first = target.node_id in (baseline.shards or baseline.run_ids)
         is_durable = has_aof(target) if is_first else bool(status_of(target).quorum.state)
-        is_loss = has_reverted or (is_by_key and not is_durable)
+        is_loss = baseline.has_reverted(view, target) or (is_by_key and not is_durable)
         event = "restarted" if is_first else "replaced the target"
-        session.print_error(
-            f"\n{'[ERR]' if is_loss else '***'} {target} has {event} during the move, and slots "
-            f"{ranges_text(missing)} have {sum(missing.values())} key(s) fewer than before it. "
-            "Unless they expired or clients deleted them, they are lost."
-        )
+        if missing:
+            result = (
+                f"{ranges_text(missing)} have {sum(missing.values())} key(s) fewer than before it. "
+                "Unless they expired or clients deleted them, they are lost."
+            )
+        elif is_loss and baseline.may_have_new_keys(view):
+            result = (
+                f"{ranges_text(slots)} may have lost keys. Clients have written since, so counts cannot tell."
+            )
+        else:
+            continue
+        label = "[ERR]" if is_loss else "***"
+        session.print_error(f"\n{label} {target} has {event} during the move, and slots {result}")
         has_lost = has_lost or is_loss
     return has_lost
 

@@ -3,7 +3,7 @@
 Owns the format of plan and journal. Must not know how a slot moves (`slot_mover.py`), nor why.
 
 A journal is one small file for each command line: the same command line finds it again. It is written before
-the first change, and removed after the last one. If it cannot be written, the work is done without it.
+the first change, and removed after the last one. If it cannot be written, it lasts only as long as the process.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import json
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -187,6 +187,7 @@ class Journal:
         key = hashlib.sha256("\0".join([verb, *words]).encode("utf-8", "surrogateescape")).hexdigest()[:16]
         self.path = None if directory == "none" else journal_directory(directory) / f"{verb}-{key}.json"
         self.cluster: dict[str, object] = {}  # stored with every content
+        self.unwritten = ""  # the content, while no file has it
 
     @contextmanager
     def open_view(self, session: Session) -> Iterator[ClusterView]:
@@ -224,34 +225,35 @@ class Journal:
 
     def read(self) -> dict[str, object]:
         """The content that the previous run left; empty if that run was completed. `begun` is when it was written."""
-        if self.path is None:
-            return {}
         try:
-            content = json.loads(self.path.read_text(encoding="utf-8"))
+            content = json.loads(self.unwritten or (self.path.read_bytes() if self.path else ""))
         except (OSError, ValueError):
             return {}
         return content if isinstance(content, dict) else {}
 
     def write(self, content: dict[str, object]) -> None:
         """Write the journal, completely or not at all. Warns if that fails."""
-        if self.path is None or is_dry_run():
+        if is_dry_run():
+            return
+        self.unwritten = json.dumps({"begun": runtime.local_time_text(), **content, **self.cluster})
+        if self.path is None:
             return
         try:
             self.path.parent.mkdir(parents=True, exist_ok=True)
             with WholeFile(self.path) as file:
-                file.write(
-                    json.dumps({"begun": runtime.local_time_text(), **content, **self.cluster}).encode()
-                )
+                file.write(self.unwritten.encode())
+            self.unwritten = ""
         except OSError as error:
             print_error(
                 f"no journal in {self.path.parent}: {error.strerror}; an interrupted run cannot resume"
             )
 
     def write_moves(self, moves: Sequence[Move], **more: object) -> None:
-        self.write({"moves": [asdict(move) for move in moves], **more})
+        self.write({"moves": [vars(move) for move in moves], **more})
 
     def end(self) -> None:
         """Remove the journal: the work is done."""
+        self.unwritten = ""
         if self.path is not None and not is_dry_run():
             with suppress(OSError):
                 self.path.unlink(missing_ok=True)

@@ -2,6 +2,7 @@
 
 CLUSTER RESET empties a replica's memory, but not its files. After a crash it would load its former shard's keys and
 claim their slots. While the others know its ID, they would accept that claim if its config epoch is the higher one.
+That holds without persistence too, because a full sync leaves its snapshot on the disk.
 """
 
 from __future__ import annotations
@@ -13,15 +14,24 @@ from typing import Final
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.client import Refused, Word
 from gossamer.ops.common.console import print_error
-from gossamer.ops.common.saving import has_aof
-from gossamer.ops.common.waiting import retry_refused
+from gossamer.ops.common.replication import status_of
+from gossamer.ops.common.saving import has_aof, is_saving
+from gossamer.ops.common.session import Stop
+from gossamer.ops.common.waiting import retry_refused, wait_for
 from gossamer.resp.reply_reader import ErrorReply
 
-BUSY_S: Final = 60.0  # for a snapshot or a rewrite that began before the reset
+BUSY_S: Final = 60.0  # for a snapshot or a rewrite
 
 
 def reset_softly(member: Member, others: Iterable[Member] = ()) -> None:
     """Reset a node without slots, empty its files, and introduce it to the `others` again."""
+    if is_saving(member):  # the new files would have to wait for it
+        was_linked = status_of(member).is_linked
+        wait_for(lambda: not is_saving(member), BUSY_S)
+        if was_linked and not status_of(member).is_linked:
+            raise Stop(
+                f"[ERR] {member} has lost its primary, so it is not reset; run the same command again."
+            )
     save = "BGREWRITEAOF" if has_aof(member) else "SAVE"
     meets: list[list[Word]] = [["CLUSTER", "MEET", *other.bus()] for other in others if other is not member]
     member.check_again()
@@ -29,8 +39,20 @@ def reset_softly(member: Member, others: Iterable[Member] = ()) -> None:
     for reply in (reset, *met):
         if isinstance(reply, ErrorReply):
             raise Refused(member.address, reply)
-    if isinstance(saved, ErrorReply):
-        try:
+    try:
+        if isinstance(saved, ErrorReply):
             retry_refused(partial(member.call, save), lambda error: "in progress" in error.text, BUSY_S)
-        except Refused as error:
-            print_error(f"warning: {member} may load its old keys after a crash, until {save}: {error.text}")
+        problem = "" if save == "SAVE" else await_rewrite(member)
+    except Refused as error:
+        problem = error.text
+    if problem:
+        print_error(f"warning: {member} may load its old keys after a crash, until {save}: {problem}")
+
+
+def await_rewrite(member: Member) -> str:
+    """Why the AOF has not been rewritten; empty if it has."""
+    if not wait_for(lambda: not is_saving(member), BUSY_S):
+        return f"the rewrite is not complete after {BUSY_S:g} s"
+    return (
+        "the rewrite failed" if member.info("persistence").get("aof_last_bgrewrite_status") == "err" else ""
+    )

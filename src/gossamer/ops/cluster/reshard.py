@@ -51,9 +51,7 @@ def run_reshard(session: Session, migration: MigrationOptions, names: list[str],
             return 0
         if not session.agreed("Do you want to proceed with the proposed reshard plan (yes/no)? "):
             return 1
-        job.begin(moves)
-        mover.move(moves)
-        job.finish(job.slots())
+        job.carry_out(moves)
         session.document["moved"] = len(moves)
         return 0
 

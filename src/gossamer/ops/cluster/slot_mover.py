@@ -34,8 +34,9 @@ from gossamer.ops.cluster.move_checks import (
     check_target,
     copy_functions,
     may_have_deleted,
+    product_of,
 )
-from gossamer.ops.cluster.moved_keys import save_each
+from gossamer.ops.cluster.moved_keys import has_reached, position_of, save_each
 from gossamer.ops.cluster.plan import RESUME, MigrationOptions, Move
 from gossamer.ops.cluster.replaced_targets import reason_to_stay_open
 from gossamer.ops.cluster.search_warnings import warn_before_moves
@@ -86,13 +87,6 @@ class Mover:
         self.has_damage = False  # it has reported that keys may be wrong
         self.before_key_moves: Callable[[], None] = lambda: None
 
-    def carry_out(self, moves: Sequence[Move]) -> None:
-        """Make the moves, and wait until the nodes agree."""
-        self.move(moves)
-        with resumable():
-            self.settle({})
-            self.save_senders({})
-
     def move(self, moves: Sequence[Move]) -> None:
         """Make all moves, and finish those that an earlier run began. Raises Stop if one fails."""
         self.started_s = self.reported_s = runtime.monotonic()
@@ -120,6 +114,7 @@ class Mover:
         """Save the targets, and wait until the nodes agree. This is slow, so do it once, after the last move."""
         view, timeout_s = self.view, self.migration.timeout_ms / 1000
         targets = self.primaries_of(self.receivers, shards)
+        positions = [(target, position_of(target)) for target in targets]
         self.are_receivers_saved = save_each(self.session, targets, "lose the moved keys", timeout_s)
         if not wait_for(view.settled, AGREE_TIMEOUT_S):
             for target in targets:
@@ -129,7 +124,21 @@ class Mover:
                             f"\n[ERR] {replica} has not heard of the new slots of {target}, and would not take them "
                             "over. Check the cluster bus, and run the same command again."
                         )
+        for target, position in positions:
+            if position:
+                self.require_replicated(target, *position)
         close_on_replicas(view)
+
+    def require_replicated(self, target: Member, history: str, offset: int) -> None:
+        """MIGRATE waits for no replica. One that has yet to synchronize cannot be elected, and does not count."""
+        replicas = [each for each in self.view.replicas_of(target.node_id) if has_reached(each, history, 0)]
+        if replicas and not wait_for(
+            lambda: any(has_reached(each, history, offset) for each in replicas),
+            self.migration.timeout_ms / 1000,
+        ):
+            raise Stop(
+                f"\n[ERR] No replica of {target} has the moved keys, so a failover would lose them{RESUME}"
+            )
 
     def save_senders(self, shards: Mapping[str, Sequence[str]]) -> None:
         """After `settle`. A Gossamer node with slots and a replica needs no snapshot: it does not go back to one."""
@@ -189,6 +198,15 @@ class Mover:
         else:
             self.session.print_error(f"*** {text}")
 
+    def report_conflict(self, slot: int, source: Member, target: Member) -> None:
+        """A source's successor may have missed that a key left, after which clients wrote it at the target."""
+        status = status_of(source)
+        if status.promoted_from and not status.quorum.state:
+            self.report_damage(
+                f"{source} has had a failover or restart, so the values of slot {slot} that were replaced at "
+                f"{target} may be the newer ones."
+            )
+
     def wait_for_earlier_run(self, members: Sequence[Member]) -> None:
         """Wait for running atomic slot migrations, which may yet be rolled back, and read the nodes again."""
         wait_until_idle(self.session, self.migration, *filter(has_migrateslots, members))
@@ -227,6 +245,11 @@ class Mover:
             is_last = bool(whole) and len(whole) == len(owned) and whole[-1] in batch
             return kept_in_shard(session, self.view, source) if is_last else nullcontext([])
 
+        def growth_guard(is_first: bool) -> AbstractContextManager[object]:
+            """A Valkey replica takes a late claim of the source for the loss of its shard's only slots."""
+            is_exposed = is_first and not target.me.slots and product_of(target)[0] == "valkey"
+            return kept_in_shard(session, self.view, target) if is_exposed else nullcontext()
+
         if whole and not has_begun and uses_atomic(session, self.migration, self.view, source, target):
             with drain_guard(whole) as following:
                 if not following and self.move_whole(whole, source, target):
@@ -237,7 +260,7 @@ class Mover:
             batch = slots[begin : begin + size]
             self.before_key_moves()
             self.finish_started([slot for slot in batch if slot not in owned], keys)
-            with drain_guard(batch) as following:
+            with drain_guard(batch) as following, growth_guard(begin == 0):
                 self.move_batch([slot for slot in batch if slot in owned], keys, following)
             self.report_progress(len(batch))
 
@@ -307,6 +330,8 @@ class Mover:
                     self.report_hidden(returning, source)
                 KeyMover(self.session, self.migration, target, source).return_to_owner(slot)
             self.report_end()
+            if slot in keys.conflicts and slot in source.me.migrating:
+                self.report_conflict(slot, source, target)
         moved = [slot for slot in slots if slot not in refused]
         while left := source.counts_by_database(moved):  # a client may have moved a key to another database
             for database, found in left.items():
@@ -315,7 +340,7 @@ class Mover:
         if not taken.issuperset(moved) and not status_of(source).is_primary:
             raise Stop(f"\n[ERR] {source} has failed over meanwhile{RESUME}")
         if not refused:
-            detach(self.view, following)
+            detach(self.session, self.view, following)
         self.assign_owner(moved, source, target)
         if refused:
             raise Stop(

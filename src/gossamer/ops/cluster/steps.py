@@ -43,6 +43,7 @@ class State:
     silent: Sequence[Address] = ()  # in DNS, but not answering yet
     with_keys: frozenset[str] = frozenset()  # ids of nodes that know no other node, but have keys
     has_seen_cluster: bool = False  # a cluster has been seen before
+    has_unfinished_job: bool = False  # the journal has slot moves
     is_balancing: bool = False  # the agent's last step moved slots
     misaddressed: frozenset[str] = frozenset()  # ids of replicas that use an old address of their primary
     syncing: frozenset[str] = frozenset()  # ids of replicas without a working link to their primary
@@ -91,7 +92,7 @@ class Assign(Step):
 
 @dataclass(frozen=True)
 class Migrate(Step):
-    """Move slots with their keys."""
+    """Move slots with their keys. An unfinished job is resumed instead."""
 
     moves: tuple[Move, ...] = ()
 

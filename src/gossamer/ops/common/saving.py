@@ -16,6 +16,11 @@ def has_aof(server: ServerInfo) -> bool:
     return info_of(server, "persistence").get("aof_enabled") == "1"
 
 
+def is_saving(server: ServerInfo) -> bool:
+    states = ("rdb_bgsave_in_progress", "aof_rewrite_in_progress", "aof_rewrite_scheduled")
+    return "1" in map(info_of(server, "persistence").get, states)
+
+
 def save_keys(server: ServerInfo, timeout_s: float, on_snapshot: Callable[[], object] = lambda: None) -> str:
     """Why the server's files lack its present keys; empty if they have them. Raises Refused and Unreachable.
 
@@ -36,8 +41,7 @@ def save_keys(server: ServerInfo, timeout_s: float, on_snapshot: Callable[[], ob
 
 def begin_snapshot(server: ServerInfo) -> bool:
     """False while another snapshot or a rewrite runs, which may lack the latest keys."""
-    info = info_of(server, "persistence")
-    if "1" in (info.get("rdb_bgsave_in_progress"), info.get("aof_rewrite_in_progress")):
+    if is_saving(server):
         return False
     try:
         server.call("BGSAVE")

@@ -58,7 +58,7 @@ class AgentPod:
     def __init__(self, release: Release, joining: JoinOptions, statefulset: str) -> None:
         self.release = release
         self.credentials = Credentials(release)
-        self.options = SessionOptions(access=self.credentials.access(), yes=True)
+        self.options = SessionOptions(access=self.credentials.access(), yes=True, journal="none")
         self.agent = Agent(Session(self.options), joining)
         self.statefulset = statefulset
         self.api = Api()

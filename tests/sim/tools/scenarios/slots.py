@@ -20,7 +20,8 @@ from sim.tools.world import HOST
 HIDDEN = [("returned", r"\[ERR\] .* were hidden from clients")]
 # MIGRATE deletes a key once the target has it in memory, and keeps it if the target's reply does not arrive.
 UNSAVED = [
-    ("lost", r"\[ERR\] .* fewer than before"),
+    ("lost", r"\[ERR\] .* (fewer than before|may have lost keys)"),
+    ("stale", r"\[ERR\] .* may be the newer ones"),
     ("returned", r"\[ERR\] .* may have copies"),
     *((kind, r"\[ERR\] .* has restarted from a snapshot") for kind in ("returned", "stale")),
 ]
