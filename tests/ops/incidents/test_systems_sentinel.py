@@ -7,7 +7,7 @@ import pytest
 import redis
 
 from support.servers import free_port, wait_until
-from support.systems.sentinels import NAME, SentinelGroup
+from support.systems.sentinels import NAME, SentinelGroup, stays_down
 from support.timeouts import PATIENT_MS
 from support.tools.data_path import at, do
 from support.tools.incidents import Incident, apply_remedy, check_healthy, check_incident, diagnose
@@ -61,9 +61,7 @@ def cannot_fail_over(group):
 def kill_primary(group, down_after_ms=1000):
     group.servers[0].crash()
     configure(group, "down-after-milliseconds", down_after_ms)
-    wait_until(
-        lambda: all("s_down" in each.state("SENTINEL", "MASTER", NAME)["flags"] for each in group.sentinels)
-    )
+    wait_until(lambda: all(stays_down(each.state("SENTINEL", "MASTER", NAME)) for each in group.sentinels))
 
 
 @mainly_on(REDIS)

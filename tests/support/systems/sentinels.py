@@ -27,6 +27,15 @@ def read_from(server: ServerProcess, *words: Argument) -> Reply:
     raise ConnectionError("the server closed every connection")
 
 
+def stays_down(state: dict[str, str]) -> bool:
+    """Whether a Sentinel's verdict on a dead server is final.
+
+    It counts from the last reply until it tries to reconnect, and then anew from the PING of that attempt. With a
+    down-after period shorter than the ping period, `s_down` therefore comes, goes and comes again.
+    """
+    return "s_down" in state["flags"] and int(state["last-ping-sent"]) > int(state["down-after-milliseconds"])
+
+
 class SentinelProcess(ServerProcess):
     """One Sentinel: "gossamer", "redis-server" or "valkey-server". Its file is made at the first start."""
 
