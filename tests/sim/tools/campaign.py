@@ -1,5 +1,6 @@
 """Every fault at every step of every tool that changes a server, and 5,000 seeded histories with two faults.
 
+    all [PATTERN...]             every single fault, and then --count histories with two (the default)
     list [PATTERN...]            the scenarios, with their numbers of steps and single faults
     single [PATTERN...]          every single fault, or --count of each scenario
     double [PATTERN...]          --count histories with two faults, from --seed on
@@ -50,6 +51,7 @@ class Sweep:
         self.options = options
         self.failures = defaultdict(list)  # by scenario and kind of violation
         self.counts = defaultdict(Counter)
+        self.remainders = {}  # by case
 
     def run(self, cases):
         """Returns how many had all their faults."""
@@ -65,8 +67,10 @@ class Sweep:
 
     def record(self, result):
         case = result.case
+        self.remainders[case] = result.remainder
         self.counts[case.scenario].update(
-            histories=1,
+            single=len(case.faults) == 1,
+            double=len(case.faults) == 2 and result.is_complete,
             incomplete=not result.is_complete,
             reported_losses=" ADMITTED " in result.transcript,
             failed=bool(result.violations),
@@ -80,18 +84,22 @@ class Sweep:
                 if case.peer:  # a replay may differ
                     print(result.transcript, flush=True)
 
-    def single(self, names):
+    def single(self, names, count):
         options, cases = self.options, []
         for name in names:
             own = [case for case in single_faults(name, options.peer) if re.search(options.only, str(case))]
-            cases += random.Random(options.seed).sample(own, min(options.count or len(own), len(own)))
+            cases += random.Random(options.seed).sample(own, min(count or len(own), len(own)))
         self.run(cases)
 
     def double(self, names):
-        seed, missing = self.options.seed + 1, self.options.count or DOUBLE_COUNT
+        seed = self.options.seed + 1
+        missing = wanted = self.options.count or DOUBLE_COUNT
         while missing > 0:
+            assert seed - self.options.seed < 100 + 5 * wanted, "too few histories reach their second fault"
             seeds, seed = range(seed, seed + missing), seed + missing
-            missing -= self.run([two_faults(names[n % len(names)], n, self.options.peer) for n in seeds])
+            missing -= self.run(
+                [two_faults(names[n % len(names)], n, self.options.peer, self.remainders) for n in seeds]
+            )
 
     def report(self):
         for (name, kind), cases in sorted(self.failures.items()):
@@ -119,7 +127,7 @@ def main():
     if os.environ.get("PYTHONHASHSEED") != "0":
         os.execve(sys.executable, sys.orig_argv, {**os.environ, "PYTHONHASHSEED": "0"})
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("mode", nargs="?", choices=["list", "single", "double", "mutants", "one"])
+    parser.add_argument("mode", nargs="?", choices=["all", "list", "single", "double", "mutants", "one"])
     parser.add_argument("words", nargs="*")
     parser.add_argument("--peer", default="", help="such as redis-server-8.8 or valkey-server-9")
     parser.add_argument("--seed", type=int, default=0)
@@ -153,7 +161,7 @@ def main():
         return 0
     sweep = Sweep(options)
     if options.mode != "double":
-        sweep.single(names)
+        sweep.single(names, options.count if options.mode == "single" else 0)
     if options.mode != "single":
         sweep.double(names)
     return sweep.report()

@@ -12,9 +12,10 @@ A fault is written `KIND@STEP` or `KIND:SERVER@STEP`.
 
 import re
 from collections import Counter
+from functools import lru_cache
 from typing import NamedTuple
 
-from gossamer.ops.common.read_commands import command_name, is_read, requests_in
+from gossamer.ops.common.read_commands import ANY_ARGUMENTS, command_name, is_read, requests_in
 from sim.tools.model import REPLICATED, SAVED
 from sim.tools.world import CONFIG_FILE
 
@@ -22,6 +23,7 @@ TOOL_FAULTS = ("kill-tool", "kill-tool-after", "freeze-tool", "lose-reply", "cut
 SERVER_FAULTS = ("crash", "kill", "freeze", "isolate", "failover")
 ITERATION_FAULTS = ("crash", "kill", "freeze")
 RESTART_S = 0.2
+PLAIN_READS = ANY_ARGUMENTS - {b"PSYNC"}
 
 
 class Fault(NamedTuple):
@@ -42,10 +44,12 @@ def is_request(step):
     return step.split()[1] not in ("after", "logs")
 
 
+@lru_cache(1000)
 def change_in(data):
     """The name of the first request in the data that changes a server, or that begins a replication stream."""
     try:
-        words = next((each for each in requests_in(data) if not is_read(each) or each[0] == b"PSYNC"), None)
+        requests = requests_in(data, PLAIN_READS)
+        words = next((each for each in requests if not is_read(each) or each[0] == b"PSYNC"), None)
     except ValueError:  # a piece of a large request
         return "DATA"
     if words is None:
@@ -88,6 +92,8 @@ class Injector:
         if self.is_armed:
             if self.pending and self.pending[0].step.startswith("iteration#"):
                 self.reach("iteration")
+            else:
+                self.seen["iteration"] += 1
             if change:
                 self.record(server, f"after {change}")
             elif lines:
@@ -107,14 +113,17 @@ class Injector:
     def reach(self, name, sock=None):
         self.seen[name] += 1
         if self.pending and self.pending[0].step == f"{name}#{self.seen[name]}":
-            fault = self.pending.pop(0)
             self.seen["request"] = self.seen["iteration"] = 0
+            victim = self.world.servers.get(self.pending[0].victim)
+            if victim and not victim.is_running and name in ("request", "iteration"):
+                return  # count again, until the victim is back
+            fault = self.pending.pop(0)
             self.world.note(f"!! {fault}")
             method = "fault_" + fault.kind.replace("-", "_")
             cause = getattr(self.scenario, method, None) or getattr(self, method)
             if not fault.victim:
                 cause(sock)
-            elif (victim := self.world.servers[fault.victim]).is_running:
+            elif victim.is_running:
                 if sock or fault.kind in ITERATION_FAULTS:
                     cause(victim)
                 else:  # it may wait, which a server's thread must not

@@ -52,6 +52,7 @@ class Result(NamedTuple):
     transcript: str
     digest: str
     cpu_s: float
+    remainder: tuple  # the numbers of changing requests and of iterations after the last fault
 
 
 def play(case, logs=()):
@@ -73,7 +74,9 @@ def play(case, logs=()):
         digest = world.digest.hexdigest()[:16]
     is_complete = scenario.injector is not None and not scenario.injector.pending
     commands, cpu_s = [" ".join(run.words) for run in world.runs], time.process_time() - started_s
-    return Result(case, violations, is_complete, steps, commands, "\n".join(transcript), digest, cpu_s)
+    remainder = tuple(scenario.injector.seen[each] if is_complete else 0 for each in ("request", "iteration"))
+    text = "\n".join(transcript)
+    return Result(case, violations, is_complete, steps, commands, text, digest, cpu_s, remainder)
 
 
 def check(scenario, *faults, seed=0, peer=""):
@@ -98,13 +101,21 @@ def single_faults(name, peer=""):
     return [Case(name, (str(fault),), 0, peer) for fault in faults if not peer or fault.kind != "isolate"]
 
 
-def two_faults(name, seed, peer=""):
-    """One of the single faults, and a second some requests or iterations later. The seed also orders the threads."""
+def two_faults(name, seed, peer="", remainders=None):
+    """One of the single faults, and a second some requests or iterations later. The seed also orders the threads.
+
+    With the `remainders` of the single faults, by case, the second can come at any point up to the end of the repair.
+    """
     chance = random.Random(f"{name} {seed}")
-    singles = [Fault.parse(case.faults[0]) for case in single_faults(name, peer)]
-    first, second = chance.choice(singles), chance.choice([each for each in singles if is_request(each.step)])
-    if second.victim and not peer and chance.random() < 0.5:
-        step = f"iteration#{int(2000 ** chance.random())}"
-    else:
-        step = f"request#{int(12 ** chance.random())}"
-    return Case(name, (str(first), str(second._replace(step=step))), seed, peer)
+    cases = single_faults(name, peer)
+    singles = [Fault.parse(case.faults[0]) for case in cases]
+    for _ in range(10):
+        first = chance.choice(cases)
+        second = chance.choice([each for each in singles if is_request(each.step)])
+        requests, iterations = (remainders or {}).get(first, (11, 1999))
+        is_between = second.victim and not peer and chance.random() < 0.5
+        unit, limit = ("iteration", iterations) if is_between else ("request", requests)
+        if limit:
+            break
+    step = f"{unit}#{int((limit + 1) ** chance.random())}"
+    return Case(name, (*first.faults, str(second._replace(step=step))), seed, peer)

@@ -81,14 +81,14 @@ class KitServer(Server):
 
         while not instance.is_stopped:
             instance.iterate_loop()
-            lines = list(log)
-            log.clear()
-            self.lines += lines
+            if lines := list(log) if log else ():
+                log.clear()
+                self.lines += lines
             for hook in world.after_iteration:
                 hook(self, lines)
             if not instance.is_stopped:
                 wait_s = 0 if instance.has_work() else instance.server.loop.timeout_s()
-                world.scheduler.suspend(has_input, world.now() + wait_s)
+                world.scheduler.suspend(has_input, world.now_s + wait_s)
 
     def kill(self):
         if self.is_running:
@@ -141,6 +141,7 @@ class KitWorld(World):
         clock.stopped_at_us = START_US + math.ceil(time_s * 1e6)
         # The compiled servers read the clock often, and call a built-in method several times as fast.
         clock.now_us = clock.wake_us = clock.unix_us = clock.stopped_at_us.__int__
+        clock.time = TestClock.time(clock).__float__
 
     def new_port(self):
         return 7000 + len(self.servers)

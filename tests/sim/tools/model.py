@@ -2,6 +2,7 @@
 
 An acknowledged write must last, unless a later fault may lose it even without a tool: see `Model.allow_loss`.
 Half of the keys are never written again after they were replicated and saved, so no fault excuses their loss.
+A later write to a key conceals the loss of an earlier one, so the clients also add keys, which they change at most once.
 """
 
 import math
@@ -12,6 +13,7 @@ from sim.tools.world import NO_REPLY
 
 UNKNOWN, ACKNOWLEDGED, REPLICATED, SAVED = range(4)  # how far a write is known to have got
 CONFIRMATION_MS = 20
+ADDED_KEYS = 100
 
 
 @dataclass
@@ -28,6 +30,7 @@ class Model:
         self.system, self.world = system, system.world
         self.writes = {key: [Write(b"first", SAVED, 0)] for key in keys}
         self.changing = list(keys)[1::2]
+        self.added = []  # each is the name of a changing key, a plus sign and a number
         self.risks = []
         self.count = 0
         self.is_prompted = self.is_stopped = False
@@ -60,11 +63,23 @@ class Model:
             self.write(3)
             self.world.scheduler.wait(lambda: self.is_prompted, self.world.failure_s / 4)
 
+    def changes(self, count):
+        """The keys to write next, and their values."""
+        keys = self.world.random.sample(self.changing, min(count, len(self.changing)))
+        for key in keys:
+            self.count += 1
+            yield key, b"%d" % self.count if self.count % 2 or not self.writes[key][-1].value else None
+        number = len(self.added)
+        if keys and number < ADDED_KEYS:
+            self.added.append(f"{keys[0]}+{number}")
+            self.writes[self.added[-1]] = [Write(None, SAVED, 0)]
+            yield self.added[-1], b"added"
+            if number % 2 and number > 1:
+                yield self.added[number - 3], b"changed" if number % 4 == 1 else None
+
     def write(self, count):
         requests, writes = [], []
-        for key in self.world.random.sample(self.changing, min(count, len(self.changing))):
-            self.count += 1
-            value = b"%d" % self.count if self.count % 2 or not self.writes[key][-1].value else None
+        for key, value in self.changes(count):
             requests.append(["SET", key, value] if value else ["DEL", key])
             writes.append(Write(value, UNKNOWN, self.world.now()))
             self.writes[key].append(writes[-1])

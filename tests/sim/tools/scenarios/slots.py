@@ -90,7 +90,9 @@ class SlotScenario(Scenario):
         super().check()
         moving = keys_in(self.moving, 12)
         for kind, keys in self.models[0].differences().items():
-            if kind != "unserved" and (others := [key for key in keys if key not in moving]):
+            if kind != "unserved" and (
+                others := [key for key in keys if key.partition("+")[0] not in moving]
+            ):
                 self.world.violate(kind, f"{others[0]}, which no message about the moving slots excuses")
 
     def sizes_now(self):
