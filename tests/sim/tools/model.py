@@ -13,7 +13,6 @@ from sim.tools.world import NO_REPLY
 
 UNKNOWN, ACKNOWLEDGED, REPLICATED, SAVED = range(4)  # how far a write is known to have got
 CONFIRMATION_MS = 20
-ADDED_KEYS = 100
 
 
 @dataclass
@@ -26,7 +25,8 @@ class Write:
 class Model:
     """`system` is where the clients write and `check` reads. A scenario may change it."""
 
-    def __init__(self, system, keys):
+    def __init__(self, system, keys, added_limit=100):
+        self.added_limit = added_limit
         self.system, self.world = system, system.world
         self.writes = {key: [Write(b"first", SAVED, 0)] for key in keys}
         self.changing = list(keys)[1::2]
@@ -70,7 +70,7 @@ class Model:
             self.count += 1
             yield key, b"%d" % self.count if self.count % 2 or not self.writes[key][-1].value else None
         number = len(self.added)
-        if keys and number < ADDED_KEYS:
+        if keys and number < self.added_limit:
             self.added.append(f"{keys[0]}+{number}")
             self.writes[self.added[-1]] = [Write(None, SAVED, 0)]
             yield self.added[-1], b"added"

@@ -204,7 +204,7 @@ class Import(Copying):
     def build(self):
         self.source = self.replicated("s")
         self.target = self.watch(Cluster(self.world), keys_in([2], 4))
-        self.copied = Model(self.source, keys_in([0, 1], 3))
+        self.copied = Model(self.source, keys_in([0, 1], 3), added_limit=0)  # new keys stay in the source
         self.world.before_request.append(self.change_key)
 
     def change_key(self, sock, data):
