@@ -6,6 +6,7 @@ import pytest
 
 from gossamer.cli.subcommand import Writes
 from gossamer.cli.tools import all_subcommands
+from sim.tools.branches import CAN_BRANCH, play_branches
 from sim.tools.histories import check, play, scenarios, single_faults, two_faults, without_faults
 from sim.tools.mutants import mutants
 
@@ -42,6 +43,17 @@ def test_a_seeded_history_with_two_faults_replays_exactly(name):
     first, second = play(case), play(case)
     assert not first.violations, f"{first.transcript}\n{case}"
     assert (first.digest, first.steps) == (second.digest, second.steps)
+
+
+@pytest.mark.slow
+@pytest.mark.processes
+@pytest.mark.sample(2)
+@pytest.mark.skipif(not CAN_BRANCH, reason="needs Linux")
+@pytest.mark.parametrize("name", scenarios())
+def test_a_forked_history_is_the_same_as_its_replay(name):
+    for forked in play_branches(random.sample(single_faults(name), 2)):
+        replayed = play(forked.case)
+        assert (forked.digest, forked.violations) == (replayed.digest, replayed.violations), forked.case
 
 
 @pytest.mark.slow

@@ -20,13 +20,16 @@ import signal
 import sys
 from collections import Counter, defaultdict
 from fnmatch import fnmatch
+from itertools import chain
 
 from gossamer.base import build
+from sim.tools.branches import CAN_BRANCH, play_branches
 from sim.tools.histories import Case, play, scenarios, single_faults, two_faults, without_faults
 from sim.tools.mutants import mutants
 
 CPU_LIMIT_S = 60  # of one history
 DOUBLE_COUNT = 5000
+BRANCHES = 50  # single faults that share one run up to their steps
 
 
 def prepare_worker(jobs, counter):
@@ -41,9 +44,9 @@ def prepare_worker(jobs, counter):
     signal.signal(signal.SIGVTALRM, stop)
 
 
-def play_limited(case):
+def play_limited(cases):
     signal.setitimer(signal.ITIMER_VIRTUAL, CPU_LIMIT_S, 5)
-    return play(case)
+    return play_branches(cases) if cases[1:] else [play(*cases)]
 
 
 class Sweep:
@@ -53,14 +56,14 @@ class Sweep:
         self.counts = defaultdict(Counter)
         self.remainders = {}  # by case
 
-    def run(self, cases):
+    def run(self, batches):
         """Returns how many had all their faults."""
         gc.collect()
         gc.freeze()
         context, jobs, complete = multiprocessing.get_context("fork"), self.options.jobs, 0
         lifetime = None if self.options.peer else 100
         with context.Pool(jobs, prepare_worker, (jobs, context.Value("i")), lifetime) as pool:
-            for result in pool.imap_unordered(play_limited, cases):
+            for result in chain.from_iterable(pool.imap_unordered(play_limited, batches)):
                 complete += result.is_complete
                 self.record(result)
         return complete
@@ -85,11 +88,14 @@ class Sweep:
                     print(result.transcript, flush=True)
 
     def single(self, names, count):
-        options, cases = self.options, []
+        options, batches = self.options, []
+        size = BRANCHES if CAN_BRANCH and not options.peer else 1
         for name in names:
-            own = [case for case in single_faults(name, options.peer) if re.search(options.only, str(case))]
-            cases += random.Random(options.seed).sample(own, min(count or len(own), len(own)))
-        self.run(cases)
+            cases = [case for case in single_faults(name, options.peer) if re.search(options.only, str(case))]
+            if 0 < count < len(cases):
+                cases = random.Random(options.seed).sample(cases, count)
+            batches += [cases[first : first + size] for first in range(0, len(cases), size)]
+        self.run(batches)
 
     def double(self, names):
         seed = self.options.seed + 1
@@ -98,7 +104,7 @@ class Sweep:
             assert seed - self.options.seed < 100 + 5 * wanted, "too few histories reach their second fault"
             seeds, seed = range(seed, seed + missing), seed + missing
             missing -= self.run(
-                [two_faults(names[n % len(names)], n, self.options.peer, self.remainders) for n in seeds]
+                [[two_faults(names[n % len(names)], n, self.options.peer, self.remainders)] for n in seeds]
             )
 
     def report(self):

@@ -129,6 +129,9 @@ class Injector:
                 else:  # it may wait, which a server's thread must not
                     self.last_for(0, lambda: cause(victim))
 
+    def finish(self, result):
+        """The history is over, and its files still exist."""
+
     def last_for(self, seconds, end=lambda: None):
         self.over_at_s = max(self.over_at_s, self.world.now() + seconds + 0.01)
         self.world.later(seconds, end)

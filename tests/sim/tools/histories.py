@@ -55,7 +55,7 @@ class Result(NamedTuple):
     remainder: tuple  # the numbers of changing requests and of iterations after the last fault
 
 
-def play(case, logs=()):
+def play(case, logs=(), new_injector=Injector):
     """Run one history. `logs` names the servers whose logs the transcript should have."""
     kind, started_s, steps = scenarios()[case.scenario], time.process_time(), []
     with PeerWorld(case.peer, case.seed) if case.peer else KitWorld(case.seed, kind.compat) as world:
@@ -64,7 +64,7 @@ def play(case, logs=()):
             scenario.set_up()
             world.note(", ".join(map(repr, world.servers.values())))
             world.runs.clear()
-            scenario.injector = Injector(scenario, map(Fault.parse, case.faults))
+            scenario.injector = new_injector(scenario, map(Fault.parse, case.faults))
             steps = scenario.play()
         except Exception as error:
             world.note(traceback.format_exc())
@@ -72,11 +72,16 @@ def play(case, logs=()):
         violations, world.violations = world.violations, []
         transcript = [*world.transcript, *(f"--- {name}\n{world.servers[name].log()}" for name in logs)]
         digest = world.digest.hexdigest()[:16]
-    is_complete = scenario.injector is not None and not scenario.injector.pending
-    commands, cpu_s = [" ".join(run.words) for run in world.runs], time.process_time() - started_s
-    remainder = tuple(scenario.injector.seen[each] if is_complete else 0 for each in ("request", "iteration"))
-    text = "\n".join(transcript)
-    return Result(case, violations, is_complete, steps, commands, text, digest, cpu_s, remainder)
+        is_complete = scenario.injector is not None and not scenario.injector.pending
+        commands, cpu_s = [" ".join(run.words) for run in world.runs], time.process_time() - started_s
+        remainder = tuple(
+            scenario.injector.seen[each] if is_complete else 0 for each in ("request", "iteration")
+        )
+        text = "\n".join(transcript)
+        result = Result(case, violations, is_complete, steps, commands, text, digest, cpu_s, remainder)
+        if scenario.injector:
+            scenario.injector.finish(result)
+    return result
 
 
 def check(scenario, *faults, seed=0, peer=""):

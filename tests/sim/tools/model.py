@@ -2,7 +2,7 @@
 
 An acknowledged write must last, unless a later fault may lose it even without a tool: see `Model.allow_loss`.
 Half of the keys are never written again after they were replicated and saved, so no fault excuses their loss.
-A later write to a key conceals the loss of an earlier one, so the clients also add keys, which they change at most once.
+A later write conceals the loss of an earlier one, so the clients also add keys, which they change at most once.
 """
 
 import math
