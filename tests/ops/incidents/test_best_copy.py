@@ -269,6 +269,13 @@ def test_no_step_is_added_while_no_copy_is_in_danger(nodes):
     assert not re.search("SAVE|NO ONE|romote", str(remedies(*nodes)))
 
 
+@pytest.mark.parametrize(("has_aof", "unlinked_s", "warns"), [(0, 3, True), (1, 3, False), (0, -1, False)])
+def test_a_primary_that_restarted_without_its_history_may_lack_writes(has_aof, unlinked_s, warns):
+    primary = node(**data(KEYS, "b"), total_net_repl_input_bytes=0, aof_enabled=has_aof)
+    replica = orphan(master_sync_in_progress=1, master_link_down_since_seconds=unlinked_s)
+    assert ("NO ONE" in str(remedies(primary, replica))) == warns
+
+
 def test_an_empty_replica_is_not_preferred_to_the_files_of_its_primary():
     first, second = alternatives(remedies(down(), orphan(**data(0)))["down"])
     assert "failover" not in first and second.startswith("to lose all its keys")

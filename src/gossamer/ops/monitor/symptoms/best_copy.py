@@ -88,7 +88,9 @@ def has_restarted_behind(source: NodeSample, holder: NodeSample) -> bool:
     if source.info.get("total_net_repl_input_bytes") != "0" or source.status.is_loading:
         return False
     how = relation(copy_of(source), copy_of(holder))
-    if how == UNRELATED:  # also after a restart from a complete AOF, so only the key counts tell
+    was_linked = holder.info.number("master_link_down_since_seconds") is not None
+    if how == UNRELATED and not (was_linked and source.info.get("aof_enabled") == "0"):
+        # A new replica, or a restart from an AOF that may be complete: only the key counts tell.
         return source.info.known_key_count() is not None and copy_of(source).keys < copy_of(holder).keys
     return how != CONTINUES
 
