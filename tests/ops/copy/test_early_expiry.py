@@ -160,6 +160,15 @@ def test_keys_that_were_computed_from_a_member_are_right(sites, ending):
     assert sites.b.call_each(requests) == sites.a.call_each(requests)
 
 
+def test_a_key_keeps_its_ttl_if_all_its_elements_expire_early(sites):
+    for key in ("h", "i", "j"):
+        sites.write(f"HSETEX {key} EX 9 FIELDS 1 f 1", f"EXPIRE {key} 999")
+    sites.write("SADDEX s EX 9 MEMBERS 1 x", "EXPIRE s 999")
+    sites.outage("HSET h f 2", "HSETEX i EX 99 FIELDS 1 g 2", "HSET j g 2", "RENAME j k", "SADD s y")
+    requests = [["PEXPIRETIME", key] for key in "hiks"]
+    assert sites.b.call_each(requests) == sites.a.call_each(requests)
+
+
 def test_new_counters_and_ordinary_results_are_not_fetched_one_by_one(sites):
     sites.start()
     dumps, keys = sites.calls("dump"), [f"counter:{number}" for number in range(1000)]

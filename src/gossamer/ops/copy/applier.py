@@ -46,6 +46,12 @@ RECENT_WRITES_S: Final = 2.0  # they are kept at least this long, because the ta
 # Commands that affect whole databases or slots.
 SWEEPING: Final = frozenset((b"FLUSHALL", b"FLUSHDB", b"SWAPDB", b"SFLUSH"))
 KEYLESS: Final = SWEEPING | {b"CLUSTER", b"TRIMSLOTS", b"FUNCTION", b"PUBLISH", b"SPUBLISH"}
+# Commands that may create a hash or a set, with the position of its key.
+CREATING: Final = dict.fromkeys(b"HSET HMSET HSETNX HSETEX HINCRBY HINCRBYFLOAT SADD SADDEX".split(), 1) | {
+    b"SMOVE": 2,
+    b"RENAME": 2,
+    b"RENAMENX": 2,
+}
 
 
 class KeyFinder:
@@ -123,6 +129,8 @@ class Applier:
         self.stale, self.settling = self.forwarder.stale, self.forwarder.settling
         self.ahead = self.forwarder.ahead
         self.forgotten_s = runtime.monotonic()
+        self.has_expiring_elements = False  # either side has had fields or members with a TTL
+        self.created: set[Name] = set()  # from then on: the hashes and sets that writes may have created
         self.recorder = Recorder()
         self.watchers: list[set[Name]] = []  # each collects the keys that change
         self.change_logs: list[ChangeLog] = []
@@ -238,6 +246,10 @@ class Applier:
         self.is_defining = is_defining
         for log in self.change_logs:
             log.add(units)
+        if self.has_expiring_elements:
+            self.created.update(
+                (db, argv[CREATING[argv[0]]]) for unit in units for db, argv in unit if argv[0] in CREATING
+            )
         for start in range(0, len(units), BATCH_UNITS):
             if start:
                 self.send()

@@ -38,7 +38,7 @@ from gossamer.ops.data.reader import DataReader, slot_ranks
 from gossamer.ops.data.replica_feed import Gap
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.data.router import WAIT_LIMIT_S, RouterLink
-from gossamer.ops.data.server_info import may_have_expiring_sets
+from gossamer.ops.data.server_info import has_had_expiring_elements, may_have_expiring_sets
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.data.write_stream import WriteStream, first_database
 from gossamer.rdb.transfer.entry_batches import split_by_slots
@@ -449,6 +449,7 @@ class SourceShards:
         self.infos, self.asked_s = infos, asked_s
         if any(map(may_have_expiring_sets, infos.values())):
             self.applier.forwarder.early_expiry.has_expiring_sets = True
+        self.applier.has_expiring_elements |= any(map(has_had_expiring_elements, infos.values()))
         continued: dict[ShardCopy, tuple[Shard, int]] = {}
         for shard in primaries:
             fields = infos[shard.primary.address]

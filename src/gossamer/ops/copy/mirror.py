@@ -12,7 +12,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import closing
-from itertools import islice
+from itertools import compress, islice
+from operator import not_
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
@@ -28,9 +29,14 @@ from gossamer.ops.copy.offset_reader import OffsetReader, Reading
 from gossamer.ops.data.dataset import KeyTally, Name, key_text, label, library_name
 from gossamer.ops.data.destination import InfoSnapshot, carry_libraries
 from gossamer.ops.data.key_table import KeyTable
-from gossamer.ops.data.router import Request
+from gossamer.ops.data.router import Request, Router
 from gossamer.ops.data.series_rules import RULES, linked_keys, recover_rules
-from gossamer.ops.data.server_info import libraries_of, may_have_protected_keys, search_indexes_of
+from gossamer.ops.data.server_info import (
+    has_had_expiring_elements,
+    libraries_of,
+    may_have_protected_keys,
+    search_indexes_of,
+)
 from gossamer.ops.data.surplus import delete_keys, prune_libraries
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.rdb.format import TYPE_MODULE_2
@@ -40,6 +46,7 @@ from gossamer.resp.errors import NO_SUCH_KEY
 from gossamer.resp.write_stream import Unit
 
 REPAIRED_AT_ONCE: Final = 50_000  # keys
+TTLS_AT_ONCE: Final = 5000
 SMALL_BYTES: Final = 256  # deleting such a value makes no room
 WAITING_BYTES: Final = 16 << 20  # of values that wait for their point in a stream
 RESHARDING_S: Final = 5.0  # a reshard is taken as over this long after the last key has moved
@@ -64,12 +71,22 @@ def write_of(reading: Reading) -> Unit:
     return [(db_index, [b"RESTORE", key, expiry, entry.payload(), b"REPLACE", b"ABSTTL"])]
 
 
+def are_persistent(router: Router, names: list[Name]) -> list[bool]:
+    """Whether each key is known to exist without a TTL."""
+    requests = [Request(db_index, key, [["PTTL", key]]) for db_index, key in names]
+    router.run(requests)
+    return [request.replies[0] == -1 for request in requests]
+
+
 class Mirror:
     def __init__(self, shards: SourceShards) -> None:
         self.shards = shards
         self.job, self.applier = shards.job, shards.applier
         self.reading, self.writing, self.scope = self.job.reading, self.job.writing, self.job.scope
         self.info_snapshot = InfoSnapshot(self.writing)
+        self.applier.has_expiring_elements |= any(
+            map(has_had_expiring_elements, self.info_snapshot.nodes.values())
+        )
         self.libraries: set[bytes] = set()  # the names of the function libraries that were copied
         self.reader = OffsetReader(self.reading)
         self.key_checks, self.field_checks = CounterChecks(shards), CounterChecks(shards)
@@ -99,7 +116,9 @@ class Mirror:
                 if not self.applier.needs_repair:
                     self.observe_resharding()
                     reached, doubts = self.current(), self.applier.pop_doubts()
+                    created, self.applier.created = self.applier.created, set()
                     break
+        doubts.keys += self.lacking_ttl(created)
         unchecked = self.key_checks.insert([(name, None) for name in doubts.counters])
         unchecked |= self.field_checks.insert(doubts.fields)
         self.rewrite_doubtful(sorted(unchecked.union(doubts.keys)))
@@ -291,6 +310,16 @@ class Mirror:
                 if copy.owned is None or copy.has_all_writes(int(key_slot(reading.name[1]))):
                     groups[copy, reading.offset].append(reading)
         return groups
+
+    def lacking_ttl(self, created: set[Name]) -> list[Name]:
+        """A key whose last element has expired early in the target comes back there without its own TTL."""
+        found: list[Name] = []
+        left = (name for name in sorted(created) if self.scope.covers(*name))
+        while batch := list(islice(left, TTLS_AT_ONCE)):
+            expiring = list(compress(batch, map(not_, are_persistent(self.reading, batch))))
+            in_target = [(self.scope.target_db(db_index), key) for db_index, key in expiring]
+            found += compress(expiring, are_persistent(self.writing, in_target))
+        return found
 
     def rewrite_doubtful(self, names: list[Name]) -> None:
         """Insert the values of keys into their streams. A key for which that is impossible becomes stale."""

@@ -65,6 +65,12 @@ def may_have_expiring_sets(fields: Info) -> bool:
     return "valkey_version" not in fields and release_of(fields) >= [8, 11] and expiring_hashes(fields) != 0
 
 
+def has_had_expiring_elements(fields: Info) -> bool:
+    """Whether a server reports hash fields or set members that have a TTL, or have expired."""
+    counts = expiring_hashes(fields), fields.number("expired_subkeys"), fields.number("expired_fields")
+    return any(counts) or may_have_expiring_sets(fields)
+
+
 def version_for_all_keys(version: int, fields: Info) -> int:
     """An RDB version that holds every key of a server, given that of one DUMP. Gossamer's differ from key to key."""
     if "gossamer_expiring_sets" in fields:
