@@ -1,17 +1,18 @@
 """`cluster import`: copies the data of a single server into a cluster and, unless --copy, removes it there.
 
 Invariant: a key is deleted from the source only after everything was copied and checked, and only if the
-cluster has received its last value, also on a replica.
+cluster has received its last value, also on a replica. The cluster has also saved that value, unless the key has
+changed during two snapshots in a row.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import groupby
+from itertools import chain, groupby
 from typing import Final
 
 from gossamer.ops.cluster.check import check
@@ -22,6 +23,7 @@ from gossamer.ops.common.discovery import DiscoveredNode, SeveralPrimaries, disc
 from gossamer.ops.common.inquiries import databases_of, info_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.replication import status_of
+from gossamer.ops.common.saving import NO_PERSISTENCE, save_keys
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Address, Target, Tls
 from gossamer.ops.data.dataset import DataError, KeyTally, Name, Part, Scope, key_text, label, loss_lines
@@ -41,6 +43,7 @@ from gossamer.ops.topology.failover_check import FailoverCheck
 
 BATCH_KEYS: Final = 100
 ATTEMPTS: Final = 20
+SNAPSHOT_TIMEOUT_S: Final = 3600.0
 VANISHED: Final = (
     "keys stay in the cluster, although something else has deleted them from the source meanwhile"
 )
@@ -121,6 +124,7 @@ class Import:
         self.left_out = ""  # why the other databases were not imported
         self.connections: list[object] = []  # to the cluster's primaries, when they were last checked
         self.checked_source: object = None  # likewise
+        self.unsaved: set[Name] = set()  # the keys that were copied again since the last snapshots
 
     def run(self) -> None:
         session, options = self.session, self.session.options
@@ -130,25 +134,31 @@ class Import:
             if options.dry_run:
                 destination.writer = TrialWriter(self.writing, self.tally, self.replaces)
             self.copy(destination)
-            self.connections = self.open_connections()
+            moves = not self.copies and not options.dry_run
+            if moves:
+                self.save(chain.from_iterable(destination.stored.batches(BATCH_KEYS)), destination)
             if reason := self.source_failover():
                 raise DataError(f"in the source, {reason}; no key was deleted, run the import again")
             for batch in () if options.dry_run else destination.stored.batches(BATCH_KEYS):
-                for _, names in groupby(batch, lambda name: name[0]) if not self.copies else ():
-                    self.remove(list(names), destination)
+                if moves:
+                    self.remove(batch, destination, keeps_unsaved=True)
                 for _, key in batch:
                     session.print_line(
                         f"Migrating {text_of(key)} to {format_address(self.writing.owner_of(key))}: OK"
                     )
-            if not self.copies and not options.dry_run:
-                self.check_cluster(destination)
+            if changed := sorted(self.unsaved):
+                self.save(changed, destination)
+                for start in range(0, len(changed), BATCH_KEYS):
+                    self.remove(changed[start : start + BATCH_KEYS], destination, keeps_unsaved=False)
+            if moves:
+                self.save(self.unsaved, destination)
         self.check_source()
         for line in loss_lines(self.tally.notes):
             session.print_line(f"*** {line}")
         if self.left_out:
             raise DataError(self.left_out)
-        session.print_line(f"[OK] {'Dry run: ' * options.dry_run}{self.tally}")
-        if not self.copies and not options.dry_run and (left := sum(self.databases().values())):
+        session.print_line(f"[OK] {'Dry run: ' if options.dry_run else ''}{self.tally}")
+        if moves and (left := sum(self.databases().values())):
             session.print_line(
                 f"[WARNING] The source has {left:,} keys that were created or expired meanwhile."
             )
@@ -160,6 +170,29 @@ class Import:
                 f"in the source, {reason}; the new primary may still have the keys, or newer values: "
                 "import from it again"
             )
+
+    def save(self, names: Iterable[Name], destination: Destination) -> None:
+        """Make the shards of these keys save them. One node at a time, since they may share a machine."""
+        self.check_cluster(destination)
+        owners = {self.writing.owner_of(key) for _, key in names}
+        for shard in self.writing.system.shards:
+            for node in shard.nodes() if shard.primary.address in owners else ():
+                self.save_node(node)
+        if owners:
+            self.check_cluster(destination)
+        self.unsaved = set()
+
+    def save_node(self, node: DiscoveredNode) -> None:
+        try:
+            with self.session.connect(node.address, self.writing.access) as connection:
+                problem, is_denied = save_keys(connection, SNAPSHOT_TIMEOUT_S), False
+        except (Refused, Unreachable) as error:
+            problem, is_denied = str(error), isinstance(error, Refused) and error.is_denial()
+        if problem not in ("", NO_PERSISTENCE):
+            text = f"crash of {node.address} can lose imported keys until it is saved: {problem}"
+            if node.role == "primary" and not is_denied:
+                raise DataError(f"a {text}; run the import again for the remaining keys")
+            self.session.print_error(f"*** A {text}")
 
     def open_connections(self) -> list[object]:
         return [self.writing.link(address).connection for address in self.writing.addresses]
@@ -238,25 +271,32 @@ class Import:
         if self.tally.losses.counts:
             raise DataError(f"{'; '.join(loss_lines(self.tally.losses))}. The source is unchanged")
 
-    def remove(self, names: list[Name], destination: Destination) -> None:
-        """Delete keys of one database from the source together, or one by one if a client changes any meanwhile."""
-        for name in () if self.try_remove(names, destination) else names:
-            if not any(self.try_remove([name], destination) for _ in range(ATTEMPTS)):
-                raise DataError(f"key {key_text(name[1])} keeps changing; use `gossamer restore --follow`")
+    def remove(self, batch: Iterable[Name], destination: Destination, keeps_unsaved: bool) -> None:
+        """Delete the keys of each database from the source together, or one by one if a client changes any."""
+        for names in (list(group) for _, group in groupby(batch, lambda name: name[0])):
+            for name in () if self.try_remove(names, destination, keeps_unsaved) else names:
+                if not any(self.try_remove([name], destination, keeps_unsaved) for _ in range(ATTEMPTS)):
+                    raise DataError(
+                        f"key {key_text(name[1])} keeps changing; use `gossamer restore --follow`"
+                    )
 
-    def try_remove(self, names: list[Name], destination: Destination) -> bool:
+    def try_remove(self, names: list[Name], destination: Destination, keeps_unsaved: bool) -> bool:
         """Update the keys in the cluster and delete them from the source. False if a client changed one meanwhile."""
         db_index, keys = self.scope.source_db(names[0][0]), [key for _, key in names]
         self.reading.call(db_index, b"", "WATCH", *keys)
         watching = self.source.open()  # a new connection would have no WATCH
-        if self.update(names, db_index) or self.open_connections() != self.connections:
+        has_written = self.update(names, db_index)
+        if (has_written and not keeps_unsaved) or self.open_connections() != self.connections:
             self.check_cluster(destination)
+        if keeps_unsaved:
+            keys = [name[1] for name in names if name not in self.unsaved]
         watching.call("MULTI")
-        watching.call("DEL", *keys)
-        return isinstance(watching.call("EXEC"), list)
+        if keys:
+            watching.call("DEL", *keys)
+        return isinstance(watching.call("EXEC"), list) or not keys
 
     def update(self, names: list[Name], source_db: int) -> bool:
-        """Copy the keys that have changed in the source since they were first copied. False if none has."""
+        """Copy the keys that have changed in the source since they were last copied. False if none has."""
         writer, has_written = KeyWriter(self.writing, KeyTally(), True), False
         ours = KeyReader(self.reading).read([(source_db, key) for _, key in names])
         absent = set(KeyReader(self.writing).absent(names))
@@ -264,9 +304,12 @@ class Import:
             if entry is None:
                 if name not in absent:  # after an eviction or another import, the cluster has the only copy
                     self.tally.notes.add(VANISHED, label(*name))
-            elif name in absent or digest_of(entry) != self.copied.pop(name):
+            elif name in absent or digest_of(entry) != self.copied.get(name):
                 if self.source.connection is not self.checked_source:
                     self.check_source()  # after a restart, its value may be the older one
+                self.copied.pop(name)
+                self.copied.add(name, tuple(digest_of(entry)))
+                self.unsaved.add(name)
                 if not recover_rules(self.reading, entry):
                     writer.tally.losses.add(RULES.decode(), entry.key)
                 entry.db_index, has_written = name[0], True

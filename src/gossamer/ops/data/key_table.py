@@ -63,8 +63,13 @@ class KeyTable(TemporaryDatabase, AbstractContextManager["KeyTable"]):
     def count(self) -> int:
         return int(self.execute("SELECT count(*) FROM keys").fetchone()[0])
 
+    def get(self, name: Name) -> Any:
+        """A key's record, or None."""
+        row = self.execute("SELECT record FROM keys WHERE db = ? AND key = ?", name).fetchone()
+        return None if row is None else marshal.loads(row[0])
+
     def pop(self, name: Name) -> Any:
-        """Remove a key. Returns its record, or None."""
+        """Like `get`, and removes the key."""
         row = self.execute("SELECT record FROM keys WHERE db = ? AND key = ?", name).fetchone()
         if row is None:
             return None
