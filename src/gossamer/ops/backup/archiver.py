@@ -52,6 +52,7 @@ from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.shards import SlotsMoved
 from gossamer.ops.stores.stores import Absent, Store, StoreError
+from gossamer.ops.topology.identity import UPTIME_PRECISION_S
 
 ITERATION_S: Final = 0.1
 CONFIRM_S: Final = 1.0
@@ -63,7 +64,6 @@ STALLED_S: Final = 3.0  # after this long without storing, the archiver stops co
 HELD_BYTES: Final = 4 * SEGMENT_BYTES
 INSPECT_S: Final = 60.0  # between two listings of the backup's own snapshots
 RECENT_COUNTS: Final = 16
-UPTIME_PRECISION_S: Final = 2
 RECENT_RESTART_S: Final = 3600  # after an older one, ordinary writes would explain any difference
 PING: Final = b"*1\r\n$4\r\nping\r\n"
 

@@ -19,6 +19,7 @@ from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.shards import candidates, info_if_reachable
+from gossamer.ops.topology.identity import was_replica
 
 FLUSH: Final = "a flush"
 RESTART: Final = "a restart"
@@ -68,12 +69,6 @@ def read_reports(shards: Sequence[Shard], access: Access) -> list[ShardReport]:
 def flush_count(info: Info) -> int | None:
     calls = info.calls()
     return None if calls is None else sum(calls.get(name, 0) for name in ("flushall", "flushdb", "sflush"))
-
-
-def was_replica(info: Info) -> bool:
-    """Before Redis 7.0, which added that counter, only a promotion leaves a previous replication ID."""
-    received = info.number("total_net_repl_input_bytes")
-    return bool(info.history().previous_id) if received is None else received > 0
 
 
 def was_flushed(report: ShardReport, known: dict[str, int], elapsed_ms: int) -> bool:

@@ -23,6 +23,7 @@ from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.data.replica_feed import ReplicaFeed
 from gossamer.ops.data.shards import candidates, data_shards
 from gossamer.ops.topology.identity import node_ids_of
+from gossamer.ops.topology.tracking import tracked, tracker_of
 
 REDISCOVER_S: Final = 10.0
 # While this field is not 0, Redis 8 still counts keys that its stream has already removed.
@@ -72,11 +73,14 @@ class Primaries:
     """Keeps one connection to each primary."""
 
     def __init__(self, target: Target, system: System, connect: Connect = Connection) -> None:
-        self.target = target
-        self.system = system
+        self.target = tracked(target, system=system)
         self.connect = connect
         self.connections: dict[Address, Connection] = {}
         self.rediscover_s = runtime.monotonic() + REDISCOVER_S
+
+    @property
+    def system(self) -> System:
+        return tracker_of(self.target).system
 
     def positions(self) -> Positions:
         """Query every primary for its offset and key count. Raises Unreachable, Refused or BackupError."""
@@ -84,7 +88,7 @@ class Primaries:
             with suppress(Unreachable, Refused, BackupError):  # the topology may have changed
                 return self.ask_all()
         self.close()
-        self.system = discover(self.target, self.connect)
+        discover(self.target, self.connect)
         self.rediscover_s = runtime.monotonic() + REDISCOVER_S
         return self.ask_all()
 
@@ -108,7 +112,6 @@ class Primaries:
                     connection.check_system()
         if views:
             holders = {node_id for view in views for node_id in key_holders(view)}
-            self.system = max(views, key=lambda view: len(view.shards))
             if holders - asked.keys():
                 raise BackupError("the nodes disagree on which primaries there are")
             positions.empty = {stream for node_id, stream in asked.items() if node_id not in holders}

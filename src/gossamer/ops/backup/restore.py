@@ -31,8 +31,7 @@ from gossamer.ops.backup.restore_source import (
     marked,
     timed_batches,
 )
-from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word
-from gossamer.ops.common.inquiries import databases_of
+from gossamer.ops.common.client import Refused, Reply, Unreachable, Word
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, Target, without_passwords
 from gossamer.ops.data.dataset import (
@@ -64,8 +63,9 @@ from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.data.server_clock import warn_of_clocks
 from gossamer.ops.data.standby_site import TargetSite
 from gossamer.ops.data.surplus import Keys, beyond, delete_keys, held_keys, prune_definitions, prune_libraries
-from gossamer.ops.data.system_ids import may_be_other_system, system_ids
 from gossamer.ops.data.writer import TrialWriter
+from gossamer.ops.topology.own_key import OwnKey
+from gossamer.ops.topology.system_ids import ids_of_sides, unrecognized_sides
 from gossamer.ops.topology.tracking import tracker_of
 from gossamer.rdb.transfer.conversion import Losses
 
@@ -129,15 +129,6 @@ class ServerRestore:
         if self.marks:
             self.on_marker("DEL")
 
-    def holds_other_data(self, connection: Connection) -> bool:
-        """Whether a server has keys, but not this run's marker."""
-        databases = databases_of(connection)
-        if not (self.marks and databases.get(self.marker_db)):
-            return any(databases.values())
-        if self.marker_db != connection.database:
-            connection.call("SELECT", self.marker_db)
-        return connection.call("GET", MARKER) not in self.markers
-
     def admit(self) -> bool:
         """Check the target. Returns whether there is anything to do; raises DataError if it must not be written to."""
         options = self.options
@@ -153,10 +144,9 @@ class ServerRestore:
             self.site.check_writable()
         marker = self.on_marker("GET")
         self.before = key_counts(info_snapshot, marker)
-        self.systems = {
-            "source": self.parts[0].system_ids,
-            "target": system_ids(self.router.system, info_snapshot.nodes.values()),
-        }
+        self.systems = ids_of_sides(
+            self.parts[0].system_ids, self.router.system, info_snapshot.nodes.values()
+        )
         is_unfinished = False  # the target's keys are from a partial restore, so --if-empty ignores them
         if isinstance(marker, bytes):
             marker_state = marked(marker)
@@ -191,13 +181,12 @@ class ServerRestore:
     def resume(self, marker_state: dict[str, Any]) -> None:
         options = self.options
         self.is_resumed = True
-        for side, ids in self.systems.items():
-            if may_be_other_system(marker_state.get(side), ids):
-                self.is_recognized, self.systems[side] = False, marker_state[side]
-                consequence = "" if options.replaces else ", so no key is overwritten"
-                self.print_line(
-                    f"warning: the {side} has restarted since the interrupted run, or is another system{consequence}"
-                )
+        for side in unrecognized_sides(marker_state, self.systems):
+            self.is_recognized, self.systems[side] = False, marker_state[side]
+            consequence = "" if options.replaces else ", so no key is overwritten"
+            self.print_line(
+                f"warning: the {side} has restarted since the interrupted run, or is another system{consequence}"
+            )
         self.replaces |= self.is_recognized and not options.is_selective()
         if self.is_recognized and all(part.taken_ms for part in self.parts) and not options.is_exact:
             self.done = marker_state["done"]
@@ -531,5 +520,6 @@ def restore(
         job = ServerRestore(parts, router, options, progress, print_line)
         if parts[0].is_live:  # the next run may read from other nodes
             job.plan.update(parts=[without_passwords(word)], taken_ms=[0])
-        with closing(job), tracker_of(router.target).recognizing_data(job.holds_other_data):
+        marker = OwnKey(job.marker_db, ["GET", MARKER], lambda value: value in job.markers)
+        with closing(job), tracker_of(router.target).recognizing_data(marker):
             return job.run() if job.admit() else None

@@ -105,7 +105,8 @@ class DataSource:
             for product in ("gossamer", "valkey", "redis"):
                 if not self.server and (version := fields.get(f"{product}_version")):
                     self.server = f"{product.title()} {version}"
-        if self.system.kind != "single":
+        self.process = self.system.primary_process  # that the last change went to
+        if self.kind == "live":
             keep_current = partial(tracker_of(target).keep_current, self.closed, DISCOVERY_PERIOD_S)
             runtime.new_thread(target=keep_current, name="discovery", daemon=True).start()
         self.is_ready = True
@@ -137,6 +138,12 @@ class DataSource:
             before = self.failover_check.primaries(waits=False)
         except FailoverInProgress as error:
             raise BrowseError(f"Nothing was written, because {error}. Try again.") from None
+        last, self.process = self.process, self.system.primary_process or self.process
+        if self.system.kind == "single" and last and self.process.has_restarted_since(last):
+            raise BrowseError(
+                f"Nothing was written, because {self.name} has restarted, or another server has taken its address. "
+                "Check the data, and try again."
+            )
         yield
         if reason := self.failover_check.failover_since(before):
             raise BrowseError(f"The change may have been lost, because {reason}. Check the data.")

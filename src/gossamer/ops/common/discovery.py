@@ -111,6 +111,8 @@ class System:
     is_managed: bool = False  # a cluster whose node names no executable, as in a managed service
     # Of the server at the top; empty for a cluster and for the Sentinels' view.
     primary_status: ReplicationStatus = field(default=ReplicationStatus(NO_INFO), compare=False, repr=False)
+    # Its INFO server, if it was the seed.
+    primary_process: Info = field(default_factory=lambda: NO_INFO, compare=False, repr=False)
 
     def seeds(self) -> list[Address]:
         """The addresses from which the system can be found again."""
@@ -167,7 +169,7 @@ def system_behind(connection: Connection, target: Target, connect: Connect) -> S
         return read_sentinel(connection, target.sentinel_name)
     system = managed_cluster(connection, info) or read_replication(connection, target.access, connect)
     if system.shards[0].primary.address == connection.address:
-        system.shards[0].primary.run_id = info.run_id or ""
+        system.shards[0].primary.run_id, system.primary_process = info.run_id or "", info
     return system
 
 

@@ -3,37 +3,30 @@
 Its value changes twice a second, so a running copy can be told from an interrupted one. The value has eight lines:
 the source, a time, the replication IDs and offsets that were copied (`source_guard.py`), the names of the target's
 own libraries and indexes (`copy_leftovers.py`), the part of the target that the copy writes, the source's
-database, a checkpoint (`copy_checkpoint.py`), and the IDs of both systems (`data/system_ids.py`). Earlier releases
+database, a checkpoint (`copy_checkpoint.py`), and the IDs of both systems (`topology/system_ids.py`). Earlier releases
 wrote fewer lines.
 """
 
 from __future__ import annotations
 
 import json
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
 from gossamer.ops.common import runtime
-from gossamer.ops.common.client import Connection, Refused, Unreachable
-from gossamer.ops.common.inquiries import SCAN_KEYS, databases_of
-from gossamer.ops.common.scanning import scan
+from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import MARKER, DataError, Scope
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.replicated_writes import await_replicas
 from gossamer.ops.data.router import SystemRouter
-from gossamer.ops.topology.tracking import tracker_of
+from gossamer.ops.topology.own_key import OwnKey
 
 HEARTBEAT_S: Final = 0.5
 MISSED_HEARTBEATS: Final = 6
 LINES: Final = 8
-
-
-def select(connection: Connection, db_index: int) -> None:
-    if db_index != connection.database:  # some proxies refuse even SELECT 0
-        connection.call("SELECT", db_index)
+REMOVALS: Final = 3
 
 
 class CopyMarker:
@@ -50,6 +43,15 @@ class CopyMarker:
         self.source_db = self.found_source_db = -1  # all, or unknown
         self.checkpoint = b""  # that of an interrupted copy, until this one has its own
         self.systems: dict[str, list[str]] = {}  # likewise: the IDs of the source and of the target
+        self.own_key = OwnKey(
+            self.db_index, ["GET", MARKER], self.is_ours, scope.covers_db, scope.selection.covered_keys
+        )
+        self.is_removed = False
+        self.ending = runtime.new_event()
+        self.heartbeat = runtime.new_thread(target=self.send_heartbeats, name="heartbeat")
+
+    def is_ours(self, value: object) -> bool:
+        return isinstance(value, bytes) and value.partition(b"\n")[0] == self.text
 
     def call(self, command: str, *words: bytes) -> object:
         return self.router.call(self.db_index, MARKER, command, MARKER, *words)
@@ -77,7 +79,7 @@ class CopyMarker:
             runtime.sleep(HEARTBEAT_S)
             if self.call("GET") != found:
                 raise DataError(f"{self.router.target}: another copy into it is running")
-        if found.partition(b"\n")[0] != self.text:
+        if not self.is_ours(found):
             raise DataError(
                 f"{self.router.target}: a restore, or a copy of another source, is unfinished there"
             )
@@ -97,69 +99,56 @@ class CopyMarker:
             lines = found.split(b"\n")
             self.call("SET", b"\n".join([*lines[:2], record, *lines[3:]]))
 
-    def holds_other_data(self, connection: Connection) -> bool:
-        """Whether a server has keys that this copy would delete, but not its marker."""
-        databases = databases_of(connection)
-        if self.db_index in databases:
-            select(connection, self.db_index)
-            if isinstance(found := connection.call("GET", MARKER), bytes):
-                return found.partition(b"\n")[0] != self.text
-        for db_index in filter(self.scope.covers_db, databases):
-            select(connection, db_index)
-            if any(
-                self.scope.selection.covered_keys(db_index, keys)
-                for keys in scan(connection, count=SCAN_KEYS)
-            ):
-                return True
-        return False
-
     @contextmanager
     def held(self, takes_over: bool, record: Callable[[], bytes]) -> Iterator[None]:
-        """Keep the marker set during the block.
+        """Keep the marker set during the block, or until `remove`.
 
-        It is removed if the block succeeds, or fails without having written a key.
+        It is removed if the block succeeds, or fails without having written a key. Any other failure leaves it set.
         """
         self.record = record
         count = InfoSnapshot(self.router).key_count()
         if self.call("SET", self.value(), *([] if takes_over else [b"NX"])) is None:
             raise DataError(f"{self.router.target}: another copy into it is running")
-        with tracker_of(self.router.target).recognizing_data(self.holds_other_data):
+        self.heartbeat.start()
+        try:
             try:
-                with self.heartbeat():
-                    yield
-            except Exception:
-                self.router.wait_limit_s = 0  # no retries during the clean-up: report the original error
-                with suppress(DataError, Refused, Unreachable):
-                    if not takes_over and InfoSnapshot(self.router).key_count() == count + 1:
-                        self.call("DEL")
-                    else:
-                        self.call("SET", self.value())
-                raise
+                yield
+            finally:
+                self.stop_heartbeat()
+        except Exception:
+            self.router.wait_limit_s = 0  # no retries during the clean-up: report the original error
+            with suppress(DataError, Refused, Unreachable):
+                self.router.refresh()
+                is_unused = not (takes_over or self.is_removed)
+                if is_unused and InfoSnapshot(self.router).key_count() == count + 1:
+                    self.call("DEL")
+                else:
+                    self.call("SET", self.value())
+            raise
+        if not self.is_removed:
             self.remove()
 
     def remove(self) -> None:
         """A marker that came back in a failover would let a later run with --replace discard the clients' writes."""
+        self.stop_heartbeat()
+        self.is_removed = True
         self.router.refresh()  # a replaced primary may have accepted the heartbeats
-        while True:
+        for _ in range(REMOVALS):
             before = InfoSnapshot(self.router)
             self.call("DEL")
             await_replicas(self.router)
             self.router.refresh()
             if not InfoSnapshot(self.router).has_failed_over_since(before):
                 return
+        raise DataError(
+            f"{self.router.target} keeps failing over, and may still have the key {MARKER.decode()}"
+        )
 
-    @contextmanager
-    def heartbeat(self) -> Iterator[None]:
-        stop = runtime.new_event()
-        thread = runtime.new_thread(target=self.send_heartbeats, args=(stop,), name="heartbeat")
-        thread.start()
-        try:
-            yield
-        finally:
-            stop.set()
-            thread.join()
+    def stop_heartbeat(self) -> None:
+        self.ending.set()
+        self.heartbeat.join()
 
-    def send_heartbeats(self, stop: threading.Event) -> None:
-        while not stop.wait(HEARTBEAT_S):
+    def send_heartbeats(self) -> None:
+        while not self.ending.wait(HEARTBEAT_S):
             with suppress(DataError, Refused):  # the copy itself meets the same failure, and reports it
                 self.call("SET", self.value())

@@ -18,6 +18,7 @@ from typing import Final
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.quorum import QuorumStatus
+from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.copy.applier import Applier
 from gossamer.ops.copy.copy_checkpoint import Checkpoint, Recorder
@@ -39,13 +40,19 @@ from gossamer.ops.data.router import Router, SystemRouter
 from gossamer.ops.data.server_clock import warn_of_clocks
 from gossamer.ops.data.sides import live_side
 from gossamer.ops.data.standby_site import TargetSite
-from gossamer.ops.data.system_ids import may_be_other_system, system_ids
 from gossamer.ops.topology.failover_check import FailoverInProgress
+from gossamer.ops.topology.system_ids import ids_of_sides, system_ids, unrecognized_sides
+from gossamer.ops.topology.tracking import tracker_of
 from gossamer.rdb.transfer.conversion import Losses
 
 PAUSE_MS: Final = 60_000
 SWITCH_ROUNDS: Final = 8
 CONFIRMATION_S: Final = 2.0  # how long the target's replicas may be silent during the pause
+
+
+def systems_of(job: CopyJob, source: dict[Address, Info], target: InfoSnapshot) -> dict[str, list[str]]:
+    source_ids = system_ids(job.reading.system, source.values())
+    return ids_of_sides(source_ids, job.writing.system, target.nodes.values())
 
 
 class MarkerRecorder(Recorder):
@@ -57,11 +64,7 @@ class MarkerRecorder(Recorder):
     def record(self) -> None:
         checkpoint = replace(self.mirror.checkpoint(), target=sorted(self.mirror.info_snapshot.processes()))
         self.marker.checkpoint = checkpoint.encode()
-        mirror = self.mirror
-        self.marker.systems = {
-            "source": system_ids(mirror.reading.system, mirror.shards.infos.values()),
-            "target": system_ids(mirror.writing.system, mirror.info_snapshot.nodes.values()),
-        }
+        self.marker.systems = systems_of(self.mirror.job, self.mirror.shards.infos, self.mirror.info_snapshot)
 
     def flush_target(self, target: Router, db_index: int, argv: list[bytes]) -> None:
         super().flush_target(target, db_index, argv)
@@ -82,10 +85,12 @@ class LiveCopy(CopyJob):
                 return resources.enter_context(SystemRouter(system))
 
             self.reading, self.writing = router(self.source), router(self.target)
+            marker = self.marker = CopyMarker(router(self.target), self.scope.in_target(), self.source)
+            resources.enter_context(tracker_of(self.target).recognizing_data(marker.own_key))
             if not self.options.dry_run:
                 self.writing.settle()
+                marker.router.adopt_latest()
             target = InfoSnapshot(self.writing)
-            marker = CopyMarker(router(self.target), self.scope.in_target(), self.source)
             is_restart = marker.finds_interrupted_copy()
             if not self.admit(target, is_restart, marker):
                 return
@@ -141,10 +146,7 @@ class LiveCopy(CopyJob):
         for router in (self.reading, self.writing):
             router.call(0, MARKER, "DUMP", MARKER)
         self.guard = SourceGuard(self)
-        systems = {
-            "source": system_ids(self.reading.system, source.nodes.values()),
-            "target": system_ids(self.writing.system, target.nodes.values()),
-        }
+        systems = systems_of(self, source.nodes, target)
         if is_restart and not self.options.allows_shrink:
             self.guard.dropped = recorded(marker.found_record, self.reading.system)
             try:
@@ -171,10 +173,7 @@ class LiveCopy(CopyJob):
     ) -> str:
         """The side that may not be the one of the interrupted copy; empty if there is none."""
         if marker.systems:
-            return next(
-                (side for side, ids in systems.items() if may_be_other_system(marker.systems.get(side), ids)),
-                "",
-            )
+            return next(iter(unrecognized_sides(marker.systems, systems)), "")
         # Earlier releases recorded only the source's replication histories.
         known = [each for each in self.guard.dropped if each.history.replication_id]
         continues = any(
@@ -323,16 +322,28 @@ class LiveCopy(CopyJob):
             if differences and not self.options.allows_loss:
                 raise DataError(f"not safe to switch: {differences}")
             self.pause_replicas(paused, on_failure)
-            if runtime.monotonic() > deadline_s:
-                raise DataError(
-                    "not safe to switch: half of the pause has passed; run the same command again"
-                )
+            self.marker.remove()
+            self.confirm_switch(paused, deadline_s)
             on_failure.pop_all()
         self.print_line(f"compared {comparison.source_keys:,} keys: {differences or 'equal'}")
         return (
             f"{self.target} has every write of {self.source}{' but those listed' if differences else ''}, which is "
-            f"paused for {PAUSE_MS // 1000} s: it is safe to switch the clients now"
+            f"paused for {PAUSE_MS // 1000} s unless it restarts: it is safe to switch the clients now"
         )
+
+    def confirm_switch(self, paused: InfoSnapshot, deadline_s: float) -> None:
+        """The last check: nothing that waits or can fail may come between it and the message."""
+        self.writing.refresh()
+        self.reading.refresh()
+        if InfoSnapshot(self.writing).has_failed_over_since(self.mirror.info_snapshot):
+            problem = f"{self.target} has failed over or restarted"
+        elif not self.is_still_paused(paused):
+            problem = f"{self.source} has failed over or restarted"
+        elif runtime.monotonic() > deadline_s:
+            problem = "half of the pause has passed"
+        else:
+            return
+        raise DataError(f"not safe to switch: {problem}; run the same command again")
 
     def keeps_primaries(self, paused: InfoSnapshot) -> bool:
         """Whether the paused source nodes and the synchronized target nodes are still the primaries.
@@ -387,11 +398,6 @@ class LiveCopy(CopyJob):
         addresses = [node.address for node in replicas if node.is_connected and not node.is_failing()]
         on_failure.callback(self.unpause, addresses)
         self.pause_successors(addresses)
-        self.reading.refresh()
-        if not self.is_still_paused(source):
-            raise DataError(
-                f"not safe to switch: {self.source} has failed over or restarted; run the same command again"
-            )
 
     def members(self) -> list[Address]:
         """The followers in a self-electing group. A paused one still replicates and votes."""

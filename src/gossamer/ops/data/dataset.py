@@ -66,7 +66,7 @@ class Part:
     clock: ServerClock | None = None  # of a live part's server
     clock_lead_ms: int = 0  # how far the server's clock was ahead of the one that gave `taken_ms`
     identifiers: frozenset[str] = frozenset()  # the run ID and replication ID of its server, as in a manifest
-    system_ids: list[str] = field(default_factory=list)  # of a live part; see system_ids.py
+    system_ids: list[str] = field(default_factory=list)  # of a live part; see topology/system_ids.py
     expired_keys: int | None = None  # how many keys a live part's server has ever expired, if it tells
     growth_ms: int = 0  # for the end of an archive: how much earlier it may have ended when it was restored
 

@@ -35,8 +35,8 @@ from gossamer.ops.data.shards import (
     refuse_unconfirmed,
     status_if_reachable,
 )
-from gossamer.ops.data.system_ids import system_ids
 from gossamer.ops.stores.stores import WriteAgain
+from gossamer.ops.topology.system_ids import system_ids
 
 READ_FAILURES: Final = (Unreachable, Refused, SnapshotRefused, CorruptError, DataError)
 HEAD_BYTES: Final = 1 << 16

@@ -16,7 +16,6 @@ from typing import Final
 
 from gossamer.ops.backup.follow import FAILURES
 from gossamer.ops.common import runtime
-from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import Target
 from gossamer.ops.standby.copying import StandbyCopy
 from gossamer.ops.standby.durability import doubt_about_role
@@ -26,14 +25,11 @@ from gossamer.ops.standby.marks import Observations
 from gossamer.ops.standby.pair import COPY_FIELDS, open_site
 from gossamer.ops.standby.records import ACTIVE, ANCHOR, FORMER, STANDBY, SiteState, record_key
 from gossamer.ops.standby.site import STALLED_MS, Site, StandbyChanged, Superseded
-from gossamer.ops.topology.tracking import holds_keys, tracked, tracker_of
+from gossamer.ops.topology.own_key import OwnKey
+from gossamer.ops.topology.tracking import tracked, tracker_of
 
 PERIOD_S: Final = 1.0
 ACTIVE_PERIOD_S: Final = 10.0  # between two checks of an active site's nodes, while nothing changes
-
-
-def holds_other_data(connection: Connection) -> bool:
-    return holds_keys(connection) and not connection.call("HGETALL", record_key(ANCHOR))
 
 
 class SiteKeeper:
@@ -68,7 +64,7 @@ class SiteKeeper:
     def receiving(self, token: str) -> Iterator[None]:
         """Within the block, this process copies into the site."""
         self.own_token = token
-        with tracker_of(self.target).recognizing_data(holds_other_data):
+        with tracker_of(self.target).recognizing_data(OwnKey(0, ["HGETALL", record_key(ANCHOR)])):
             yield
 
     def attach(self, copy: StandbyCopy) -> None:

@@ -13,9 +13,11 @@ from typing import Final
 
 from gossamer.ops.common.discovery import DiscoveredNode, System
 from gossamer.ops.common.replication import ReplicationStatus
+from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address
 
 HISTORIES_KEPT: Final = 16
+UPTIME_PRECISION_S: Final = 2
 
 
 class Match(IntEnum):
@@ -49,6 +51,24 @@ def match_nodes(known_ids: frozenset[str], nodes: Sequence[DiscoveredNode]) -> M
     if owners <= shared or (len(shared) > 1 and 2 * len(shared) > len(known_ids)):
         return Match.RELATED
     return Match.NONE
+
+
+def was_replica(info: Info) -> bool:
+    """Before Redis 7.0, which added that counter, only a promotion leaves a previous replication ID."""
+    received = info.number("total_net_repl_input_bytes")
+    return bool(info.history().previous_id) if received is None else received > 0
+
+
+def is_no_restart(before: Info, after: Info, elapsed_s: float) -> bool:
+    """Whether a new process ran beside the one that it has replaced, or has another configuration file.
+
+    That proves nothing in a managed service, which names no executable.
+    """
+    if (before.get("executable") or "-") == "-" or after.run_id in (None, before.run_id):
+        return False
+    uptime_s = after.number("uptime_in_seconds")
+    has_overlapped = uptime_s is not None and uptime_s > elapsed_s + UPTIME_PRECISION_S
+    return has_overlapped or before.get("config_file") != after.get("config_file")
 
 
 @dataclass(frozen=True)

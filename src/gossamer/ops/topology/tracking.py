@@ -20,8 +20,10 @@ from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, discover
 from gossamer.ops.common.inquiries import databases_of, info_of
 from gossamer.ops.common.replication import ReplicationStatus
+from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.topology.identity import Identity, Match, node_ids_of
+from gossamer.ops.topology.identity import Identity, Match, is_no_restart, node_ids_of, was_replica
+from gossamer.ops.topology.own_key import OwnKey
 
 DETACHED_S: Final = 60.0  # a replica's promotion is no failover if it left the primary longer ago than this
 CHECK_VALID_S: Final = 3.0  # a server can change systems without closing its connections
@@ -76,7 +78,7 @@ class TrackedSystem:
         self.addresses = set(target.seeds)  # all that the user or the system has ever named
         self.replicas_until_s: dict[Address, float] = {}  # until when the promotion of each is a failover
         self.run_id = ""  # of the last primary that was accepted
-        self.holds_other_data: Callable[[Connection], bool] | None = None
+        self.own_key: OwnKey | None = None
         self.monitored_history: str | None = None  # of the Sentinels' primary; they do not report it
 
     def seeds(self) -> tuple[Address, ...]:
@@ -87,13 +89,13 @@ class TrackedSystem:
         return {address for address, until_s in self.replicas_until_s.items() if until_s > now_s}
 
     @contextmanager
-    def recognizing_data(self, holds_other_data: Callable[[Connection], bool]) -> Iterator[None]:
-        """For a tool that keeps a key in the system: only the data tells a restart from another server."""
-        self.holds_other_data = holds_other_data
+    def recognizing_data(self, own_key: OwnKey) -> Iterator[None]:
+        """For a tool that keeps a key in the system: that tells a restart from another server."""
+        self.own_key = own_key
         try:
             yield
         finally:
-            self.holds_other_data = None
+            self.own_key = None
 
     # -- discovery ------------------------------------------------------------------------------------------
 
@@ -165,23 +167,31 @@ class TrackedSystem:
                 return Match.NONE
         elif match not in (Match.REBUILT, Match.RESTARTED):
             return match
-        is_other = self.is_other_server if self.holds_other_data and system.kind != "cluster" else None
+        is_other: Callable[[Connection], bool] | None = None
         if match == Match.REBUILT:
             is_other = holds_keys
+        elif system.kind != "cluster" and (self.own_key or self.may_be_replaced(system.primary_process)):
+            is_other = self.is_other_server
         for shard in system.shards:
             if is_other is not None and self.probe(shard.primary.address, is_other, connect):
                 return Match.NONE
         return match
 
+    def may_be_replaced(self, process: Info) -> bool:
+        return is_no_restart(self.system.primary_process, process, runtime.monotonic() - self.discovered_s)
+
     def is_other_server(self, connection: Connection) -> bool:
         """A running primary also begins a new history: when its first replica connects, or long after its last."""
-        info, holds_other_data = info_of(connection), self.holds_other_data
+        info, own_key = info_of(connection), self.own_key
         if info.run_id == self.run_id and not ReplicationStatus(info).promoted_from:
             return False
-        if holds_other_data is not None and holds_other_data(connection):
-            return True
-        self.run_id = info.run_id or ""
-        return False
+        if own_key is not None:
+            is_other = own_key.holds_other_data(connection)
+        else:
+            is_other = not was_replica(info) and holds_keys(connection)
+        if not is_other:
+            self.run_id = info.run_id or ""
+        return is_other
 
     def probe(self, address: Address, question: Callable[[Connection], bool], connect: Connect) -> bool:
         """Ask about the data of a server that is in doubt. Raises Unreachable."""
@@ -285,7 +295,7 @@ class TrackedSystem:
             with suppress(Unreachable):  # without any Sentinel, their last word counts
                 known = self.refreshed()
         if address in known.primaries and status.is_primary:
-            is_in_doubt = self.holds_other_data and last not in (None, status.promoted_from)
+            is_in_doubt = self.own_key and last not in (None, status.promoted_from)
             if is_in_doubt and self.probe(address, self.is_other_server, Connection):
                 return False
             self.monitored_history = status.replication_id

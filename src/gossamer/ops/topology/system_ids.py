@@ -6,7 +6,7 @@ quorum, a restart may change all of these IDs, so a system that is not recognize
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from gossamer.ops.common.discovery import System
 from gossamer.ops.common.replication import ReplicationStatus
@@ -21,6 +21,14 @@ def system_ids(system: System, primaries: Iterable[Info]) -> list[str]:
     for status in map(ReplicationStatus, primaries):
         found |= {status.info.run_id, status.replication_id, status.promoted_from, status.quorum.group}
     return sorted(filter(None, found))
+
+
+def ids_of_sides(source_ids: list[str], target: System, primaries: Iterable[Info]) -> dict[str, list[str]]:
+    return {"source": source_ids, "target": system_ids(target, primaries)}
+
+
+def unrecognized_sides(recorded: Mapping[str, object], current: Mapping[str, list[str]]) -> list[str]:
+    return [side for side, ids in current.items() if may_be_other_system(recorded.get(side), ids)]
 
 
 def may_be_other_system(recorded: object, current: list[str]) -> bool:
