@@ -9,6 +9,7 @@ from gossamer.ops.copy.applier import Applier
 from gossamer.ops.data import destination
 from gossamer.ops.data.dataset import MARKER
 from gossamer.ops.data.router import WAIT_LIMIT_S
+from gossamer.ops.topology import system_ids
 from gossamer.resp.reply_reader import ErrorReply
 from sim.simulation import edit
 from sim.tools.faults import Fault, is_request
@@ -16,7 +17,7 @@ from sim.tools.histories import Case
 from sim.tools.model import ACKNOWLEDGED, CONFIRMATION_MS, SAVED, UNKNOWN, Model, Write
 from sim.tools.mutants import Mutant
 from sim.tools.scenario import Scenario
-from sim.tools.systems import Cluster, Replicated, keys_in
+from sim.tools.systems import SERVICE, Cluster, Group, Replicated, Sentinels, keys_in
 from sim.tools.world import HOST
 
 MOVED_SLOT = 6000  # of the second of three shards
@@ -72,6 +73,12 @@ class CountingModel(Model):
         return found
 
 
+def empty_if_asked(target, run):
+    if "needs an empty target" in run.text:
+        for server in target.answering():
+            server.call("FLUSHALL")
+
+
 class Copying(Scenario):
     """`copied` is the model of the keys that must arrive in `target`. Steps that concern the marker say so."""
 
@@ -86,17 +93,27 @@ class Copying(Scenario):
         super().__init__(world)
         self.last_primaries = {}  # of the pairs, after a failover
 
+    @classmethod
+    def faults_at(cls, step):
+        """A failover is the same for every server of a shard."""
+        faults = super().faults_at(step)
+        return [each for each in faults if each.kind != "failover" or re.fullmatch("[^w]+0", each.victim)]
+
+    def pairs(self):
+        return [system for system in self.systems if type(system) is Replicated]
+
     def fault_failover(self, server):
         self.injector.fault_failover(server)
-        self.last_primaries = {each: each.primary() for each in self.systems if isinstance(each, Replicated)}
+        self.last_primaries = {each: each.primary() for each in self.pairs()}
         for pair in self.last_primaries:  # or a restart would bring back the old role, with or without a tool
             for each in pair.answering() if server in pair.servers else ():
                 each.call("CONFIG", "REWRITE")
 
+    def settings(self, **more):
+        return {"repl_diskless_sync_delay": 0, **more} if self.world.is_simulated else {}
+
     def replicated(self, name, replicas=1):
-        return self.watch(
-            Replicated(self.world, replicas, name, **{"hz": 2} if self.world.is_simulated else {})
-        )
+        return self.watch(Replicated(self.world, replicas, name, **self.settings(hz=2)))
 
     def step_in(self, data):
         step = "EXEC" if data == b"*1\r\n$4\r\nEXEC\r\n" else super().step_in(data)
@@ -113,9 +130,8 @@ class Copying(Scenario):
 
     def keeps_a_copy(self, crashed):
         """Nothing replaces the primary of a plain pair, so its replica copies what it has restarted with."""
-        pairs = [system for system in self.systems if isinstance(system, Replicated)]
         is_pairs_primary = any(
-            crashed[-1] is self.last_primaries.get(pair, pair.servers[0]) for pair in pairs
+            crashed[-1] is self.last_primaries.get(pair, pair.servers[0]) for pair in self.pairs()
         )
         keeps = super().keeps_a_copy(crashed) and not is_pairs_primary
         if not keeps and crashed[-1] in self.target.servers:
@@ -146,7 +162,7 @@ class Copying(Scenario):
 
 class RestoreBackup(Copying):
     name = "restore-backup"
-    victims = ("a0",)
+    victims = ("a0", "a1", "b0")
     advised_options = ("(--replace) overwrites",)
 
     def build(self):
@@ -154,7 +170,7 @@ class RestoreBackup(Copying):
         self.copied = Model(source, keys_in([0, 1], 4))
         self.world.succeed(f"backup {source} store")
         source.servers[0].kill()
-        self.target = self.watch(Cluster(self.world))
+        self.target = self.watch(Cluster(self.world, **self.settings()))
 
     def command(self):
         return f"restore store {self.target} {self.options}"
@@ -164,7 +180,7 @@ class RestoreExact(Copying):
     """Clients change other keys of the source meanwhile."""
 
     name = "restore-exact"
-    victims = ("s1", "t0")  # a replica gives the snapshot
+    victims = ("s0", "s1", "t0", "t1")
     options = "--exact"
 
     def build(self):
@@ -189,7 +205,6 @@ class RestoreExact(Copying):
 
 class RestoreReplace(RestoreExact):
     name = "restore-replace"
-    victims = ("s0",)
     options = "--replace --scan"
 
 
@@ -198,14 +213,23 @@ class Import(Copying):
 
     name = "import"
     subcommands = ("cluster import",)
-    victims = ("s0", "a0")
+    victims = ("s0", "s1", "a0", "a1")
     advised_options = ("(--replace) overwrites",)
 
     def build(self):
         self.source = self.replicated("s")
-        self.target = self.watch(Cluster(self.world), keys_in([2], 4))
+        self.target = self.watch(Cluster(self.world, **self.settings()), keys_in([2], 4))
         self.copied = Model(self.source, keys_in([0, 1], 3), added_limit=0)  # new keys stay in the source
         self.world.before_request.append(self.change_key)
+
+    @classmethod
+    def faults_at(cls, step):
+        return [*super().faults_at(step), Fault("crash-shard", "a0", step)]
+
+    def fault_crash_shard(self, _):
+        for server in self.target.shards[0]:
+            if server.is_running:
+                self.injector.fault_crash(server)
 
     def change_key(self, sock, data):
         if b"\nWATCH\r" in data and not self.copied.count:
@@ -223,8 +247,7 @@ class Import(Copying):
         return super().play()
 
     def empty_target(self):
-        super().empty_target()
-        self.admits = (("lost", "no longer in the source"),)
+        """The source no longer has the keys, so no crash excuses their loss."""
 
     def command(self):
         source = self.source.primary() or self.source.servers[0]
@@ -239,7 +262,7 @@ class Follow(Copying):
 
     name = "follow"
     repeats = 1
-    victims = ("s0", "t0")
+    victims = ("s0", "s1", "t0", "t1")
     advised_options = ("(--replace) restarts", "again with (--replace --allow-shrink)")
 
     def build(self):
@@ -258,6 +281,10 @@ class Follow(Copying):
 
     def has_delivered(self):
         return self.last is not None and SAFE in self.last.text
+
+    def follow_advice(self, run):
+        super().follow_advice(run)
+        empty_if_asked(self.target, run)
 
     def meanwhile(self):
         self.world.sleep(0.6)
@@ -288,33 +315,59 @@ class Follow(Copying):
         if self.has_delivered():  # the operator switches the clients, whatever becomes of the tool
             self.copied.stop()
             self.models.clear()
-            self.has_finished, run.status = run.status == 0, 0
+            run.status = 0
             for server in self.source.answering():
                 server.call("CLIENT", "UNPAUSE")
 
-    def unmet_goal(self):
-        return super().unmet_goal() if self.has_finished else ""
 
+class FollowSentinels(Follow):
+    """From a Sentinel system into a group. The Sentinel `sw0` is the one that the user names."""
 
-class FollowCluster(Follow):
-    """Someone moves a slot of the source meanwhile. All keys go to one shard of the target."""
-
-    name = "follow-cluster"
-    victims = ("sa0", "ta0")
-    has_moved = False
-
-    @classmethod
-    def faults_at(cls, step):
-        """The other shards repeat the steps of the first. One of them shows a pause that is half done."""
-        return [] if step.startswith(("sb1", "sc")) else super().faults_at(step)
+    name = "follow-sentinel"
+    victims = ("s0", "s1", "sw0", "g0", "g1")
+    runs_on_peers = False
 
     def build(self):
-        self.source = self.watch(Cluster(self.world, name="s"))
-        self.target = self.watch(Cluster(self.world, (16382, 1, 1), name="t"))
+        self.source = self.watch(Sentinels(self.world, **self.settings(hz=2)))
+        self.target = self.watch(Group(self.world, **self.settings()))
+        self.add_clients([f"key:{number}" for number in range(6)])
+        self.source_name = f"sentinel://{self.source.sentinels[0]}/{SERVICE}"
+
+    def empty_target(self):
+        """A group keeps its keys on disk."""
+
+
+class FollowIntoCluster(Follow):
+    """All keys go to one shard."""
+
+    name = "follow-into-cluster"
+    victims = ("ta0", "ta1")
+
+    def build(self):
+        self.source = self.replicated("s", 0)
+        self.target = self.watch(Cluster(self.world, (16382, 1, 1), name="t", **self.settings()))
         self.add_clients(keys_in([0, MOVED_SLOT], 4))
 
     def command(self):
         return f"restore {self.source_name} {self.target} --follow {self.options}"
+
+
+class FollowCluster(Follow):
+    """Someone moves a slot between the two other shards of the source meanwhile."""
+
+    name = "follow-cluster"
+    victims = ("sa0", "sa1")
+    has_moved = False
+
+    @classmethod
+    def faults_at(cls, step):
+        """The third shard repeats the steps of the second."""
+        return [] if step.startswith("sc") else super().faults_at(step)
+
+    def build(self):
+        self.source = self.watch(Cluster(self.world, name="s", **self.settings()))
+        self.target = self.replicated("t", 0)
+        self.add_clients(keys_in([0, MOVED_SLOT], 4))
 
     def meanwhile(self):
         if self.has_moved:
@@ -398,9 +451,15 @@ MUTANTS = [
         "lost",
     ),
     Mutant(
-        "an import deletes a key before a replica has its last value",
-        edit(ImportJob, "try_remove", "self.check_cluster(destination)", "pass"),
-        Case("import", ("isolate:a0@a0 SET#2",)),
+        "an import deletes keys that the cluster has not saved",
+        without(ImportJob, "save_node"),
+        Case("import", ("crash-shard:a0@s0 EXEC#1",)),
+        "lost",
+    ),
+    Mutant(
+        "an import deletes a key before the cluster has saved its last value",
+        edit(ImportJob, "run", "keeps_unsaved=True", "keeps_unsaved=False"),
+        Case("import", ("crash-shard:a0@s0 EXEC#1",)),
         "stale",
     ),
     Mutant(
@@ -411,14 +470,14 @@ MUTANTS = [
     ),
     Mutant(
         "a copy is safe to switch to before a replica has its keys",
-        without(live_copy, "await_replicas"),
-        Case("follow-cluster", ("isolate:ta0@sc1 PSYNC#1",)),
+        without(live_copy, "await_replicas") + without(live_copy.CopyMarker, "remove"),
+        Case("follow-into-cluster", ("isolate:ta0@ta0 SET#1",)),
         "lost",
     ),
     Mutant(
         "a copy is safe to switch to although a failover has ended the pause",
-        edit(live_copy.LiveCopy, "pause_replicas", "not self.is_still_paused(source)", "False"),
-        Case("follow-cluster", ("failover:sa0@sa1 CLIENT PAUSE#1",)),
+        without(live_copy.LiveCopy, "confirm_switch"),
+        Case("follow", ("failover:s0@t0 DEL marker#1",)),
         "lost",
     ),
     Mutant(
@@ -432,13 +491,13 @@ MUTANTS = [
     ),
     Mutant(
         "a resumed restore overwrites the keys of another system",
-        without(restore, "may_be_other_system"),
+        without(system_ids, "may_be_other_system"),
         Case("rerun-restore", ("other-target@t0 SET#1",)),
         "lost",
     ),
     Mutant(
         "a restarted copy replaces its keys by those of another system",
-        without(live_copy, "may_be_other_system"),
+        without(system_ids, "may_be_other_system"),
         Case("rerun-follow", ("other-source@t0 SET#1",)),
         "lost",
     ),

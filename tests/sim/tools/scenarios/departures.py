@@ -1,24 +1,33 @@
 """At each step, the server that the user has named leaves its system, and its address leads to another one."""
 
-from gossamer.ops.backup.restore import ServerRestore
+from collections import Counter
+
 from gossamer.ops.topology.identity import Identity, Match
+from gossamer.ops.topology.own_key import OwnKey
+from sim.tools.faults import Fault
 from sim.tools.histories import Case
 from sim.tools.mutants import Mutant
 from sim.tools.scenario import Scenario
+from sim.tools.scenarios.copies import empty_if_asked
 from sim.tools.systems import Cluster, Replicated, table_of
 
 KEYS = [f"key:{number}" for number in range(10)]
+DISCOVERY_REQUESTS = 2
 
 
 class RestoreIntoLeavingNode(Scenario):
     name = "departure-restore"
     subcommands = ("restore",)
     victims = ("a0",)
-    tool_faults, server_faults = ("kill-tool", "lose-reply"), ("departure",)
+    server_faults = ()  # copies.py has the same steps with them
     has_left = False
 
+    @classmethod
+    def faults_at(cls, step):
+        return [*super().faults_at(step), Fault("departure", cls.victims[0], step)]
+
     def build(self):
-        self.source = self.watch(Replicated(self.world, 0), KEYS)
+        self.source = self.watch(Replicated(self.world, 0, hz=2, repl_diskless_sync_delay=0), KEYS)
         self.target = self.watch(self.build_target())
         self.named = self.address = self.target.servers[0]
 
@@ -60,8 +69,12 @@ class RestoreIntoLeavingNode(Scenario):
 class CopyIntoLeavingNode(RestoreIntoLeavingNode):
     name = "departure-copy"
 
+    def follow_advice(self, run):
+        empty_if_asked(self.target, run)
+
     def operate(self):
-        advised = "--replace" if any("--replace" in run.text for run in self.world.runs) else ""
+        texts = "".join(run.text for run in self.world.runs)
+        advised = " ".join(option for option in ("--replace", "--allow-shrink") if option in texts)
         self.last = run = self.world.start(f"restore {self.source} {self.address} --follow {advised}")
         run.wait_for_text("follows")
         self.world.sleep(1.5)
@@ -72,22 +85,34 @@ class CopyIntoLeavingNode(RestoreIntoLeavingNode):
 
 
 class RestoreIntoReplacedServer(RestoreIntoLeavingNode):
-    """Another server takes the address. Nothing but its data tells it from a restart."""
+    """Another server takes the address. Its data tells it from a restart."""
 
     name = "departure-single"
     victims = ("t0",)
 
     def build_target(self):
-        self.stranger = self.add_bystander(Replicated(self.world, 0, "other")).servers[0]
-        return Replicated(self.world, 0, "t", appendonly="yes")
+        self.stranger = self.add_bystander(Replicated(self.world, 0, "other", hz=2)).servers[0]
+        self.requests = Counter()
+        self.world.before_request.append(lambda sock, _: self.requests.update([(sock.process, sock.server)]))
+        return Replicated(self.world, 0, "t", appendonly="yes", hz=2)
+
+    def has_seen_target(self):
+        """Before a run's first discovery, the exchange would only mean that the user has named the other server."""
+        run = self.world.runs[-1]
+        return run.has_ended or self.requests[run, self.named] > DISCOVERY_REQUESTS
 
     def depart(self):
+        self.world.until(self.has_seen_target, pause_s=0.001)
         servers = self.named, self.stranger
         for server in servers:
             server.kill()
         self.named.port, self.stranger.port = self.stranger.port, self.named.port
-        self.named.configure(appendonly="yes").start()
-        self.stranger.configure().start()
+        self.named.configure(appendonly="yes", hz=2).start()
+        self.stranger.configure(hz=2).start()
+
+
+class CopyIntoReplacedServer(RestoreIntoReplacedServer, CopyIntoLeavingNode):
+    name = "departure-single-copy"
 
 
 def always(result):
@@ -103,7 +128,7 @@ MUTANTS = [
     ),
     Mutant(
         "a restore takes another server for its restarted target",
-        [(ServerRestore, "holds_other_data", always(False))],
+        [(OwnKey, "holds_other_data", always(False))],
         Case("departure-single", ("departure:t0@t0 SET#1",)),
         "bystander",
     ),
