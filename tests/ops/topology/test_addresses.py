@@ -116,6 +116,20 @@ def test_a_copy_continues_if_its_public_address_is_given_to_another_system(world
     assert theirs.servers[0].value("KEYS", "*") == [b"theirs"]
 
 
+def test_an_interrupted_copy_continues_from_its_source_under_another_name(world):
+    forward_to(source := lone(world, "source"))
+    target = Replicated(world, 0, "target", **SETTINGS)
+    run = world.start(f"restore {PUBLIC} {target} --follow")
+    assert run.wait_for_text(" follows ")
+    world.sleep(1)
+    run.kill()
+    refused = world.run(f"restore {lone(world, 'other')} {target} --follow --replace")
+    assert f"finish the copy of {PUBLIC}" in refused.text
+    source.value("INCR", "source")
+    assert world.start(f"restore {source} {target} --follow").wait_for_text(" follows ")
+    assert target.call("GET", "source") == b"2"
+
+
 def test_a_restore_continues_after_a_restart_of_a_service_without_ids(world, monkeypatch):
     def restart_once(sock, data):
         if sock.server is target and b"\r\nsource\r\n" in data and not restarts:

@@ -106,7 +106,7 @@ class DataSource:
                 if not self.server and (version := fields.get(f"{product}_version")):
                     self.server = f"{product.title()} {version}"
         self.process = self.system.primary_process  # that the last change went to
-        if self.kind == "live":
+        if self.system.kind != "single":
             keep_current = partial(tracker_of(target).keep_current, self.closed, DISCOVERY_PERIOD_S)
             runtime.new_thread(target=keep_current, name="discovery", daemon=True).start()
         self.is_ready = True

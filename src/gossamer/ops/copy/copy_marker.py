@@ -17,11 +17,12 @@ from typing import Final
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.dataset import MARKER, DataError, Scope
+from gossamer.ops.data.dataset import MARKER, DataError, Scope, key_text
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.replicated_writes import await_replicas
 from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.topology.own_key import OwnKey
+from gossamer.ops.topology.system_ids import may_be_other_system
 
 HEARTBEAT_S: Final = 0.5
 MISSED_HEARTBEATS: Final = 6
@@ -70,8 +71,11 @@ class CopyMarker:
         ]
         return b"\n".join(lines)
 
-    def finds_interrupted_copy(self) -> bool:
-        """Whether a copy of the same source was interrupted. Raises DataError if the marker is another job's."""
+    def finds_interrupted_copy(self, source_ids: list[str]) -> bool:
+        """Whether a copy of the same source, by its name or its IDs, was interrupted.
+
+        Raises DataError if the marker is another job's.
+        """
         found = self.call("GET")
         if not isinstance(found, bytes):
             return False
@@ -79,14 +83,17 @@ class CopyMarker:
             runtime.sleep(HEARTBEAT_S)
             if self.call("GET") != found:
                 raise DataError(f"{self.router.target}: another copy into it is running")
-        if not self.is_ours(found):
-            raise DataError(
-                f"{self.router.target}: a restore, or a copy of another source, is unfinished there"
-            )
         lines = found.split(b"\n") + [b""] * LINES
         self.found_record, self.own_names, scope, source_db, self.checkpoint, systems = lines[2:LINES]
         with suppress(ValueError, TypeError):
             self.systems = dict(json.loads(systems))
+        recorded_ids = self.systems.get("source")
+        if not self.is_ours(found) and (not recorded_ids or may_be_other_system(recorded_ids, source_ids)):
+            job = f"the {key_text(lines[0])}" if found.startswith(b"copy of ") else "the restore"
+            raise DataError(
+                f"{self.router.target}: a restore, or a copy of another source, is unfinished there; "
+                f"finish {job}, or empty the target"
+            )
         self.source_db = self.found_source_db = int(source_db) if source_db.isdigit() else -1
         with suppress(ValueError, TypeError):
             db_index, patterns = json.loads(scope)

@@ -91,7 +91,8 @@ class LiveCopy(CopyJob):
                 self.writing.settle()
                 marker.router.adopt_latest()
             target = InfoSnapshot(self.writing)
-            is_restart = marker.finds_interrupted_copy()
+            source_ids = system_ids(self.reading.system, InfoSnapshot(self.reading).nodes.values())
+            is_restart = marker.finds_interrupted_copy(source_ids)
             if not self.admit(target, is_restart, marker):
                 return
             self.applier = Applier(router(self.source), router(self.target), self.scope)
@@ -284,7 +285,10 @@ class LiveCopy(CopyJob):
         self.mirror.synchronize()
         if switch.is_set():
             return self.switch()
-        return f"stopped without a switch: {self.target} was not compared, and gets no further writes"
+        return (
+            f"stopped without a switch: {self.target} was not compared, and gets no further writes; "
+            "a new copy needs an empty target"
+        )
 
     # -- the switch -----------------------------------------------------------------------------------------
 

@@ -1,6 +1,7 @@
 """The tools that copy data between systems: `restore`, its live copy, and `cluster import`."""
 
 import re
+from unittest import mock
 
 from gossamer.ops.backup import restore
 from gossamer.ops.cluster.importing import Import as ImportJob
@@ -8,7 +9,7 @@ from gossamer.ops.copy import live_copy
 from gossamer.ops.copy.applier import Applier
 from gossamer.ops.data import destination
 from gossamer.ops.data.dataset import MARKER
-from gossamer.ops.data.router import WAIT_LIMIT_S
+from gossamer.ops.data.router import WAIT_LIMIT_S, SystemRouter
 from gossamer.ops.topology import system_ids
 from gossamer.resp.reply_reader import ErrorReply
 from sim.simulation import edit
@@ -73,6 +74,12 @@ class CountingModel(Model):
         return found
 
 
+def shorten_waits(world):
+    """The kit's failovers are shorter too. Polling a dead server for 45 s would be most of a history's cost."""
+    if world.is_simulated:
+        world.enter_context(mock.patch.object(SystemRouter, "wait_limit_s", 5 * world.failure_s))
+
+
 def empty_if_asked(target, run):
     if "needs an empty target" in run.text:
         for server in target.answering():
@@ -91,6 +98,7 @@ class Copying(Scenario):
 
     def __init__(self, world):
         super().__init__(world)
+        shorten_waits(world)
         self.last_primaries = {}  # of the pairs, after a failover
 
     @classmethod

@@ -8,7 +8,7 @@ from sim.tools.faults import Fault
 from sim.tools.histories import Case
 from sim.tools.mutants import Mutant
 from sim.tools.scenario import Scenario
-from sim.tools.scenarios.copies import empty_if_asked
+from sim.tools.scenarios.copies import empty_if_asked, shorten_waits
 from sim.tools.systems import Cluster, Replicated, table_of
 
 KEYS = [f"key:{number}" for number in range(10)]
@@ -27,6 +27,7 @@ class RestoreIntoLeavingNode(Scenario):
         return [*super().faults_at(step), Fault("departure", cls.victims[0], step)]
 
     def build(self):
+        shorten_waits(self.world)
         self.source = self.watch(Replicated(self.world, 0, hz=2, repl_diskless_sync_delay=0), KEYS)
         self.target = self.watch(self.build_target())
         self.named = self.address = self.target.servers[0]
