@@ -102,8 +102,8 @@ def after(monkeypatch):
     def install(owner, name, event, condition=lambda result: True):
         function, events = getattr(owner, name), [event]
 
-        def call_then_event(*arguments):
-            result = function(*arguments)
+        def call_then_event(*arguments, **options):
+            result = function(*arguments, **options)
             if events and condition(result):
                 events.pop()()
             return result
@@ -239,6 +239,7 @@ def test_the_browser_reports_a_cluster_primary_that_crashes_but_not_one_that_was
             cluster.nodes[1].crash()
         with source.changing():
             pass
+        source.close()
 
 
 def test_a_restore_is_repeated_after_a_failover_and_a_failback(source, after):
@@ -339,6 +340,7 @@ def test_the_browser_changes_nothing_while_another_sentinel_leads_a_failover():
             group.begin_failover()
         with pytest.raises(BrowseError, match="Nothing was written"), source.changing():
             pass
+        source.close()
 
 
 @pytest.mark.parametrize("reason", ["no longer answers", "has restarted"])
