@@ -6,6 +6,7 @@ import pytest
 
 from sim.tools.histories import check
 from sim.tools.kit import KitWorld
+from sim.tools.scenarios.failover import saved
 from sim.tools.systems import Replicated, Sentinels
 from support.servers import wait_until
 from support.systems.quorum import Writer
@@ -95,8 +96,9 @@ def test_sentinels_perform_the_failover_where_they_monitor() -> None:
     ("scenario", "fault"),
     [
         ("failover-sentinel", "lose-reply@s0 CLIENT UNPAUSE#1"),  # a Sentinel may close all connections
+        ("failover-sentinel", "suspend-tool@sw0 SENTINEL FAILOVER#1"),
         ("failover", "crash:s2@s2 CONFIG REWRITE#1"),  # every server is a replica
-        ("failover", "crash:s0@s0 CONFIG REWRITE#1"),  # two primaries
+        ("failover", "crash:s0@s0 CONFIG REWRITE#1"),  # it must not return as a primary
         ("failover", "kill:s0@s0 CONFIG REWRITE#1"),  # the named server is down
         ("quorum-remove", "kill-tool@g1 CONFIG REWRITE#1"),
         ("config-password", "kill-tool@s1 CONFIG SET requirepass#1"),
@@ -105,6 +107,42 @@ def test_sentinels_perform_the_failover_where_they_monitor() -> None:
 )
 def test_an_interrupted_task_is_finished(scenario, fault):
     check(scenario, fault)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_taken_over", [False, True])
+def test_a_handover_without_the_tool_survives_a_restart_of_the_successor_or_a_lost_reply(has_taken_over):
+    with KitWorld() as world:
+        system = Replicated(world)
+        primary, replica = system.servers
+        primary.call_each([["SET", "key", "old"], ["WAIT", 1, 1000]])
+        system.save()
+        primary.value("SET", "key", "new")
+
+        def interrupt(server, lines):
+            if any("is synced" in line for line in lines):
+                (primary if has_taken_over else replica).freeze()
+
+        world.after_iteration.append(interrupt)
+        primary.value("FAILOVER", "REWRITE")
+        assert world.until(lambda: saved(primary, "replicaof"), 5)
+        if has_taken_over:
+            replica.value("REPLICAOF", "NO", "ONE")
+            primary.freeze(False)
+        else:
+            replica.kill()
+            replica.start()
+        assert system.wait_until_ok().call("GET", "key") == b"new"
+        assert bool(saved(primary, "replicaof")) == has_taken_over
+
+
+@pytest.mark.slow
+def test_a_user_who_may_not_rewrite_the_file_fails_over_without_that():
+    with KitWorld() as world:
+        primary = Replicated(world).servers[0]
+        primary.value("ACL", "SETUSER", "default", "-config|rewrite")
+        assert "will lose its new role" in world.succeed(f"failover {primary} --yes").text
+        assert not saved(primary, "replicaof")
 
 
 @pytest.mark.slow

@@ -12,7 +12,7 @@ from sim.tools.systems import Cluster, Group, Replicated, keys_in
 
 
 class GroupTask(Administration):
-    victims = ("g0", "g1")
+    victims = ("g0", "g1", "g2")
     runs_on_peers = False
 
     def build_group(self, members=3):
@@ -42,7 +42,7 @@ class GroupTask(Administration):
 class QuorumAdd(GroupTask):
     name = "quorum-add"
     subcommands = ("quorum add",)
-    victims = ("g3",)
+    victims = ("g0", "g1", "g2", "g3")
 
     def build(self):
         self.build_group()
@@ -60,7 +60,6 @@ class QuorumAdd(GroupTask):
 class QuorumRemove(GroupTask):
     name = "quorum-remove"
     subcommands = ("quorum remove",)
-    victims = ("g0",)
 
     def build(self):
         group = self.build_group(4)
@@ -177,7 +176,7 @@ class PasswordChange(ConfigSet):
 
 class DurabilityChange(ConfigSet):
     name = "config-durability"
-    victims = ("s0",)
+    victims = ("s0", "s1", "s2")
     replicas = 2
     runs_on_peers = False
 
@@ -188,7 +187,7 @@ class DurabilityChange(ConfigSet):
 class KeysDelete(Administration):
     name = "keys-delete"
     subcommands = ("keys delete",)
-    victims = ("a0", "b0")
+    victims = ("a0", "a1", "b0", "b1", "c0")
     options = ""
 
     def build(self):
@@ -211,7 +210,6 @@ class KeysDelete(Administration):
 class KeysExpire(KeysDelete):
     name = "keys-expire"
     subcommands = ("keys expire",)
-    victims = ("a0",)
     options = "--in 1h"
 
     def is_changed(self, ttl):

@@ -8,6 +8,7 @@ from gossamer.ops.topology import successor
 from gossamer.ops.topology.sentinel_promotion import SentinelPromotion
 from gossamer.server.cluster.node import ClusterNode
 from sim.simulation import edit
+from sim.tools.faults import Fault, is_request
 from sim.tools.histories import Case
 from sim.tools.model import REPLICATED, SAVED
 from sim.tools.mutants import Mutant
@@ -37,7 +38,17 @@ def saved(server, name):
 class Administration(Scenario):
     """A task on one system, whose operator also follows the advice on how to start a server that is down."""
 
-    repeats = 1
+    runs_read = 0  # for that advice
+
+    @classmethod
+    def faults_at(cls, step):
+        """A failover is the same whichever server of the shard is named."""
+        return [
+            each
+            for each in super().faults_at(step)
+            if each.kind != "failover"
+            or each.victim == next(name for name in cls.victims if name[0] == each.victim[0])
+        ]
 
     @property
     def system(self):
@@ -46,12 +57,17 @@ class Administration(Scenario):
     def everyone(self):
         return ",".join(map(str, self.system.servers))
 
-    def recover(self):
-        super().recover()
-        text = "".join(run.text for run in self.world.runs)
+    def edit_files(self):
+        text = "".join(run.text for run in self.world.runs[self.runs_read :])
+        self.runs_read = len(self.world.runs)
         for server in self.injector.down:
             for line in re.findall(rf"{server} does not answer: start it with (?:`|--)([^`\n]+)", text):
                 add_directive(server, line)
+
+    def recover(self):
+        super().recover()
+        self.edit_files()
+        for server in self.injector.down:
             # If nothing replaces a primary, it returns with its snapshot, and its replicas copy that.
             is_unattended = self.last.status == 0 or "failover" not in self.subcommands
             if is_unattended and not (saved(server, "replicaof") or saved(server, "durability")):
@@ -64,23 +80,35 @@ class Administration(Scenario):
 
     def fault_failover(self, server):
         """Without Sentinels or an election, the other operator also has to tell and save the new roles."""
-        self.injector.fault_failover(server)
-        if type(self.system) is Replicated and (primary := self.world.until(self.system.primary, 1, 0.01)):
-            for each in self.system.answering():
-                if each is not primary:
-                    each.call("REPLICAOF", HOST, primary.port)
-                each.call("CONFIG", "REWRITE")
+        if type(self.system) is not Replicated:
+            return self.injector.fault_failover(server)
+        old = self.system.primary()
+        if old and any(old.call("FAILOVER", "TIMEOUT", 5000, *more) == b"OK" for more in (["REWRITE"], [])):
+            self.injector.last_for(6.1)
+            self.world.until(lambda: old.info().get("master_failover_state") == "no-failover", 6, 0.05)
+            if primary := self.world.server_at(int(old.info().get("master_port", 0))):
+                self.announce(primary)
+
+    def announce(self, primary):
+        """The files of the servers that are down are edited, also if they stop meanwhile."""
+        self.edit_files()
+        for each in self.system.servers:
+            if each is not primary:
+                add_directive(each, f"replicaof {HOST} {primary.port}")
+        for each in sorted(self.system.servers, key=lambda each: each.is_frozen):
+            following = [] if each is primary else [["REPLICAOF", HOST, primary.port]]
+            each.call_each([*following, ["CONFIG", "REWRITE"]])
 
 
 class Failover(Administration):
     subcommands = ("failover",)
     marked = None
-    # A primary that crashes before it has saved its new role accepts writes again, until the operator demotes it.
-    admits = tuple((kind, "are both primaries") for kind in ("lost", "stale", "returned"))
 
     def set_up(self):
         super().set_up()
         self.world.before_request.append(self.check_choice)
+        if not self.world.is_simulated:  # a Redis primary can save its new role only after the handover
+            self.admits = tuple((kind, "are both primaries") for kind in ("lost", "stale", "returned"))
 
     def recover(self):
         for _ in range(ROUNDS_OF_ADVICE if self.injector.down and type(self.system) is Replicated else 1):
@@ -149,7 +177,6 @@ class FailoverToMarked(ForcedFailover):
     """Only the marked replica has the last writes, so the operator is asked to name it."""
 
     name = "failover-marked"
-    victims = ()
 
     def build(self):
         PlannedFailover.build(self)
@@ -175,7 +202,6 @@ class FailoverToMarked(ForcedFailover):
 
 class QuorumFailover(PlannedFailover):
     name = "failover-quorum"
-    victims = ("s0", "s2")
     runs_on_peers = False
 
     def new_system(self):
@@ -198,14 +224,40 @@ class GroupFailover(PlannedFailover):
 
 class SentinelFailover(Failover):
     name = "failover-sentinel"
-    victims = ("s0", "s2", "sw0")
+    victims = ("s0", "s1", "s2", "sw0", "sw1")
 
     def build(self):
         self.successor = self.watch(Sentinels(self.world, 2), KEYS).servers[2]
         self.world.before_request.append(self.check_pause)
+        self.world.after_iteration.append(self.check_start)
+        self.paused_until_s = {}  # by port
+        if self.world.is_simulated:  # or most of a history is the wait for the next INFO
+            self.system.sentinels[0].value("SENTINEL", "DEBUG", "INFO-PERIOD", 3000)
+
+    @classmethod
+    def faults_at(cls, step):
+        return super().faults_at(step) + ([Fault("suspend-tool", "", step)] if is_request(step) else [])
+
+    def fault_suspend_tool(self, sock):
+        """A freeze that outlasts the tool's pause."""
+        sock.process.is_frozen = True
+        self.injector.last_for(
+            max(10 * self.world.failure_s, 30) + 12, lambda: setattr(sock.process, "is_frozen", False)
+        )
+
+    def check_start(self, server, lines):
+        """Only the tool asks the first Sentinel, and the primary that is then replaced must be paused."""
+        if server is self.system.sentinels[0] and lines:
+            for port in re.findall(
+                r"(?s)requested FAILOVER.*try-failover master \S+ \S+ (\d+)", "\n".join(lines)
+            ):
+                if self.paused_until_s.get(int(port), 0) < self.world.now():
+                    self.world.violate("unpaused", f"the tool has the server on port {port} replaced")
 
     def check_pause(self, sock, data):
         """The clients write too rarely to hit the moments in which an unpaused primary loses writes."""
+        if pause := re.search(rb"\nPAUSE\r\n\S+\r\n(\d+)", data):
+            self.paused_until_s[sock.server.port] = self.world.now() + int(pause[1]) / 1000
         if b"UNPAUSE" in data and not self.has_server_fault() and sock.server.info().get("role") == "master":
             if any(b"failover_in_progress" in view[b"flags"] for view in self.system.views()):
                 self.world.violate("unpaused", f"{sock.server.name} is being replaced")
@@ -232,7 +284,7 @@ class SentinelFailover(Failover):
 
 class ClusterFailover(PlannedFailover):
     name = "failover-cluster"
-    victims = ("a0", "a2", "b0")
+    victims = ("a0", "a1", "a2", "b0")
 
     def build(self):
         cluster = Cluster(self.world, (), 2, cluster_allow_replica_migration="no")
