@@ -176,7 +176,7 @@ def in_replication(
         named = [*target.seeds, *([request.to] if request.to else [])]
         named += [earlier.successor, *earlier.followers] if earlier else absent
         named += [node.address for node, why in opened.absent if why != OTHER_SERVER]
-        silent = add_named(session.connect, target.access, opened, named)
+        silent = add_named(session.connect, target.access, opened, named, earlier.run_ids if earlier else ())
         if not opened.primaries():
             return without_primary(session, target, opened, request, silent)
         primary, *rivals = opened.primaries()
@@ -253,9 +253,11 @@ def left_behind(
         left.append(server)
         if is_orphan and lacks_writes(read_candidate(primary), candidate_of(status)):
             if not (request.force and request.to == primary.address):
+                everyone = ",".join(map(str, opened.servers))
+                promotion = typed("failover", everyone, "--force", "--to", server)
                 raise Stop(
                     f"[ERR] {server} has writes that {primary} lacks. To keep them and lose the primary's "
-                    f"data, run {following(primary.address, server)}, and then the same command again. To discard "
+                    f"data, run {following(primary.address, server)}, and then {promotion}. To discard "
                     f"them, pass --force --to {primary}."
                 )
             refuse_worse_copy(primary, [server])
@@ -274,11 +276,15 @@ def check_rejections(session: Session, successor: InspectedServer | Member, requ
         session.print_error(f"warning: {reason}")
 
 
-def successor_of(session: Session, primary: Replica, replicas: Sequence[Replica]) -> Replica:
-    """The replica to which a running primary hands over."""
+def successor_of(
+    session: Session, primary: Replica, replicas: Sequence[Replica], is_final: bool = True
+) -> Replica:
+    """The replica to which a running primary hands over. The choice is not final if Sentinels make their own."""
     if not replicas:
         raise Stop(f"[ERR] {primary} has no replica that could take over.")
     choice = choose_successor(replicas, read_candidate, True, bool(quorum_of(primary).group))
+    if not (is_final or choice.objection):
+        return choice.best
     return accept_choice(session, choice, f"{primary} has no replica that could take over. {NAMING}")
 
 
@@ -313,7 +319,9 @@ def chosen(session: Session, opened: OpenSystem, request: FailoverRequest) -> In
         check_rejections(session, found, request)
         return found
     direct = [s for s in opened.servers if s.node.primary == str(shard.primary.address)]
-    successor = successor_of(session, opened.find(shard.primary.address) or opened.servers[0], direct)
+    successor = successor_of(
+        session, opened.find(shard.primary.address) or opened.servers[0], direct, not opened.system.sentinels
+    )
     check_rejections(session, successor, request)
     return successor
 
@@ -496,7 +504,7 @@ def without_primary(
     refuse_worse_copy(successor, followers)
     if reason := status_of(successor).divergence:  # named with --to: it may be the only copy left
         session.print_line(f"*** {successor} has diverged from {name}: {reason}")
-    for other in orphans if request.to else ():
+    for other in orphans:
         if other is not successor and lacks_writes(read_candidate(successor), read_candidate(other)):
             session.print_line(f"*** {other} has writes that {successor} lacks, and will lose them.")
     how = f"of {name}, which has less data" if old else f"without {name}"

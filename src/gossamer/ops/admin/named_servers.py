@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import ExitStack
 
 from gossamer.ops.common.client import Refused, Unreachable
@@ -17,9 +17,16 @@ def follows(status: ReplicationStatus, primary: Address | None) -> bool:
 
 
 def add_named(
-    connect: Connect, access: Access, opened: OpenSystem, addresses: Iterable[Address]
+    connect: Connect,
+    access: Access,
+    opened: OpenSystem,
+    addresses: Iterable[Address],
+    run_ids: Collection[str] = (),
 ) -> list[Address]:
-    """Add those that replication connects with the system, now or in its history. Returns those that do not answer."""
+    """Add those that replication connects with the system, now or in its history. Returns those that do not answer.
+
+    `run_ids` are processes that an earlier run has found in one system.
+    """
     silent = []
     for address in dict.fromkeys(addresses):
         if address_named(address, [node.address for node, why in opened.absent if why != OTHER_SERVER]):
@@ -30,7 +37,7 @@ def add_named(
                 with ExitStack() as unless_added:
                     connection = unless_added.enter_context(connect(address, access))
                     status = status_of(connection)
-                    if is_missing(address, status, known):
+                    if is_missing(address, status, known, run_ids):
                         role = (
                             "primary" if status.is_primary and not status.quorum.is_unavailable else "replica"
                         )
@@ -44,7 +51,12 @@ def add_named(
     return silent
 
 
-def is_missing(address: Address, status: ReplicationStatus, known: dict[Address, ReplicationStatus]) -> bool:
+def is_missing(
+    address: Address,
+    status: ReplicationStatus,
+    known: dict[Address, ReplicationStatus],
+    run_ids: Collection[str],
+) -> bool:
     if (status.info.run_id or not status.is_link_down) and any(
         each.info.run_id == status.info.run_id for each in known.values()
     ):
@@ -54,5 +66,6 @@ def is_missing(address: Address, status: ReplicationStatus, known: dict[Address,
         or follows(status, other.primary)
         or follows(other, address)
         or status.history_ids & other.history_ids
+        or (status.info.run_id in run_ids and other.info.run_id in run_ids)
         for at, other in known.items()
     )
