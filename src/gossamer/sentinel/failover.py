@@ -124,6 +124,7 @@ def seek_votes(core: SentinelCore, primary: Instance, epoch: int) -> None:
     core.announce(LOG_WARNING, b"+new-epoch", b"%d" % epoch, primary)
     core.event(LOG_WARNING, b"+try-failover", primary)
     voting.announce_vote(core, primary, epoch, core.state.my_id, False)
+    hello.announce_forced_failover(core, primary)
     if not primary.flags & FORCE_FAILOVER:  # whose client gets its reply first
         voting.ask_others(core, primary, True)
         advance(core, primary)

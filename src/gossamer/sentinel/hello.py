@@ -128,6 +128,13 @@ def introduce(core: SentinelCore, primary: Instance) -> None:
             send_hello(core, other)
 
 
+def announce_forced_failover(core: SentinelCore, primary: Instance) -> None:
+    """It asks for no votes. If this Sentinel stopped now, the others would use its epoch for another primary."""
+    if primary.flags & FORCE_FAILOVER:
+        for other in primary.sentinels.values():
+            send_hello(core, other)
+
+
 def send_hellos_soon(core: SentinelCore, primary: Instance) -> None:
     """Send hello messages to all at the next tick, because the configuration has changed.
 

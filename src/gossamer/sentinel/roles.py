@@ -123,6 +123,7 @@ def announce_promotion(core: SentinelCore, primary: Instance, replica: Instance)
     if core.state.crash_after_promotion:
         core.backend.exit(CRASH_TEXT)
         return
+    hello.announce_forced_failover(core, primary)
     if primary.flags & FORCE_FAILOVER and order_replication(core, primary, replica.address):
         # The old primary is alive and accepts writes that will be lost: demote it now.
         core.log(LOG_NOTICE, b"The old primary was told to follow: " + core.describe(replica))
