@@ -168,11 +168,12 @@ check-style:
 check-linux check-darwin check-win32: check-%:
 	MYPYPATH=tools $(BIN)/mypy --cache-dir $(MYPY_CACHE)/$* --platform $* src/gossamer $(if $(filter linux,$*),buildtools tools/up.py tools/interpreted_server.py)
 
+# -B: a test that runs meanwhile may be copying src.
 check-layers:
-	PYTHONPATH="$(CURDIR)/src" $(BIN)/python -m pytest -q tests/test_layers.py tests/test_dialect.py
+	PYTHONPATH="$(CURDIR)/src" $(BIN)/python -B -m pytest -q tests/test_layers.py tests/test_dialect.py
 
 check-narrowing:
-	PYTHONPATH="$(CURDIR)/src" $(BIN)/python -m pytest -q tests/check_narrowing.py
+	PYTHONPATH="$(CURDIR)/src" MYPY_CACHE=$(MYPY_CACHE) $(BIN)/python -B -m pytest -q tests/check_narrowing.py
 
 format: $(STAMPS)/test-tools ## format the Python, the C and the JavaScript, and apply safe lint fixes
 	$(BIN)/ruff format .

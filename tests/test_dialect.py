@@ -5,6 +5,7 @@ at run time the compiled code raises TypeError; the same lines run well interpre
 """
 
 import ast
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -44,6 +45,8 @@ def shared_exception_names(function: ast.FunctionDef) -> Iterator[str]:
 
 
 def traps(source: str) -> list[str]:
+    if source.count("except") < 2:  # saves parsing most files
+        return []
     functions = [node for node in statements(ast.parse(source)) if isinstance(node, ast.FunctionDef)]
     return [trap for function in functions for trap in shared_exception_names(function)]
 
@@ -79,7 +82,9 @@ def test_no_interpreted_class_extends_a_closed_one() -> None:
     assert "gossamer.engine.engine.Engine" in closed and "gossamer.base.disk.Disk" not in closed
     interpreted = {*SOURCES.rglob("*.py"), *Path(__file__).parent.rglob("*.py")} - compiled
     found = {
-        path.name: closed.intersection(extended_classes(path.read_text("utf-8"))) for path in interpreted
+        str(path): closed.intersection(extended_classes(source))
+        for path in interpreted
+        if re.search(r"class\s+\w+\s*[(\[]", source := path.read_text("utf-8"))
     }
     assert {name: classes for name, classes in found.items() if classes} == {}
 

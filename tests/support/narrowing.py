@@ -8,8 +8,11 @@ gives to each expression.
 
 from __future__ import annotations
 
+import gc
+import hashlib
+import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cache
 from pathlib import Path
 
@@ -19,6 +22,7 @@ from mypy.find_sources import create_source_list
 from mypy.nodes import ComparisonExpr, Expression, MemberExpr, MypyFile, NameExpr, Node, Statement
 from mypy.options import Options
 from mypy.types import AnyType, Instance, NoneType, Type, UnionType, get_proper_type
+from mypy.version import __version__ as mypy_version
 
 from buildtools.sources import hot_modules, source_of
 
@@ -40,11 +44,37 @@ def options() -> Options:
     return made
 
 
-def settled_in_package() -> list[str]:
-    """What is found in the compiled modules, and in those that they import."""
-    wanted = options()
+def digest_of(names: Iterable[str]) -> str:
+    """Of these files, and of all else that decides the result."""
+    stubs = sorted(path.relative_to(ROOT) for path in (ROOT / "src").rglob("*.pyi"))
+    state = hashlib.sha256(repr([sys.version, mypy_version, sorted(hot_modules()), stubs]).encode())
+    for path in (ROOT / name for name in ("pyproject.toml", __file__, *names)):
+        state.update(hashlib.sha256(path.read_bytes()).digest() if path.is_file() else b"-")
+    return state.hexdigest()
+
+
+def settled_in_package(cache_directory: Path) -> list[str]:
+    """What is found in the compiled modules, and in those that they import.
+
+    A run that finds nothing records the files that mypy has read, and is not repeated until one of them changes.
+    """
+    record = cache_directory / "narrowing"
+    digest, *names = (record.read_text("utf-8") if record.exists() else "").split("\n")
+    if digest == digest_of(names):
+        return []
+    cache_directory.mkdir(parents=True, exist_ok=True)
+    record.write_text("")
+    began_ns, wanted = record.stat().st_mtime_ns, options()
     paths = [str(source_of(module)) for module in hot_modules()]
-    return settled(build(create_source_list(paths, wanted), wanted), "gossamer")
+    result = build(create_source_list(paths, wanted), wanted)
+    gc.freeze()  # or pytest would scan the syntax trees several times before it exits
+    found = settled(result, "gossamer")
+    files = sorted(filter(os.path.isfile, (os.path.abspath(each.path) for each in result.files.values())))
+    names = [file.removeprefix(f"{ROOT}{os.sep}") for file in files]
+    digest = digest_of(names)
+    if not found and all(os.stat(file).st_mtime_ns < began_ns for file in files):
+        record.write_text("\n".join([digest, *names]), "utf-8")
+    return found
 
 
 def settled_in_text(text: str) -> list[str]:
