@@ -60,6 +60,7 @@ class ServerAbsent(Exception):
 GIVEN: deque[int] = deque(maxlen=500)
 FIRST_OUTGOING_PORT = 32768  # Linux's default; other systems begin higher
 PORT_SHARES = 8  # at least; the processes of one suite take their ports from different ones
+simulated_ports: Iterator[int] | None = None  # the same in each run, since addresses decide some orders
 
 
 def free_port(count: int = 1) -> int:
@@ -68,6 +69,8 @@ def free_port(count: int = 1) -> int:
     Both lie below the range from which the system takes the ports of outgoing connections: one of them
     would else now and then take the port before the server does. GOSSAMER_TEST_PORTS keeps two runs apart.
     """
+    if simulated_ports is not None:
+        return min(next(simulated_ports) for _ in range(count))
     first, _, end = os.environ.get("GOSSAMER_TEST_PORTS", "13000-22700").partition("-")
     ports = range(int(first), int(end))
     assert ports.stop + 10_000 <= FIRST_OUTGOING_PORT, "GOSSAMER_TEST_PORTS must end 10,000 below 32768"

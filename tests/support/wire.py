@@ -33,6 +33,19 @@ def is_readable(connection: socket.socket, timeout_s: float) -> bool:
     return bool(poller.poll(max(timeout_s, 0) * 1000))
 
 
+def connect(host: str, port: int, timeout_s: float) -> socket.socket:
+    if host != "127.0.0.1":
+        return socket.create_connection((host, port), timeout_s)
+    connection = socket.socket()  # resolving the address would be a third of the cost
+    try:
+        connection.settimeout(timeout_s)
+        connection.connect((host, port))
+    except OSError:
+        connection.close()
+        raise
+    return connection
+
+
 def encode(argv: Sequence[Argument]) -> bytes:
     """One request as an array of bulk strings."""
     parts = [b"*%d\r\n" % len(argv)]
@@ -177,7 +190,7 @@ class WireClient:
             connection.settimeout(timeout_s)
             connection.connect(unix_path)
         else:
-            connection = socket.create_connection((host, port), timeout=timeout_s)
+            connection = connect(host, port, timeout_s)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.start(connection, timeout_s)
         if protocol == 3:

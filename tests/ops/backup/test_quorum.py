@@ -1,9 +1,8 @@
 """Backups and restores from and into a shard with `durability quorum`."""
 
-import threading
-
 import pytest
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.router import Interrupted, Request, SystemRouter
 from support.systems.quorum import QUORUM, Servers, await_group, restart
@@ -85,7 +84,7 @@ def test_a_refused_write_is_sent_again_and_one_of_unknown_outcome_is_not(servers
         with pytest.raises(Interrupted):
             router.run([Request(0, b"n", [["INCR", "n"]])], is_repeatable=False)
         primary.wait_for_info(quorum_state="stalled")
-        starting = threading.Thread(target=restart, args=(first, primary))
+        starting = runtime.new_thread(target=restart, args=(first, primary))
         starting.start()
         request = Request(0, b"n", [["INCR", "n"]])
         router.run([request], is_repeatable=False)

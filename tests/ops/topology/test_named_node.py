@@ -1,12 +1,12 @@
 """A running tool stays with its system when the node that the user named leaves, and never uses another system."""
 
-import threading
 from contextlib import ExitStack, closing
 
 import pytest
 
 from gossamer.ops.backup.restore import ServerRestore
 from gossamer.ops.browse.source import DataSource
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import discover, read_cluster
 from gossamer.ops.common.session import Session
@@ -119,7 +119,7 @@ class Cluster(Scene):
 
     def moved(self):
         [self.primary] = self.cluster(0, join=False).nodes
-        call, is_seen = Connection.call, threading.Event()
+        call, is_seen = Connection.call, runtime.new_event()
 
         def call_in_order(connection, *words):
             """Without data, the whole move could fall between two discoveries of the tool."""

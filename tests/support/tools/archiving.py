@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import sys
-import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -20,6 +18,7 @@ from gossamer.ops.backup.follow import follow
 from gossamer.ops.backup.records import backups_in
 from gossamer.ops.backup.restore import BackupRestoreOptions as RestoreOptions
 from gossamer.ops.backup.restore import restore
+from gossamer.ops.common import runtime
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, parse_target
 from gossamer.ops.stores.stores import open_location
@@ -41,7 +40,7 @@ def following(
 ) -> Iterator[list[str]]:
     """`backup follow` while the block runs; its lines."""
     lines: list[str] = []
-    stop = threading.Event()
+    stop = runtime.new_event()
     options = BackupOptions(key, **backup)
     target = parse_target(f"127.0.0.1:{port}")
     problems: list[Exception] = []
@@ -52,7 +51,7 @@ def following(
         except Exception as error:
             problems.append(error)
 
-    thread = threading.Thread(target=run)
+    thread = runtime.new_thread(target=run)
     thread.start()
     try:
         wait_until(
@@ -67,7 +66,7 @@ def following(
 
 
 def now_ms() -> int:
-    return int(time.time() * 1000)
+    return int(runtime.unix_time() * 1000)
 
 
 def archived_until(place: Path, at_ms: int, key: bytes | None = None) -> int:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import contextlib
 import io
 import json
-import threading
 
 from gossamer.cli.main import main
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
+from gossamer.ops.common import runtime
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.dataset import MARKER, STANDBY_PREFIX
 from gossamer.ops.standby.follow import Follower
@@ -36,10 +36,10 @@ class Run:
 
     def __init__(self, first, second, **options):
         self.lines: list[str] = []
-        self.stop = threading.Event()
+        self.stop = runtime.new_event()
         targets = (parse_target(at(each)) for each in (first, second))
         self.follower = Follower(*targets, BackupRestoreOptions(**options), self.lines.append)
-        self.thread = threading.Thread(target=self.follower.run_or_fail)
+        self.thread = runtime.new_thread(target=self.follower.run_or_fail)
 
     def __enter__(self):
         self.follower.stop = self.stop
@@ -122,15 +122,16 @@ def full_syncs(*servers):
     return sum(int(each.info()["sync_full"]) for each in servers)
 
 
-class Writer(threading.Thread):
+class Writer:
     """Writes that must not be applied twice, to whichever server accepts them. `count` were acknowledged."""
 
     def __init__(self, *servers):
-        super().__init__()
-        self.servers, self.count, self.stop = servers, 0, threading.Event()
+        self.thread = runtime.new_thread(target=self.run)
+        self.join = self.thread.join
+        self.servers, self.count, self.stop = servers, 0, runtime.new_event()
 
     def __enter__(self):
-        self.start()
+        self.thread.start()
         return self
 
     def __exit__(self, *_):
