@@ -5,6 +5,7 @@ from contextlib import nullcontext
 import pytest
 
 from sim.tools.as_processes import simulated_processes
+from support.cases import releases_in
 
 
 @pytest.fixture
@@ -15,7 +16,8 @@ def simulated():
 
 
 @pytest.fixture
-def mainly_simulated(all_cases):
-    """The same with `--cases main`. All cases run on processes and real peers, so the timeouts are long."""
-    with nullcontext() if all_cases else simulated_processes(has_short_timeouts=False):
+def mainly_simulated(request, all_cases):
+    """The same with `--cases main`, unless a parameter names a real peer. The failure timeouts stay long."""
+    is_real = all_cases or any("-server" in release for release in releases_in(request.node.name))
+    with nullcontext() if is_real else simulated_processes(has_short_timeouts=False):
         yield

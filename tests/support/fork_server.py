@@ -32,7 +32,8 @@ TEMPLATES = 3
 # A server imports these at its first save, script or start as a cluster node, which doubles the cost of a short one.
 FIRST_USE_IMPORTS = (
     "anycrc", "fcntl", "hashlib", "importlib.readers", "importlib.resources", "resource", "zlib",
-    "gossamer.server.cluster.node", "gossamer.server.group.node",
+    "encodings.ascii", "gossamer.cli.roles", "gossamer.server.cluster.node", "gossamer.server.group.node",
+    "gossamer.server.sentinel.main",
 )  # fmt: skip
 
 
@@ -179,6 +180,19 @@ def load_tools() -> None:
     gc.enable()
 
 
+def ignore_code_pages() -> None:
+    """A fork maps its code anew, page by page. The server would take that for fragmentation, and sweep its heap."""
+
+    def anonymous_bytes() -> int:
+        with open("/proc/self/statm", "rb", buffering=0) as file:
+            _, resident, of_files, *_ = file.read(256).split()
+        return (int(resident) - int(of_files)) * os.sysconf("SC_PAGE_SIZE")
+
+    if sys.platform == "linux" and (server := sys.modules.get("gossamer.server.main")):
+        server.release_start_code = lambda: None
+        sys.modules["gossamer.server.process.allocator"].resident_bytes = anonymous_bytes
+
+
 def exit_at_once(statuses: list[int]) -> None:
     for status in statuses:
         sys.stdout.flush()
@@ -195,6 +209,8 @@ def main() -> None:
         importlib.import_module(name)
     (load_tools if sys.argv[1] == "tools" else load_server)()
     args, environment, directory, skips_teardown, log = fork_for_each_request()
+    if skips_teardown:
+        ignore_code_pages()
     os.dup2(log, 1)
     os.dup2(log, 2)
     os.close(log)

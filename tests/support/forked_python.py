@@ -29,7 +29,11 @@ NAMESPACES = ("user", "net", "pid", "mnt")  # the first gives the right to enter
 READ_AT_START = ("PYTHON", "LD_", "MALLOC_", "LANG", "LC_", "TZ")  # by the interpreter or the C library
 
 # What to preload.
-SERVER = "import gossamer.cli.main; gossamer.cli.main.load_server()"
+SERVER = """
+import gossamer.cli.main, support.fork_server
+gossamer.cli.main.load_server()
+support.fork_server.ignore_code_pages()
+"""
 SHELL = "import gossamer.cli.main, gossamer.cli.shell"
 TOOLS = "import support.fork_server; support.fork_server.load_tools()"
 KIT = "import redis, gossamer.testing.server, gossamer.testing.transport.connections"

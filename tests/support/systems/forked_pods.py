@@ -15,7 +15,7 @@ from support import fork_server
 
 MODULES = (
     *fork_server.FIRST_USE_IMPORTS,
-    "gossamer.cli.pod", "gossamer.cli.runner", "gossamer.server.sentinel.main",
+    "gossamer.cli.pod", "gossamer.cli.runner",
     *(f"gossamer.ops.kubernetes.{name}" for name in ("member_pod", "monitored_pod", "sentinel_pod", "self_test")),
 )  # fmt: skip
 
