@@ -85,6 +85,7 @@ def test_a_failover_reconfigures_the_other_replicas_and_survives_restarts(
     assert second.role() == "slave"
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_primary_that_is_gone_is_replaced_on_demand_only(
     group: list[ServerWithFile], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -124,6 +125,7 @@ def test_a_setting_is_changed_everywhere_or_nowhere(group: list[ServerWithFile])
     assert "hidden" not in secret + run_tool(["config", "get", at, "masterauth"])[1]
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_stalled_server_is_not_promoted_and_blocks_changes(
     group: list[ServerWithFile], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -153,6 +155,7 @@ def test_appendonly_is_saved_to_the_config_after_the_aof_has_all_keys(group: lis
     assert server.ask("DBSIZE") == ":100\r\n"
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_keys_of_a_cluster_are_counted_deleted_and_expire() -> None:
     with ClusterOfProcesses(["redis-server"]) as cluster:
         at = f"127.0.0.1:{cluster.nodes[0].port}"

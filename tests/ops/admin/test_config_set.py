@@ -130,6 +130,7 @@ def test_the_ca_and_the_client_certificate_are_read_again_too(stack, certificate
 
 
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.usefixtures("mainly_simulated")
 def test_an_unchanged_password_that_an_acl_rule_overrides_is_reported(stack, kind):
     server = stack.enter_context(
         Server(kind, ["--requirepass", "old", "--user", "admin", "on", ">secret", "+@all"])
@@ -194,6 +195,7 @@ def test_a_policy_that_reaches_more_keys_of_a_full_server_is_announced(stack):
     assert do(server, "DBSIZE") == KEYS
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_replica_that_begins_to_obey_its_limit_is_announced(stack):
     server = filled(stack, "allkeys-lru")
     limit = ["--maxmemory", "1mb", "--maxmemory-policy", "allkeys-lru"]
@@ -207,6 +209,7 @@ def test_a_replica_that_begins_to_obey_its_limit_is_announced(stack):
 @pytest.mark.parametrize(
     ("omitted", "text"), [("memory", "It is unknown how much"), ("keyspace", "an unknown number of keys")]
 )
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_figure_that_the_server_omits_is_unknown(stack, monkeypatch, omitted, text):
     server, info = filled(stack, "allkeys-lru"), InspectedServer.info
     monkeypatch.setattr(
@@ -216,6 +219,7 @@ def test_a_figure_that_the_server_omits_is_unknown(stack, monkeypatch, omitted, 
     assert do(server, "DBSIZE") == KEYS
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_turning_persistence_off_is_announced(stack):
     server = stack.enter_context(Server("gossamer", ["--appendonly", "yes", "--save", "3600 1"]))
     assert "WARNING" not in succeeds("config", "set", server, "save", "", "--dry-run")

@@ -259,6 +259,7 @@ def test_an_archive_and_a_live_copy_continue_through_failovers(group, tmp_path, 
 
 
 @pytest.mark.processes
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_pause_of_a_switch_outlasts_the_primary(stack):
     group = stack.enter_context(GroupOfProcesses(arguments=STEADY))
     copy, follower = stack.enter_context(ServerProcess("gossamer")), group.followers()[0]
@@ -273,8 +274,8 @@ def test_the_pause_of_a_switch_outlasts_the_primary(stack):
         assert primary.value("KEYS", "*") == copy.value("KEYS", "*") == [b"early"]
 
 
-@pytest.mark.processes
-@pytest.mark.timing
+@pytest.mark.slow
+@pytest.mark.usefixtures("simulated")
 def test_a_live_copy_into_a_group_continues_through_failovers(group, stack):
     source, follower = stack.enter_context(ServerProcess("gossamer", STEADY)), group.followers()[0]
     do(follower, "FLUSHALL")
@@ -426,6 +427,7 @@ def test_running_servers_become_a_group_and_move_on_without_loss(stack, target_k
 @pytest.mark.processes
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("kind", ["gossamer", pytest.param("redis-server", marks=pytest.mark.peers)])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_sentinel_group_becomes_a_group(stack, kind):
     watched = stack.enter_context(SentinelGroup([kind], ["gossamer"] * 3, 1, 30_000, server_arguments=STEADY))
     watched.wait_ready()

@@ -29,6 +29,7 @@ def findings(server):
     }
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_keys_reports_other_databases_and_changes_only_the_chosen_one(stage):
     server = stage.primary
     assert "1 more in database 3" in succeed(f"keys delete {server} k1 --yes")
@@ -39,6 +40,7 @@ def test_keys_reports_other_databases_and_changes_only_the_chosen_one(stage):
 
 
 @pytest.mark.parametrize("kind", ["gossamer", pytest.param("redis-server-6.2", marks=pytest.mark.peers)])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_expire_keeps_shorter_ttls_and_config_set_takes_several_directives(kind):
     with Server(kind) as server:
         for key, ttl in {"a": ["EX", 1000], "b": ["EX", 9000], "c": []}.items():
@@ -59,6 +61,7 @@ def test_a_certificate_and_its_key_are_replaced_together(tmp_path):
         assert server.value("CONFIG", "GET", "tls-key-file")[1].endswith(b"client.key")
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_an_archiver_is_no_replica(stage):
     with stage.primary.client() as archiver:
         archiver.call("PSYNC", "?", -1)
@@ -68,17 +71,20 @@ def test_an_archiver_is_no_replica(stage):
         assert b",port=0," in stage.primary.value("INFO")
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_without_config_the_doctor_reports_what_it_cannot_check(stage):
     found = findings(stage.start("--rename-command", "CONFIG", ""))
     assert "cannot tell" in found["no-password"]["why"] and "no-config" in found
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_doctor_sees_a_slot_that_is_open_on_another_node(stage):
     seed = stage.cluster
     stage.members.call(1, "CLUSTER", "SETSLOT", 7, "IMPORTING", stage.members.node_id(0))
     assert findings(seed)["open-slots"]["where"] == str(stage.servers[1])
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_cluster_replica_is_found_by_its_announced_name(stage):
     primary, replica = stage.replicated, stage.servers[1]
     replica.value("CONFIG", "SET", "cluster-announce-hostname", "b.nodes.test")
@@ -88,6 +94,7 @@ def test_a_cluster_replica_is_found_by_its_announced_name(stage):
 
 
 @pytest.mark.parametrize("kind", ["gossamer", pytest.param("redis-server", marks=pytest.mark.peers)])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_replica_that_could_not_apply_a_write_is_reported_and_not_promoted(stage, kind):
     stage.kind = kind
     primary = stage.primary
@@ -106,6 +113,7 @@ def test_a_replica_that_could_not_apply_a_write_is_reported_and_not_promoted(sta
 
 
 @pytest.mark.peers
+@pytest.mark.usefixtures("mainly_simulated")
 def test_under_sentinel_the_monitor_pauses_writes_and_promotes_the_chosen_replica():
     with SentinelGroup(["gossamer"], quorum=1) as group:
         old, favorite, chosen = group.servers

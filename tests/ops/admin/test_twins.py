@@ -143,6 +143,7 @@ def test_doctor_finds_the_twin_of_a_redis_sentinel(stack):
     wait_until(lambda: twins(f"sentinel://{at(second)}/{NAME}") == [{at(first), at(copy)}])
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_journal_of_a_copied_host_resets_no_node_of_the_original(stack, tmp_path):
     original, staging = (stack.enter_context(ClusterOfProcesses(["gossamer"], 1, n, AT_ONCE)) for n in (1, 0))
     node_id = original.node_id(1)
@@ -152,6 +153,7 @@ def test_the_journal_of_a_copied_host_resets_no_node_of_the_original(stack, tmp_
     assert original.known(1) == 2 and original.nodes[1].info()["role"] == "slave"
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_copy_of_a_replica_only_reads_and_has_its_own_history_once_it_is_written(stack):
     options = [*AT_ONCE, "--appendonly", "yes", "--safe-start-guard", "yes", "--safe-start-delay", "0"]
     primary = stack.enter_context(ServerProcess("gossamer", options))
@@ -172,6 +174,7 @@ def test_a_copy_of_a_replica_only_reads_and_has_its_own_history_once_it_is_writt
     assert do(primary, "INCR key", "WAIT 1 60000") == 1 and do(replica, "GET key") == b"2"
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_copy_of_a_live_copy_s_target_has_a_marker_of_its_own(stack):
     source, target = (stack.enter_context(ServerProcess("gossamer", AT_ONCE)) for _ in range(2))
     do(source, "SET key 1")
@@ -189,6 +192,7 @@ def test_a_copy_of_a_live_copy_s_target_has_a_marker_of_its_own(stack):
 
 
 @pytest.mark.parametrize("copy_file", [shutil.copy2, "link"])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_pruning_and_extending_the_copy_of_a_store_leaves_the_store_alone(stack, tmp_path, copy_file):
     server, store, copy = (
         stack.enter_context(ServerProcess("gossamer", AT_ONCE)),

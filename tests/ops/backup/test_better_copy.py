@@ -110,6 +110,7 @@ def test_an_archive_without_its_snapshot_or_manifest_is_an_error(source, target,
     assert run("restore", tmp_path, target, *UNATTENDED) == 1
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_backup_that_was_removed_as_a_leftover_is_not_declared_complete(source, tmp_path, monkeypatch):
     save_all = create.Backup.save_all
     monkeypatch.setattr(
@@ -217,6 +218,7 @@ def test_the_only_full_replica_is_backed_up_and_is_neither_overwritten_nor_reset
     assert "no other reachable node" in "".join(capfd.readouterr()) and size_of_replica(full) == 500
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_rolling_restart_does_not_empty_a_primary_without_persistence(capfd):
     with ClusterOfProcesses(["redis-server"], 1, 0, ["--save", ""]) as cluster:
         do(cluster.nodes[0], "SET a 1")

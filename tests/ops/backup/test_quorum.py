@@ -57,6 +57,7 @@ def test_an_archive_continues_through_a_failover_without_the_undone_write(server
     assert data(target) == data(majority[0]) and len(data(target)) == 3
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_backup_is_made_by_either_method_and_seeds_a_new_group(servers, tmp_path):
     primary, *_ = servers.group()
     do(primary, *(f"RPUSH list:{number} a b" for number in range(50)))
@@ -75,6 +76,7 @@ def test_a_backup_is_made_by_either_method_and_seeds_a_new_group(servers, tmp_pa
     assert data(seed) == data(primary)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_refused_write_is_sent_again_and_one_of_unknown_outcome_is_not(servers):
     primary, first, second = servers.group()
     primary.value("CONFIG", "SET", "quorum-timeout", 3)

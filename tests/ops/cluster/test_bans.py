@@ -13,6 +13,7 @@ pytestmark = pytest.mark.peers
 @pytest.mark.sample(2)
 @pytest.mark.parametrize("kind", ["redis-server-8.8", "gossamer"])
 @pytest.mark.parametrize("how", ["add-node", "join"])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_node_that_is_added_again_is_not_banned(kind, how, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     with ClusterOfProcesses([kind], 1, 2) as cluster:
@@ -47,6 +48,7 @@ def test_a_node_that_another_cluster_has_forgotten_keeps_its_id(tmp_path, monkey
         assert former.node_id(1) == node_id
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_removal_that_gossip_undoes_is_an_error(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     monkeypatch.setattr("gossamer.ops.cluster.members.confirm_forgotten", lambda *_: False)

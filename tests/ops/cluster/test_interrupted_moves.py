@@ -64,10 +64,10 @@ def fill(cluster):
 
 
 def give_all_slots_to_source(cluster):
-    for index in (TARGET, SOURCE):
-        cluster.call(index, "CLUSTER", "DELSLOTSRANGE", 8192, 16383)
-    cluster.call(SOURCE, "CLUSTER", "ADDSLOTSRANGE", 8192, 16383)
-    cluster.call(SOURCE, "CLUSTER", "BUMPEPOCH")
+    release, take = (("CLUSTER", name, 8192, 16383) for name in ("DELSLOTSRANGE", "ADDSLOTSRANGE"))
+    cluster.call(TARGET, *release)
+    with cluster.nodes[SOURCE].client() as source:  # together, or a late packet could assign the slots again
+        source.pipeline([release, take, ("CLUSTER", "BUMPEPOCH")])
     wait_until(lambda: all(b" 0-16383" in cluster.call(i, "CLUSTER", "NODES") for i in cluster.indices()), 60)
     wait_until(cluster.agrees, 60, "a cluster that serves")
 
@@ -108,6 +108,7 @@ def assert_whole(cluster, result):
 
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_move_waits_until_its_target_has_heard_of_the_owner(kind, monkeypatch):
     def forget_first(mover, *arguments):
         assert cluster.call(TARGET, *FORGET_OWNER) == b"+OK\r\n"
@@ -123,6 +124,7 @@ def test_a_move_waits_until_its_target_has_heard_of_the_owner(kind, monkeypatch)
 @pytest.mark.sample(3)
 @pytest.mark.parametrize("repair", REPAIRS)
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_move_is_finished_although_its_target_knows_no_owner(kind, repair, monkeypatch):
     with ClusterOfProcesses([kind], 2) as cluster:
         fill(cluster)
@@ -208,6 +210,7 @@ def test_the_keys_that_had_moved_to_a_dead_target_are_collected_from_its_replica
 @pytest.mark.sample(2)
 @pytest.mark.parametrize("has_slots", [False, True])
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_keys_on_a_dead_target_without_a_replica_are_given_up_only_on_request(
     kind, has_slots, monkeypatch
 ):
@@ -287,6 +290,7 @@ def test_a_move_stays_open_until_the_replaced_valkey_target_has_returned(kind, r
         assert heir.value("GET", "a") == b"after the failover"
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_slots_that_stay_open_do_not_keep_fix_from_promoting_a_replica(monkeypatch):
     with ClusterOfProcesses(["gossamer"], 2, 1, ["--cluster-allow-replica-migration", "no"]) as cluster:
         successor = cluster.nodes[SUCCESSOR]
@@ -319,6 +323,7 @@ def crash_target(cluster):
 
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_resumed_move_reports_the_keys_that_its_target_lost_in_a_crash(kind, monkeypatch, tmp_path):
     with ClusterOfProcesses([kind], 2) as cluster:
         fill(cluster)

@@ -9,7 +9,7 @@ from support.systems.clusters import ClusterOfProcesses
 from support.tools.data_path import at, do, tool
 from support.tools.manager import run, run_tool
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("mainly_simulated")]
 
 PATIENT = ["--cluster-node-timeout", "60000"]  # a node pauses once, to import the search module
 CREATE = "FT.CREATE products SCHEMA t TEXT"

@@ -156,7 +156,7 @@ def test_a_firewall_blocks_the_bus_of_one_node(stack, product):
     cluster = started(stack, product, kind=ProxiedCluster)
     cluster.stall(2, 3600)
     for node in cluster.nodes[:2]:
-        do(node, "CONFIG SET cluster-node-timeout 1000")
+        do(node, "CONFIG SET cluster-node-timeout 5000")  # these two must not suspect each other
 
     def unblock():
         cluster.stall(2, 0)

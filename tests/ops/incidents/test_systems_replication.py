@@ -249,6 +249,8 @@ def test_a_group_loses_its_majority(stack, product):
     found = first_finding(primary)
     assert found["kind"] in ("quorum-lost", "quorum-isolated") and at(followers[0]) in found["remedy"]
     group.start()
+    for member in group.members:  # or a pause of the machine would be another incident
+        wait_until(lambda member=member: member.value("CONFIG", "SET", "quorum-timeout", 60) == b"OK")
     wait_until(lambda: not is_hurt())
     check_healthy([at(primary)], is_hurt)
 

@@ -227,6 +227,7 @@ def test_a_stalled_sentinel_is_in_tilt_mode(stack, product):
 def test_a_planned_failover_is_healthy_while_it_runs(stack, product):
     group = watched(stack, product)
     group.tolerate_pauses()
+    configure(group, "failover-timeout", PATIENT_MS)
     wait_until(lambda: group.sentinels[0].value("SENTINEL", "FAILOVER", NAME) == b"OK")
     for _ in range(2):
         check_healthy(target(group), writing(stack, group.sentinels))

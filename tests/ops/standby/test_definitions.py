@@ -55,6 +55,7 @@ def test_equal_keys_do_not_end_the_loss(kind, create, drop):
             wait_until_healthy(b)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_an_index_that_cannot_be_read_stops_a_switchover_and_is_named_by_a_promotion(tmp_path):
     body = (Path(__file__).parents[2] / "data/modules/stack74-hash-index.rdb").read_bytes()[:-8]
     body = body.replace(*(module_type_id(b"ft_index0", version).to_bytes(8) for version in (23, 26)))
@@ -69,6 +70,7 @@ def test_an_index_that_cannot_be_read_stops_a_switchover_and_is_named_by_a_promo
         assert not result["is_consistent"] and "ft_index0" in str(result["warnings"])
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_lost_library_is_copied_again_and_a_lost_index_is_reported():
     admit = "REPLCONF WRITE-PROTECTION ADMIT"
     with ServerProcess("gossamer", AT_ONCE) as a, ServerProcess("gossamer", AT_ONCE) as b, Run(a, b) as run:

@@ -319,10 +319,12 @@ def test_a_protected_cluster_can_be_resharded(kind):
             assert is_refused(application, "SET", keys[0], 2)
 
 
-def test_a_group_of_the_former_release_stays_protected_through_its_upgrade(tmp_path):
+def test_a_group_of_the_former_release_stays_protected_through_its_upgrade(tmp_path, monkeypatch):
     def states(step):
         return {(each.is_protected, each.problem) for each in once(step, *group.members)}
 
+    for module in ("protection", "acl_protection"):
+        monkeypatch.setattr(f"gossamer.ops.standby.{module}.SHARING_WAIT_S", 20.0)
     sources = released_sources(tmp_path, "0.5.0")
     with GroupOfProcesses(arguments=["--quorum-timeout", "60"], start=False) as group:
         for member in group.members:

@@ -94,6 +94,7 @@ def test_switchovers_lose_and_double_nothing_and_need_no_new_copy(sites):
     assert "equal" in succeeds("compare", a, b)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_first_standby_must_be_empty_and_a_dry_run_changes_nothing(sites):
     a, b = sites
     assert "would make" in succeeds("standby", "run", a, b, "--dry-run")
@@ -104,6 +105,7 @@ def test_the_first_standby_must_be_empty_and_a_dry_run_changes_nothing(sites):
     assert "no standby" in fails("standby", "promote", b)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_writes_in_doubt_are_not_applied_twice(paired):
     a, b = paired
     syncs = full_syncs(a)
@@ -122,6 +124,7 @@ def test_writes_in_doubt_are_not_applied_twice(paired):
     assert full_syncs(a) == syncs and not any("comparing" in line for line in run.lines)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_key_that_expires_in_the_standby_during_an_outage_comes_back(paired):
     a, b = paired
     with Run(a, b):
@@ -135,6 +138,7 @@ def test_a_key_that_expires_in_the_standby_during_an_outage_comes_back(paired):
         become_equal([a], [b])
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_new_keys_with_ttls_keep_the_standby_consistent_and_a_recreated_one_is_corrected(paired):
     a, b = paired
     with closing(copy_between(a, b)) as copy:
@@ -149,6 +153,7 @@ def test_new_keys_with_ttls_keep_the_standby_consistent_and_a_recreated_one_is_c
         assert do(b, "MGET quota new") == [b"8", b"1"] and copy.applier.is_exact()
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_flush_is_replicated_and_both_sites_keep_their_roles(paired):
     a, b = paired
     do(a, "FLUSHALL", "SET new 1")
@@ -161,6 +166,7 @@ def test_a_flush_is_replicated_and_both_sites_keep_their_roles(paired):
         wait_until_healthy(b)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_an_active_site_that_comes_back_empty_never_erases_the_standby(paired):
     a, b = paired
     before = user_data(b)
@@ -177,6 +183,7 @@ def test_an_active_site_that_comes_back_empty_never_erases_the_standby(paired):
     assert user_data(a) == before
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_an_old_copy_cannot_connect_to_a_promoted_site_that_was_flushed(paired):
     a, b = paired
     with closing(copy_between(a, b)) as copy:
@@ -231,6 +238,7 @@ class Killed(BaseException):
     pass
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_repeated_switchover_goes_on_if_run_undoes_the_killed_one_at_the_same_moment(paired, monkeypatch):
     a, b = paired
 
@@ -251,6 +259,7 @@ def test_a_repeated_switchover_goes_on_if_run_undoes_the_killed_one_at_the_same_
     assert accepts_writes(b) and not accepts_writes(a)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_an_evicted_record_is_written_again(paired):
     a, b = paired
     with closing(copy_between(a, b)) as copy:
@@ -259,6 +268,7 @@ def test_an_evicted_record_is_written_again(paired):
     assert status(b)["role"] == "standby"
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_keys_that_the_standby_has_evicted_while_nothing_was_copying_are_copied_again(paired):
     a, b = paired
     with Run(a, b) as run:
@@ -304,6 +314,7 @@ def test_a_standby_that_has_skipped_writes_of_its_aof_is_repaired(sites):
             wait_until(lambda: status(b)["state"] == "following")
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_record_that_swapdb_has_moved_is_removed_and_a_pair_can_be_ended(paired):
     a, b = paired
     do(a, "SWAPDB 0 1")
@@ -316,6 +327,7 @@ def test_a_record_that_swapdb_has_moved_is_removed_and_a_pair_can_be_ended(paire
         assert status(site)["role"] == "none" and accepts_writes(site)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_second_process_waits_for_the_first(paired):
     a, b = paired
     with closing(copy_between(a, b)) as copy:
@@ -343,6 +355,7 @@ def test_foreign_writes_are_found_saved_and_repaired(tmp_path):
         assert user_data(a) == user_data(b) and list(tmp_path.glob("removed-*.rdb"))
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_standby_that_loses_its_last_writes_gets_them_again_without_a_new_copy():
     with (
         ServerProcess("valkey-server-9", OPTIONS) as a,
@@ -351,6 +364,7 @@ def test_a_standby_that_loses_its_last_writes_gets_them_again_without_a_new_copy
     ):
         with Run(a, b) as run:
             run.wait_for("follows")
+            b.wait_for_info(rdb_bgsave_in_progress=0)
             do(b, "SAVE")
             saved = do(b, "GET {b}count")
             wait_until(lambda: do(b, "GET {b}count") != saved)

@@ -1,7 +1,6 @@
 """No tool reports success for writes that went to a primary which a failover replaces."""
 
 import sys
-import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -11,6 +10,7 @@ from gossamer.ops.backup import restore
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.browse.text import BrowseError
 from gossamer.ops.cluster.importing import Import
+from gossamer.ops.common import runtime
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.copy.live_copy import LiveCopy
@@ -130,7 +130,7 @@ def replicate(replica, primary):
 
 def live_copy(source, target):
     """The output of a copy, the event that requests its switch, and the function that runs it."""
-    lines, stop, switch = [], threading.Event(), threading.Event()
+    lines, stop, switch = [], runtime.new_event(), runtime.new_event()
     copy = LiveCopy(parse_target(source), parse_target(target), Progress(sys.stderr, False), lines.append)
     return lines, switch, lambda: copy.run(stop, switch)
 
@@ -153,6 +153,7 @@ def test_a_restore_is_repeated_after_a_failover_that_only_another_sentinel_knows
         assert data(group.new) == data(source)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_restore_fails_and_stays_unfinished_while_a_failover_does_not_end(source, group, after, no_wait):
     after(restore, "carry_libraries", group.begin_failover)
     assert f"is replacing {at(group.old)}; the written keys may be lost" in fails(
@@ -164,6 +165,7 @@ def test_a_restore_fails_and_stays_unfinished_while_a_failover_does_not_end(sour
     assert data(group.new) == data(source)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_address_of_a_replaced_primary_is_refused_until_it_is_demoted(source, group, no_wait):
     do(group.old, "SET mine 1")
     group.fail_over()
@@ -182,6 +184,7 @@ def test_a_replaced_primary_is_noticed_without_a_login_to_the_sentinel(group, no
     assert f"{at(group.new)} was promoted" in fails("keys", "delete", group.old, "*", "--yes")
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_dead_sentinel_and_another_name_for_the_primary_are_no_failover(source, no_wait):
     with Group(sentinels=2) as group:
         group.leader.crash()
@@ -190,6 +193,7 @@ def test_a_dead_sentinel_and_another_name_for_the_primary_are_no_failover(source
         assert do(group.old, "KEYS *") == [b"b"]
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_restore_notices_a_promoted_replica_without_sentinels(source, after, no_wait):
     with ServerProcess(REDIS, AT_ONCE) as old, ServerProcess(REDIS, AT_ONCE) as new:
         replicate(new, old)
@@ -197,6 +201,7 @@ def test_a_restore_notices_a_promoted_replica_without_sentinels(source, after, n
         assert f"the replica {at(new)} was promoted" in fails("restore", source, old)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_replica_that_was_promoted_earlier_is_found_among_the_seeds(source, no_wait, tmp_path, monkeypatch):
     with ServerProcess(REDIS, AT_ONCE) as old, ServerProcess(REDIS, AT_ONCE) as new:
         targets = tmp_path / "targets.toml"
@@ -212,6 +217,7 @@ def test_a_replica_that_was_promoted_earlier_is_found_among_the_seeds(source, no
         assert data(new) == data(source)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_keys_reports_a_primary_that_crashes_before_the_sentinels_notice(group, monkeypatch):
     def crash_and_check(*arguments):
         group.old.crash()
@@ -223,6 +229,7 @@ def test_keys_reports_a_primary_that_crashes_before_the_sentinels_notice(group, 
     assert f"{at(group.old)} no longer answers" in fails("keys", "delete", group.url, "*", "--yes")
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_browser_reports_a_restart(server):
     source = DataSource(at(server), "live", 1000)
     source.attach(parse_target(at(server)))
@@ -231,6 +238,7 @@ def test_the_browser_reports_a_restart(server):
         server.start()
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_browser_reports_a_cluster_primary_that_crashes_but_not_one_that_was_down():
     with ClusterOfProcesses([REDIS], 2, 0) as cluster:
         source = DataSource("cluster", "live", 1000)
@@ -242,6 +250,7 @@ def test_the_browser_reports_a_cluster_primary_that_crashes_but_not_one_that_was
         source.close()
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_restore_is_repeated_after_a_failover_and_a_failback(source, after):
     def fail_over_and_back():
         wait_until(lambda: do(second, "GET a") == b"1", WAIT_S)
@@ -260,6 +269,7 @@ def test_a_restore_is_repeated_after_a_failover_and_a_failback(source, after):
 @pytest.mark.parametrize(
     ("words", "event"), [(["delete"], "begin_failover"), (["expire", "--in", "1h"], "fail_over")]
 )
+@pytest.mark.usefixtures("mainly_simulated")
 def test_keys_reports_a_failover_and_waits_for_one(words, event, group, after, once_noticed):
     line = ["keys", words[0], group.url, "*", *words[1:], "--yes"]
     group.fill()
@@ -271,6 +281,7 @@ def test_keys_reports_a_failover_and_waits_for_one(words, event, group, after, o
     assert all(expires for _, expires in data(group.new).values())
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_switch_waits_for_a_failover_of_the_target(source, group, after, once_noticed):
     after(LiveCopy, "repair", group.begin_failover)
     once_noticed(lambda: group.promote("FLUSHALL"))
@@ -278,6 +289,7 @@ def test_a_switch_waits_for_a_failover_of_the_target(source, group, after, once_
     assert data(group.new) == data(source)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_switch_waits_for_a_failover_of_the_source(server, group, after, once_noticed):
     group.fill()
     after(LiveCopy, "repair", group.begin_failover)
@@ -295,6 +307,7 @@ def test_a_replica_that_is_promoted_after_a_switch_accepts_no_writes(server, gro
         assert do(group.new, "EXISTS late") == 0
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_switch_is_not_safe_while_a_failover_does_not_end(source, group, after, no_wait):
     after(LiveCopy, "repair", group.begin_failover)
     with pytest.raises(DataError, match="not safe to switch: a failover is in progress"):
@@ -320,6 +333,7 @@ def test_a_live_copy_leaves_a_replaced_target_that_still_accepts_writes(source, 
 
 
 @pytest.mark.parametrize(("step", "message"), [("copy", "no key was deleted"), ("remove", "may still have")])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_an_import_reports_a_failover_of_its_source(step, message, group, after):
     group.fill()
     with ClusterOfProcesses([REDIS], 1, 0) as cluster:
@@ -332,6 +346,7 @@ def test_an_import_reports_a_failover_of_its_source(step, message, group, after)
         assert not data(group.new) and do(cluster.nodes[0], "DBSIZE") == 2
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_browser_changes_nothing_while_another_sentinel_leads_a_failover():
     with Group(sentinels=2) as group:
         source = DataSource(group.url, "live", 1000)

@@ -21,7 +21,7 @@ from support.tools.data_path import AT_ONCE, at, data, do, succeeds, tool
 from support.tools.live_copies import copying
 from support.tools.standby_pairs import Run, accepts_writes, user_data
 
-pytestmark = pytest.mark.peers
+pytestmark = [pytest.mark.peers, pytest.mark.usefixtures("mainly_simulated")]
 REDIS = "redis-server-8.8"
 WAIT_S = 60
 OPTIONS = [*AT_ONCE, "--repl-ping-replica-period", "1"]
@@ -275,7 +275,14 @@ def browse(scene, *_):
     assert do(scene.primary, "GET theirs") == b"2"
 
 
-FOLLOWERS = [copy_from, copy_into, standby_from, standby_into, backup_follow]
+# The simulator cannot replay an archive. A case that names its peer runs on it.
+FOLLOWERS = [
+    copy_from,
+    copy_into,
+    standby_from,
+    standby_into,
+    pytest.param(backup_follow, id=f"backup_follow-{REDIS}"),
+]
 TOOLS = [*FOLLOWERS, restore_exact, keys_delete, browse]
 
 

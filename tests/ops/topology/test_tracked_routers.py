@@ -15,7 +15,7 @@ from support.systems.groups import GroupOfProcesses
 from support.systems.sentinels import NAME, SentinelGroup
 from support.tools.data_path import at, data, do
 
-pytestmark = pytest.mark.peers
+pytestmark = [pytest.mark.peers, pytest.mark.usefixtures("mainly_simulated")]
 REDIS = "redis-server-8.8"
 WAIT_S = 60
 

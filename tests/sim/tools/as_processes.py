@@ -83,6 +83,7 @@ def simulated_processes(has_short_timeouts=True):
         patch.setattr(servers.ServerProcess, "resume", lambda process: process.process.server.freeze(False))
         patch.setattr(servers.ServerProcess, "standing_still", nullcontext)
         patch.setattr(servers.ServerProcess, "log_tail", log_tail)
+        patch.setattr("socket.socket.connect", lambda _, to: pytest.fail(f"a real connection to {to}"))
         patch.setattr(wire.WireClient, "__init__", connect)
         patch.setattr(servers.ServerProcess, "checks_cycles", False)
         patch.setattr(servers.ServerProcess, "start", lambda process: start(world, process))
