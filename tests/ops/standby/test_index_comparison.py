@@ -9,6 +9,7 @@ from support.tools.standby_pairs import follow
 
 pytestmark = pytest.mark.slow
 
+ADMIT = ["REPLCONF", "WRITE-PROTECTION", "ADMIT"]
 SCHEMA = "PREFIX 1 a: STOPWORDS 2 x y SCHEMA name TAG text TEXT WEIGHT 2"
 
 
@@ -46,4 +47,29 @@ def test_another_definition_is_unhealthy_and_stops_a_switchover(compat, other):
         define(SCHEMA)
         assert not problems()
         b.value("ACL", "SETUSER", "default", "-ft.info")
-        assert "cannot be compared" in str(problems())
+        assert not problems() and "are not compared" in world.run(f"standby status {b}").text
+        b.value("ACL", "SETUSER", "default", "-ft._list")
+        b.call_each([ADMIT, ["FT.DROPINDEX", "index"]])
+        a.value("ACL", "SETUSER", "default", "-ft._list")
+        assert "lacks a search index" in str(problems())
+
+
+def test_aliases_and_synonyms_are_compared():
+    with KitWorld() as world:
+        a, b = (Replicated(world, 0, name).primary() for name in "ab")
+        for line in (
+            f"CREATE index {SCHEMA}",
+            "ALIASADD name index",
+            "ALIASADD gone index",
+            "SYNUPDATE index 1 u v",
+        ):
+            a.value(*f"FT.{line}".split())
+        follow(world, a, b)
+        a.value("FT.ALIASDEL", "gone")
+        world.sleep(2)
+        world.succeed(f"standby status {b}")
+        b.call_each([ADMIT, ["FT.ALIASDEL", "name"], ["FT.SYNUPDATE", "index", 1, "w"]])
+        world.sleep(2)
+        for line in (f"status {b}", f"switchover {a} {b} --dry-run"):
+            run = world.run(f"standby {line}")
+            assert run.status and "alias name" in run.text and "synonyms of" in run.text

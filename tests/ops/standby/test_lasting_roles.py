@@ -198,7 +198,10 @@ def test_the_old_site_cannot_replace_a_promoted_one_that_has_a_new_standby(tmp_p
         done("promote", b)
         follow(b, c)
         assert f"rejoin {at(b)}" not in attempt(a, b)
-        assert standby("rejoin", b, a)[0] == 1 and accepts_writes(b)
+        assert standby("rejoin", b, a)[0] == 1 and accepts_writes(b) and not accepts_writes(a)
+        with Run(b, c):
+            wait_until(lambda: status(b)["state"] == "following")
+            assert "has the standby" in standby("rejoin", a, b)[1]["error"]
 
 
 def test_a_crash_does_not_bring_back_an_earlier_promotion(tmp_path):
@@ -215,9 +218,14 @@ def test_a_crash_does_not_bring_back_an_earlier_promotion(tmp_path):
 
 def test_a_promotion_fails_if_nothing_can_store_it(tmp_path):
     with paired(REDIS, tmp_path) as (_, b):
-        do(b, "ACL SETUSER default -bgsave")
+        (b.directory / "dump.rdb").unlink()
+        (b.directory / "dump.rdb").mkdir()
+        do(b, "CONFIG SET stop-writes-on-bgsave-error no")
         assert "may lose its role" in standby("promote", b)[1]["error"] and accepts_writes(b)
         assert "may lose its role" in str(done("promote", b, "--allow-loss")["warnings"])
+        (b.directory / "dump.rdb").rmdir()
+        do(b, "ACL SETUSER default -bgsave")  # as for the users of release 0.6.0
+        assert "may lose its role" in str(done("promote", b)["warnings"])
 
 
 def test_a_pair_of_release_0_6_0_continues_without_a_new_copy(tmp_path):

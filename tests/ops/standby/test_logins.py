@@ -37,3 +37,15 @@ def test_a_password_that_has_no_effect_is_announced_and_reported_and_the_remedie
         restart_with([*kept, "requirepass changed"])
         assert b.call("AUTH", "added").is_error and not b.call("AUTH", "changed").is_error
         assert "gossamer-standby" not in file.read_text()
+
+
+def test_each_command_that_first_saves_the_users_of_the_active_site_says_so(tmp_path):
+    kind = "redis-server-8.8"
+    with FileServer(kind, tmp_path, "", AT_ONCE) as a, ServerProcess(kind, AT_ONCE) as b:
+        with Run(a, b) as run:
+            run.wait_for("follows")
+        assert "user default" not in (tmp_path / "server.conf").read_text()
+        assert "requirepass" in tool("standby", "promote", a, "--allow-loss", "--dry-run")[1]
+        done("promote", b)
+        with Run(a, b) as run:
+            run.wait_for("requirepass")

@@ -93,13 +93,46 @@ def test_only_the_standby_of_a_cache_may_evict_keys(pair, policy):
     assert (keys_of(pair.a) != keys_of(pair.b)) == is_cache
 
 
-def test_an_empty_system_replaces_the_standby_only_after_a_decision(pair):
-    world, empty = pair.world, pair.new_site("c")
+def forget_everything(server, keeps_snapshot=True):
+    server.kill()
+    sites.put_back(server, "old" if keeps_snapshot else "original", "dump.rdb")
+    sites.forget(server)
+    server.start()
+
+
+def test_an_empty_system_replaces_the_standby_but_needs_a_decision_at_its_address(pair):
+    world, b = pair.world, pair.b.servers[0]
     pair.service.kill()
-    assert "may have been promoted" in world.start(f"standby run {pair.a} {empty}").wait(5).text
-    assert accepts_writes(empty) and not keys_of(empty)
-    world.succeed(f"standby promote {pair.a} --allow-loss")
-    assert world.start(f"standby run {pair.a} {empty}").wait_for_text("follows", 5)
+    forget_everything(b, keeps_snapshot=False)
+    assert "may have been promoted" in world.start(f"standby run {pair.a} localhost:{b.port}").wait(5).text
+    assert accepts_writes(pair.b) and not keys_of(pair.b)
+    assert world.start(f"standby run {pair.a} {pair.new_site('c')}").wait_for_text("follows", 5)
+
+
+@pytest.mark.parametrize("keeps_snapshot", [True, False])
+def test_a_watched_standby_may_restart_without_its_mark(pair, keeps_snapshot):
+    pair.b.servers[0].kill()
+    pair.world.sleep(8)
+    forget_everything(pair.b.servers[0], keeps_snapshot)
+    assert becomes_healthy(pair) and keys_of(pair.a) == keys_of(pair.b) and not accepts_writes(pair.b)
+
+
+@pytest.mark.parametrize("is_frozen", [True, False])
+def test_a_site_that_forgets_right_after_its_promotion_does_not_revert(pair, is_frozen):
+    pair.service.is_frozen = is_frozen
+    pair.world.succeed(f"standby promote {pair.b}")
+    forget_everything(pair.b.servers[0])
+    pair.a.call("SET", "late", 1)
+    pair.service.is_frozen = False
+    pair.world.sleep(4)
+    assert accepts_writes(pair.b) and "late" not in keys_of(pair.b)
+
+
+def test_the_advice_names_the_newer_site_if_the_active_one_goes_back_before_a_switchover(pair):
+    pair.service.kill()
+    pair.world.succeed(f"standby switchover {pair.both}")
+    forget_everything(pair.b.servers[0])
+    assert f"standby promote {pair.a}`" in pair.serve().wait(5).text
 
 
 def test_a_refusal_holds_until_someone_decides(pair):

@@ -4,7 +4,7 @@ import math
 import re
 import shutil
 
-from sim.tools.systems import Cluster
+from sim.tools.systems import SERVICE, Cluster, Sentinels
 from sim.tools.world import CONFIG_FILE, HOST
 
 MAY_BE_LOST, IN_A_FILE, SERVED = range(3)  # where a key must be in the end
@@ -12,6 +12,8 @@ PROVABLE_S = 2  # the loss of a key that the standby has had for this long stops
 
 
 def name_of(site):
+    if isinstance(site, Sentinels):
+        return f"sentinel://{','.join(map(str, site.sentinels))}/{SERVICE}"
     return ",".join(map(str, site.servers))
 
 

@@ -19,7 +19,7 @@ Client = dict[str, str]  # a line of CLIENT LIST
 
 SERVER_FLAGS: Final = frozenset("MSOEigo")  # replication, MONITOR and atomic slot migration
 SERVER_COMMANDS: Final = ("replconf", "psync", "sync", "cluster|syncslots", *MOVING_SLOTS)
-OWN_NAMES: Final = ("gossamer-standby:", "gossamer-join", "sentinel-")
+OWN_NAMES: Final = ("gossamer-standby", "gossamer-join", "sentinel-")
 RUNNING_WRITES: Final = ("exec", "eval", "evalsha", "fcall")
 LOG_ENTRIES: Final = 32
 

@@ -33,9 +33,10 @@ from gossamer.ops.standby.definitions import kind_of
 from gossamer.ops.standby.durability import make_durable
 from gossamer.ops.standby.findings import Findings
 from gossamer.ops.standby.full_memory import CACHE_EVICTED, CACHE_TEXT, EVICTED, are_caches, write_record
+from gossamer.ops.standby.index_comparison import IndexComparison
 from gossamer.ops.standby.pair import Pair
 from gossamer.ops.standby.progress import StoredProgress
-from gossamer.ops.standby.recorder import StandbyRecorder, continuous, eviction_counts
+from gossamer.ops.standby.recorder import StandbyRecorder, continuous, evicted_since
 from gossamer.ops.standby.records import ANCHOR, Heartbeat, record_key
 from gossamer.ops.standby.site import Site, StandbyChanged, Superseded
 from gossamer.ops.standby.stamps import Stamps
@@ -161,7 +162,9 @@ class StandbyCopy(CopyJob):
         self.applier = Applier(self.router(active), forwarding, self.scope)
         self.shards = self.resources.enter_context(closing(SourceShards(self, self.applier, guard)))
         self.mirror = Mirror(self.shards)
+        self.indexes = IndexComparison(lambda: self.applier.definitions.aliases)
         guard.check_stored(stored.histories)
+        self.save_evicted_keys(stored.switch_evicted)
         if stored.checkpoint is not None:
             self.mirror.resume(stored.checkpoint, stored.sent)
         elif standby.key_count():
@@ -191,12 +194,24 @@ class StandbyCopy(CopyJob):
 
     def report_evictions(self, before: dict[str, int], infos: Iterable[Info]) -> None:
         """Those since the last checkpoint, which no process has watched."""
-        tally = KeyTally()
-        for run_id, count in eviction_counts(infos).items():
-            if count > before.get(run_id, count):
-                tally.losses.add(EVICTED, b"a node evicted %d keys" % (count - before[run_id]))
-        if tally.losses.counts:
+        if count := evicted_since(before, infos):
+            tally = KeyTally()
+            tally.losses.add(EVICTED, b"it evicted %d keys" % count)
             self.report(tally)
+
+    def save_evicted_keys(self, before: dict[str, int]) -> None:
+        """Those that the new active site has evicted since a switchover compared it. Its stream deletes them here."""
+        infos = list(self.reading.on_primaries(info_of).values()) if before else []
+        if evicted_since(before, infos) and not are_caches(self.mirror.info_snapshot.nodes.values(), infos):
+            self.save_differing_keys(f"{self.source} has evicted keys since the switchover")
+
+    def save_differing_keys(self, reason: str) -> None:
+        if self.options.removed_directory != NOWHERE and self.pair.standby.key_count():
+            with closing(self.compare()) as comparison:
+                names = (name for name, _ in endangered(comparison, set(range(SLOTS))))
+                if first := next(names, None):
+                    path = self.shards.guard.save(chain([first], names))
+                    self.print_line(f"warning: {reason}; the standby's keys that differ are in {path}")
 
     def stored_progress(self) -> StoredProgress:
         """Read the records once the connections are open, so that no failover can pass unnoticed in between."""
@@ -271,17 +286,9 @@ class StandbyCopy(CopyJob):
 
     def before_snapshot(self) -> None:
         """If applications could write to the standby, save what they may have written: it is about to be replaced."""
-        if not self.findings.needs_audit or self.has_saved_foreign_keys:
-            return
-        if self.options.removed_directory != NOWHERE and self.pair.standby.key_count():
-            with closing(self.compare()) as comparison:
-                names = (name for name, _ in endangered(comparison, set(range(SLOTS))))
-                if first := next(names, None):
-                    path = self.shards.guard.save(chain([first], names))
-                    self.print_line(
-                        f"warning: {self.target} was writable; its keys that differ are in {path}"
-                    )
-        self.has_saved_foreign_keys = True
+        if self.findings.needs_audit and not self.has_saved_foreign_keys:
+            self.save_differing_keys(f"{self.target} was writable")
+            self.has_saved_foreign_keys = True
 
     def before_repair(self) -> None:
         self.before_snapshot()

@@ -10,12 +10,11 @@ from typing import Final
 
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.inquiries import info_of
-from gossamer.ops.copy.copy_leftovers import index_names
 from gossamer.ops.data.dataset import key_text, library_name
 from gossamer.ops.data.destination import LOST_LIBRARY
 from gossamer.ops.data.extras import LOST_MODULE_DATA
 from gossamer.ops.data.router import Router
-from gossamer.ops.data.server_info import libraries_of, search_indexes_of
+from gossamer.ops.data.server_info import libraries_of
 from gossamer.ops.standby.index_comparison import IndexComparison
 
 # Kinds of loss, beside those of the live copy.
@@ -40,14 +39,7 @@ def missing_in(target: Router, source: Router, comparison: IndexComparison) -> s
     for held in target.on_primaries(libraries_of).values() if wanted else ():
         names = set(map(library_name, wanted)) - set(map(library_name, wanted.intersection(held)))
         missing.update(f"the function library {key_text(name)}" for name in names)
-    indexes = index_names(source)
-    for address, held in target.on_primaries(search_indexes_of).items() if indexes else ():
-        differing = comparison.differing(target.link(address), source, indexes.intersection(held))
-        missing.update(
-            f"the active site's definition of the search index {key_text(name)}" for name in differing
-        )
-        missing.update(f"the search index {key_text(name)}" for name in indexes.difference(held))
-    return missing
+    return missing | comparison.missing_in(target, source)
 
 
 def unlisted_counts(router: Router) -> list[int] | None:
@@ -65,11 +57,10 @@ def remaining_losses(
     target: Router,
     losses: dict[str, str],
     catch_up: Callable[[], None],
-    comparison: IndexComparison | None = None,
+    comparison: IndexComparison,
 ) -> dict[str, str]:
     """By kind, what the target lacks beside keys. `losses` are those that were reported so far."""
     losses = {kind: line for kind, line in losses.items() if not is_of_keys(kind) and kind != MISSING}
-    comparison = comparison or IndexComparison()
     comparison.note_losses(losses)
     try:
         if missing := missing_in(target, source, comparison):
@@ -78,10 +69,12 @@ def remaining_losses(
     except Refused as error:
         if not error.is_denial():
             raise
-        return losses | {MISSING: f"the libraries and indexes cannot be compared: {error}"}
+        return losses | {MISSING: f"the libraries cannot be compared: {error}"}
     if missing:
         return losses | {MISSING: f"the standby lacks {', '.join(sorted(missing))}"}
     losses = {kind: line for kind, line in losses.items() if not kind.startswith(LOST_LIBRARY)}
+    if comparison.warnings:  # only a denied request is no evidence of a loss
+        return {kind: line for kind, line in losses.items() if "NOPERM" not in kind}
     if not losses or (wanted := unlisted_counts(source)) is None:
         return {kind: line for kind, line in losses.items() if kind == UNLISTED}
     return losses if max(wanted) > min(unlisted_counts(target) or [0]) else {}

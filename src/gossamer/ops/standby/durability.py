@@ -2,30 +2,28 @@
 
 Redis and Valkey keep a mark only in a file that may be absent, read-only, or replaced at the next start. So their
 snapshots must have the records too. And a site counts as the standby only with evidence that it has not forgotten a
-promotion: a node that would know of one, or this process's own recent observation.
+promotion: a node that would know of one, or this process's unbroken lease (watch.py).
 """
 
 from __future__ import annotations
 
-import math
 from typing import Final
 
-from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.saving import NO_PERSISTENCE, save_keys
 from gossamer.ops.common.targets import Address
+from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.standby.marks import needs_mark
-from gossamer.ops.standby.records import STANDBY, Saved
+from gossamer.ops.standby.records import ACTIVE, ANCHOR, STANDBY, Saved
 from gossamer.ops.standby.server_protection import FIELD, MARK_FIELD, mark_in
 from gossamer.ops.standby.site import Site
+from gossamer.ops.standby.watch import LEASE_S, WATCHER
 
 SNAPSHOT_TIMEOUT_S: Final = 600.0
-# How long an observation counts: for a restart or a failover, and for a restart after which the site has had writes.
-OBSERVED_S: Final = 120.0
-JUST_OBSERVED_S: Final = 5.0
+WATCHER_POLL_S: Final = 0.1
 
 
 def make_durable(site: Site, print_line: PrintLine, is_required: bool = False) -> list[str]:
@@ -42,6 +40,7 @@ def make_durable(site: Site, print_line: PrintLine, is_required: bool = False) -
         unmarked = nodes[address].problem or nodes[address].restart_warning
         if not unmarked and MARK_FIELD in site.protection.readings[address].info:
             return ""
+        is_denied = False  # the users of release 0.6.0 lack BGSAVE
         try:
             with Connection(address, site.target.access) as connection:
                 unsaved = save_keys(
@@ -51,9 +50,10 @@ def make_durable(site: Site, print_line: PrintLine, is_required: bool = False) -
                 )
         except (Unreachable, Refused) as error:
             unsaved = f"it made no snapshot ({error})"
+            is_denied = isinstance(error, Refused) and error.is_denial()
         if unmarked and unsaved:
             line = f"a restart of {address} may lose its role, because {unsaved}, and {unmarked}"
-            if is_required and unsaved != NO_PERSISTENCE:
+            if is_required and unsaved != NO_PERSISTENCE and not is_denied:
                 raise DataError(
                     f"{site} was opened, but {line}. Correct that and run the same command again, or accept it "
                     "with --allow-loss"
@@ -65,6 +65,30 @@ def make_durable(site: Site, print_line: PrintLine, is_required: bool = False) -
     for line in warnings:
         print_line(f"warning: {line}")
     return warnings
+
+
+def await_watchers(site: Site) -> None:
+    """Wait until each `run` has seen that the site is active, or has lost its lease."""
+    for _ in attempts(LEASE_S, WATCHER_POLL_S):
+        if not any(
+            each.get("name") == WATCHER and int(each.get("idle", 0)) <= LEASE_S for each in site.clients()
+        ):
+            return
+
+
+def is_watched(site: Site) -> bool:
+    """A node that has taken over unwatched must still have its mark."""
+    watched = site.watch.watched()
+    return site.router.owners[ANCHOR] in watched or bool(watched and site.marked)
+
+
+def watch_role(site: Site) -> None:
+    primary = site.router.owners[ANCHOR]
+    shard = next(each for each in site.router.system.shards if each.primary.address == primary)
+    marks = site.inspector.marks([node.address for node in shard.nodes()])
+    known = {*site.live_nodes(), *site.watch.watched()}
+    current = [at for at, mark in marks.items() if at in known and not mark.startswith(ACTIVE)]
+    site.watch.watch({at: site.inspector.readings[at].info.run_id for at in current}, primary)
 
 
 def would_know_of_promotion(site: Site, node: DiscoveredNode, saved: Saved) -> bool:
@@ -82,24 +106,20 @@ def doubt_about_role(site: Site) -> str:
     """Why a site that `read_marks` has just shown as the standby may have been promoted; empty if it was not."""
     if site.state is None or site.state.role != STANDBY:
         return ""
-    seen, answering = site.observations, site.inspector.marks(site.nodes())
-    unseen_s, reason = runtime.monotonic() - seen.standby_s, ""
-    nodes = [node for node in site.router.system.nodes() if node.address in answering]
-    saved = site.anchor().saved()
+    if not is_watched(site) and (reason := missing_evidence(site)):
+        site.watch.watch({})
+        return f"{site} {reason}, and may have been promoted"
+    watch_role(site)
+    return ""
+
+
+def missing_evidence(site: Site) -> str:
     if site.recorded() is None:  # its mark may be that of a replica which has missed the promotion
-        if unseen_s > JUST_OBSERVED_S and (site.key_count() or not site.is_protected()):
-            reason = "has lost its role"
-    elif saved and not any(would_know_of_promotion(site, node, saved) for node in nodes):
-        has_writes = not site.marked and any(
-            site.inspector.has_run_writes(address)
-            for address in site.router.addresses
-            if address in answering
-        )
-        if unseen_s > (JUST_OBSERVED_S if has_writes else OBSERVED_S):
-            reason = (
-                "has failed over from a primary that cannot confirm its role"
-                if site.marked
-                else "has restarted from a snapshot without its role mark"
-            )
-    seen.standby_s = -math.inf if reason else runtime.monotonic()
-    return f"{site} {reason}, and may have been promoted" if reason else ""
+        return "has lost its role" if site.key_count() or not site.is_protected() else ""
+    answering, saved = site.inspector.marks(site.nodes()), site.anchor().saved()
+    nodes = [node for node in site.router.system.nodes() if node.address in answering]
+    if saved is None or any(would_know_of_promotion(site, node, saved) for node in nodes):
+        return ""
+    if site.marked:
+        return "has failed over from a primary that cannot confirm its role"
+    return "has restarted from a snapshot without its role mark"

@@ -10,21 +10,24 @@ site may have lost the record of a switchover, and the other one may be open.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.backup.follow import FAILURES
 from gossamer.ops.common import runtime
+from gossamer.ops.common.client import Refused, Unreachable, pairs, text_of
+from gossamer.ops.common.discovery import as_list, sentinel_node
 from gossamer.ops.common.targets import Target
+from gossamer.ops.standby.acl_rules import is_own
 from gossamer.ops.standby.copying import StandbyCopy
 from gossamer.ops.standby.durability import doubt_about_role
 from gossamer.ops.standby.findings import Findings, node_warnings, restart_warnings
 from gossamer.ops.standby.full_memory import write_record
-from gossamer.ops.standby.marks import Observations
 from gossamer.ops.standby.pair import COPY_FIELDS, open_site
 from gossamer.ops.standby.records import ACTIVE, ANCHOR, FORMER, STANDBY, SiteState, record_key
 from gossamer.ops.standby.site import STALLED_MS, Site, StandbyChanged, Superseded
+from gossamer.ops.standby.watch import RoleWatch
 from gossamer.ops.topology.own_key import OwnKey
 from gossamer.ops.topology.tracking import tracked, tracker_of
 
@@ -35,7 +38,7 @@ ACTIVE_PERIOD_S: Final = 10.0  # between two checks of an active site's nodes, w
 class SiteKeeper:
     def __init__(self, target: Target, findings: Findings) -> None:
         self.target, self.findings = tracked(target), findings
-        self.observations = Observations()
+        self.watch = RoleWatch(target.access)
         self.site: Site | None = None
         self.copy: StandbyCopy | None = None  # that this process runs, in either direction
         self.own_token = ""  # of its last copy into this site, whose heartbeat may outlast it
@@ -48,10 +51,10 @@ class SiteKeeper:
 
     def open(self) -> Site:
         """New connections to the site. The caller closes them."""
-        return open_site(self.target, self.observations)
+        return open_site(self.target, self.watch)
 
     def is_source_of(self, copy: StandbyCopy) -> bool:
-        return copy.pair.active.observations is self.observations
+        return copy.pair.active.watch is self.watch
 
     def has_other_owner(self, site: Site) -> bool:
         return site.state is not None and site.state.owner != self.own_token and site.has_live_owner()
@@ -73,6 +76,7 @@ class SiteKeeper:
 
     def stop(self) -> None:
         self.is_stopped = True
+        self.watch.close()
         self.due.set()
 
     def run(self) -> None:
@@ -125,6 +129,9 @@ class SiteKeeper:
                 self.keep_open(site, opens_primaries=state.is_promoted)
         elif not is_doubtful:
             self.keep_closed(site)
+        saved = {at: each for at, each in site.protection.readings.items() if any(map(is_own, each.users))}
+        for line in site.new_rewrite_warnings(saved):
+            self.findings.print_line(f"warning: {line}")
         if copy is None:
             self.report(site)
 
@@ -133,7 +140,10 @@ class SiteKeeper:
             site = self.site = self.open()
             site.router.wait_limit_s = 0
         else:
-            site.refresh()
+            if runtime.monotonic() < self.opening_s and self.sentinels_agree(site):
+                site.adopt_topology()
+            else:
+                site.refresh()
             if self.state is None or self.state.role != ACTIVE or site.read() != self.state:
                 site.read_marks(asks_all=True)
         system = site.router.system
@@ -144,6 +154,21 @@ class SiteKeeper:
             if self.copy is not None:
                 self.copy.wake()
         return site
+
+    def sentinels_agree(self, site: Site) -> bool:
+        """Whether a Sentinel still names the known primary. A whole discovery reads five times as many bytes."""
+        system = site.router.system
+        if system.sentinels and self.copy is not None:
+            with (
+                suppress(Unreachable, Refused),
+                site.connect_briefly(system.sentinels[0], site.target.access.untracked()) as sentinel,
+            ):
+                return any(
+                    text_of(each.get("name")) == system.sentinel_name
+                    and sentinel_node(sentinel, each, "primary") == system.shards[0].primary
+                    for each in map(pairs, as_list(sentinel.call("SENTINEL", "MASTERS")))
+                )
+        return False
 
     def check_copy(self, site: Site, copy: StandbyCopy) -> None:
         if site.state is not None and site.state.role != STANDBY:

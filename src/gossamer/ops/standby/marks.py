@@ -10,9 +10,8 @@ Further parts, of later releases, are ignored.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 from urllib.parse import quote, unquote
 
@@ -20,14 +19,6 @@ from gossamer.ops.data.dataset import DataError
 from gossamer.ops.standby.records import ACTIVE, SiteState
 
 PEER_MAX: Final = 1000  # bytes; a server limits the length of a mark
-
-
-@dataclass
-class Observations:
-    """What one process has seen of a site. It outlasts the connections, and whatever the site's nodes forget."""
-
-    active: SiteState | None = None  # its last state as the active site, unless a later one was seen
-    standby_s: float = -math.inf  # when it last was the standby beyond doubt
 
 
 def mark_of(state: SiteState) -> str:

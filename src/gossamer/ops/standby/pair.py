@@ -8,18 +8,20 @@ Invariant: a site that has lost its role may have been promoted. Without evidenc
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from gossamer.ops.common.guard import check_change
+from gossamer.ops.common.system_nodes import resolved
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import SystemRouter
-from gossamer.ops.standby.durability import doubt_about_role, make_durable
-from gossamer.ops.standby.marks import Observations
+from gossamer.ops.standby.durability import doubt_about_role, is_watched, make_durable
+from gossamer.ops.standby.progress import StoredProgress
 from gossamer.ops.standby.records import ACTIVE, FORMER, STANDBY, SiteState
 from gossamer.ops.standby.site import Site, new_token
+from gossamer.ops.standby.watch import RoleWatch
 
 COPY_FIELDS: Final = (b"saved", b"sent", b"idle", b"report", b"reporter", b"switched")
 
@@ -36,30 +38,28 @@ class Waiting(Exception):
 class Pair:
     active: Site
     standby: Site
-    is_blank: bool = (
-        False  # `standby` is the site that a promotion has replaced; it lost its data, and got new keys
-    )
+    is_replaced: bool = False  # by a promotion, although `standby` has no role or that of an earlier pair
 
     def is_divided(self) -> bool:
         """Whether `standby` does not follow `active`, because that was promoted."""
         ours, theirs = self.standby.state, self.active.state
         if ours is None or theirs is None or ours.pair != theirs.pair:
-            return self.is_blank
+            return self.is_replaced
         return ours.role != STANDBY or ours.generation < theirs.generation
 
     def division_text(self) -> str:
         cause = (
-            "was promoted"
+            "was promoted, and has no standby"
             if self.active.known_state.is_promoted
             else "has a later generation than the other site"
         )
-        return f"{self.active} {cause}, and has no standby. {rejoin_hint(self.standby, self.active)}"
+        return f"{self.active} {cause}. {rejoin_hint(self.standby, self.active)}"
 
     def is_new(self) -> bool:
         ours, theirs = self.standby.state, self.active.state
         if self.is_divided() and self.active.known_state.is_promoted and self.standby.recorded() is None:
             return self.standby.key_count() == 0  # the replaced site has nothing that `rejoin` could save
-        return not self.is_blank and (ours is None or (theirs is not None and ours.pair != theirs.pair))
+        return not self.is_replaced and (ours is None or (theirs is not None and ours.pair != theirs.pair))
 
     def is_switching(self) -> bool:
         state = self.active.state
@@ -68,13 +68,29 @@ class Pair:
     def active_state(self) -> SiteState:
         """The state that the active site should have, by that of the standby."""
         state = self.standby.known_state
-        return SiteState(state.pair, state.generation, ACTIVE, str(self.active), str(self.standby))
+        return with_standby(SiteState(state.pair, state.generation, ACTIVE, str(self.active)), self.standby)
 
 
-def open_site(target: Target, observations: Observations | None = None) -> Site:
+def with_standby(active: SiteState, standby: Site) -> SiteState:
+    return replace(active, is_promoted=False, peer=str(standby), peer_addresses=standby.addresses())
+
+
+def may_be_standby_of(active: SiteState, site: Site) -> bool:
+    """By its addresses. A role mark, and a state of release 0.6.0, have only the name from the command line."""
+
+    def endpoints(addresses: list[str]) -> set[tuple[str, str]]:
+        parts = [each.rpartition(":") for each in addresses if ":" in each and "/" not in each]
+        return {(ip, port) for host, _, port in parts for ip in resolved(host.strip("[]"))}
+
+    known = active.peer_addresses or [active.peer]
+    own = [str(site), *site.addresses(), *map(str, site.nodes())]
+    return not (set(known).isdisjoint(own) and endpoints(known).isdisjoint(endpoints(own)))
+
+
+def open_site(target: Target, watch: RoleWatch | None = None) -> Site:
     router = SystemRouter(target)
     router.is_parallel = True
-    site = Site(router, observations)
+    site = Site(router, watch)
     try:
         site.read_marks()
     except BaseException:
@@ -120,10 +136,26 @@ def roles_of(first: Site, second: Site, were_paired: bool = False) -> Pair:
         return pair
     if doubt := doubt_about_role(standby):
         raise undecided(doubt)
-    # An empty system at any address may be the earlier standby, after its promotion.
-    if standby.state is None and active is not None and not standby.is_protected():
-        raise lost_role(standby)
+    if standby.state is None and active is not None and (were_paired or may_be_standby_of(active, standby)):
+        if not (is_watched(standby) or standby.is_protected()):
+            raise lost_role(standby)
     return pair
+
+
+def new_pair_id(active: SiteState | None) -> str:
+    """After a promotion, it begins as the earlier ID ends. So even a role mark shows which site was replaced."""
+    return active.pair[8:] + new_token()[8:] if active and active.is_promoted else new_token()
+
+
+def has_replaced(new: SiteState, old: SiteState) -> bool:
+    return new.role == old.role == ACTIVE and new.pair[:8] == old.pair[8:] and new.generation > old.generation
+
+
+def check_no_standby(active: Site) -> None:
+    if active.reporter_name():
+        raise PairError(
+            f"{active} has the standby {active.known_state.peer}; stop its `gossamer standby run` first"
+        )
 
 
 def stored_roles(first: Site, second: Site) -> Pair:
@@ -143,7 +175,9 @@ def stored_roles(first: Site, second: Site) -> Pair:
         if site.state.role == ACTIVE and is_unused(peer):
             return Pair(site, peer)
         if site.state.is_promoted and peer.state is None and site.state.peer == str(peer):
-            return Pair(site, peer, is_blank=True)
+            return Pair(site, peer, is_replaced=True)
+        if peer.state is not None and has_replaced(site.state, peer.state):
+            return Pair(site, peer, is_replaced=True)
     for site, peer in ((first, second), (second, first)):
         if site.state is not None and site.state.role == ACTIVE:
             if peer.state is None and site.state.peer == str(peer):
@@ -161,7 +195,13 @@ def roles_in_pair(first: Site, second: Site) -> Pair:
         return Pair(new, old)
     if (earlier.role, later.role) == (STANDBY, STANDBY) and earlier.generation + 1 == later.generation:
         if not all(slot in old.records and b"switched" in old.records[slot].values for slot in old.slots):
-            raise undecided(f"{old} has gone back to its data from before the last switchover")
+            reason = f"no site is active, because {old} has gone back to the data of an earlier generation"
+            if not StoredProgress.of(new).was_complete:
+                raise undecided(reason)
+            raise PairError(
+                f"{reason}. {new} has the newer data: run `gossamer standby promote {new}` and "
+                f"`gossamer standby rejoin {old} {new}`"
+            )
         return Pair(old, new)  # a switchover has taken effect
     raise PairError(
         f"the roles contradict each other: {old} is {earlier.role} in generation {earlier.generation}, and {new} is "
@@ -173,13 +213,10 @@ def roles_in_pair(first: Site, second: Site) -> Pair:
 def create(pair: Pair, print_line: PrintLine) -> None:
     """Make an empty site the standby. The pair gets a new ID, so that an earlier standby no longer belongs to it."""
     active, standby = pair.active, pair.standby
-    if active.reporter_name():
-        raise PairError(
-            f"{active} has the standby {active.known_state.peer}; stop its `gossamer standby run` first"
-        )
+    check_no_standby(active)
     check_change(f"make {standby} the read-only standby of {active}, and copy {active.key_count():,} keys")
     generation = active.state.generation if active.state else 1
-    standby.claim(SiteState(new_token(), generation, STANDBY, str(standby), str(active)))
+    standby.claim(SiteState(new_pair_id(active.state), generation, STANDBY, str(standby), str(active)))
     standby.protection.protect(standby.nodes())
     store_active_role(pair)
     make_durable(active, print_line)

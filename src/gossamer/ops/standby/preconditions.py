@@ -22,10 +22,12 @@ from gossamer.ops.data.shards import data_shards
 from gossamer.ops.standby.acl_protection import NO_PASSWORD, AclProtection, Reading, encoded
 from gossamer.ops.standby.acl_rules import SAVED
 from gossamer.ops.standby.definitions import is_of_keys, remaining_losses
-from gossamer.ops.standby.logins import SET_AT_RUN_TIME, rewrite_warnings
+from gossamer.ops.standby.findings import node_warnings
+from gossamer.ops.standby.index_comparison import IndexComparison
 from gossamer.ops.standby.pair import Pair, PairError
+from gossamer.ops.standby.progress import StoredProgress
 from gossamer.ops.standby.protection import NodeProtection, WriteProtection
-from gossamer.ops.standby.records import ACTIVE, ANCHOR, record_key
+from gossamer.ops.standby.records import ANCHOR, record_key
 from gossamer.ops.standby.server_protection import FIELD, ServerProtection, needs_acl
 from gossamer.ops.standby.site import CLIENT_PREFIX, Site
 from gossamer.resp.reply_reader import ErrorReply
@@ -58,16 +60,16 @@ def check_switchover(pair: Pair, allows_loss: bool, print_line: PrintLine) -> No
     check_replication(pair.active)
     check_replication(pair.standby, needs_primaries=True)
     check_site(pair.active, RECEIVING, print_line, must_close=True)
-    check_site(pair.standby, RECEIVING + TRANSACTIONS)
+    check_site(pair.standby, RECEIVING + TRANSACTIONS, print_line)
     check_target_databases(pair)
     losses = pair.standby.anchor().report().losses
     if not allows_loss and not all(map(is_of_keys, losses)):  # another difference may only be the copy's lag
-        if lines := remaining_losses(pair.active.router, pair.standby.router, losses, lambda: None).values():
+        checkpoint = StoredProgress.of(pair.standby).checkpoint
+        indexes = IndexComparison(lambda: map(bytes.fromhex, checkpoint.aliases if checkpoint else ()))
+        if lines := remaining_losses(
+            pair.active.router, pair.standby.router, losses, lambda: None, indexes
+        ).values():
             raise DataError(f"not safe to switch: {'; '.join(lines)}")
-
-
-def check_promotion(site: Site, print_line: PrintLine) -> None:
-    check_site(site, (), None if site.state and site.state.role == ACTIVE else print_line)
 
 
 def check_rejoin(pair: Pair, directory: str, print_line: PrintLine) -> None:
@@ -152,7 +154,7 @@ def check_site(
             raise unmet(f"{address} {result.problem}")
     if print_line is not None:
         by_acl = {address: each for address, each in protection.readings.items() if needs_acl(each)}
-        for line in rewrite_warnings(by_acl, SET_AT_RUN_TIME):
+        for line in [*site.new_rewrite_warnings(by_acl), *node_warnings(nodes)]:
             print_line(f"warning: {line}")
 
 

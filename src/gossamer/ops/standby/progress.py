@@ -54,6 +54,7 @@ class StoredProgress:
     )  # the primaries that have lost their records or writes
     rejecting: list[str] = field(default_factory=list)  # see `Saved`
     evicted: dict[str, int] = field(default_factory=dict)
+    switch_evicted: dict[str, int] = field(default_factory=dict)
     stamps: dict[str, int] = field(default_factory=dict)
 
     @staticmethod
@@ -87,6 +88,7 @@ class StoredProgress:
             unrecorded=unrecorded,
             rejecting=sorted(rejecting),
             evicted=newest.evicted,
+            switch_evicted=newest.switch_evicted,
             stamps=newest.stamps,
         )
         if not progress.is_repairing:

@@ -13,16 +13,20 @@ from gossamer.ops.data.dataset import PrintLine
 from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.removed_keys import NOWHERE, save_removed, write_live_keys
 from gossamer.ops.standby.audit import comparing_job, in_batches, log_names
-from gossamer.ops.standby.durability import make_durable
+from gossamer.ops.standby.durability import await_watchers, make_durable
+from gossamer.ops.standby.marks import needs_mark
 from gossamer.ops.standby.pair import (
     COPY_FIELDS,
     Pair,
     PairError,
     check_distinct,
+    check_no_standby,
     disconnect_clients,
+    may_be_standby_of,
     undecided,
+    with_standby,
 )
-from gossamer.ops.standby.preconditions import check_promotion, check_rejoin
+from gossamer.ops.standby.preconditions import check_rejoin, check_site
 from gossamer.ops.standby.progress import StoredProgress
 from gossamer.ops.standby.records import ACTIVE, FORMER, STANDBY, SiteState
 from gossamer.ops.standby.site import Site, Superseded, new_token
@@ -45,7 +49,8 @@ class Promoted:
 
 def promote(site: Site, allows_loss: bool, print_line: PrintLine) -> Promoted:
     """Raises DataError."""
-    check_promotion(site, print_line)
+    saves_users = allows_loss or (site.state is not None and needs_mark(site.state))
+    check_site(site, (), print_line if saves_users else None)
     if site.state is None:
         if not allows_loss:
             raise PairError(
@@ -71,6 +76,12 @@ def promote(site: Site, allows_loss: bool, print_line: PrintLine) -> Promoted:
         raise PairError(
             f"the first copy into {site} has not ended, so it lacks keys; --allow-loss opens it anyway"
         )
+    if site.state.role == ACTIVE:
+        check_change(f"confirm {site} as the active site, without a standby")
+        take_over(site)
+        site.open(site.live_nodes())
+        print_line(f"{site} stays active, and has no standby now")
+        return concluded(site, Promoted(str(site), site.known_state.generation), True, print_line)
     check_change(f"open {site} for writes. {loss_text(site, progress)}")
     losses = list(site.anchor().report().losses.values())
     progress = take_over(site)
@@ -118,6 +129,7 @@ def concluded(site: Site, result: Promoted, allows_loss: bool, print_line: Print
     for line in result.warnings:
         print_line(f"warning: {line}")
     result.warnings += make_durable(site, print_line, is_required=not allows_loss)
+    await_watchers(site)
     site.confirm_open()
     return result
 
@@ -174,6 +186,8 @@ def rejoin(old: Site, active: Site, directory: str, print_line: PrintLine) -> Re
         if (ours.role, ours.generation) == (STANDBY, state.generation) and old.has_live_owner():
             print_line(f"{old} follows {active} already")
             return Rejoined(str(old), str(active))
+    if not (state.is_promoted or may_be_standby_of(state, old)):
+        check_no_standby(active)
     check_rejoin(Pair(active, old), directory, print_line)
     check_change(f"make {old} read-only, save the keys that {active} lacks, and make it the standby")
     former = SiteState(state.pair, state.generation, FORMER, str(old), str(active))
@@ -193,7 +207,7 @@ def rejoin(old: Site, active: Site, directory: str, print_line: PrintLine) -> Re
     with suppress(Superseded):  # `run` has begun to copy, and does the same
         old.renew_marks()
         if (now := active.read()) is not None and (now.is_promoted or now.peer != str(old)):
-            active.write(replace(now, is_promoted=False, peer=str(old)))
+            active.write(with_standby(now, old))
     if active.read() is not None:  # an old snapshot would say that it has no standby which could be promoted
         active.follow_owner()
         make_durable(active, print_line)

@@ -26,7 +26,7 @@ from gossamer.ops.standby.acl_protection import (
     checked,
     log_in_as_writer,
 )
-from gossamer.ops.standby.acl_rules import MOVING_SLOTS, User, is_own, is_temporary, parse_users
+from gossamer.ops.standby.acl_rules import User, is_own, is_temporary, parse_users
 from gossamer.ops.standby.node_protection import NodeProtection as NodeProtection
 from gossamer.ops.standby.server_protection import COMMAND, FIELD, ServerProtection, mark_in
 
@@ -63,12 +63,6 @@ class WriteProtection:
         """The role marks of those nodes that have answered, as of their last step."""
         with self.lock:
             return {address: self.nodes[address].role_mark for address in nodes if address in self.nodes}
-
-    def has_run_writes(self, address: Address) -> bool:
-        """By `readings`, whether a node has executed a write command since its start."""
-        writes = self.nodes[address].acl.table().writes.difference(MOVING_SLOTS)
-        calls = self.readings[address].info.calls() or {}
-        return any(count and name.lower() in writes for name, count in calls.items())
 
     def mark(self, nodes: Sequence[Address], mark: str) -> dict[Address, NodeProtection]:
         """Store a role mark, or remove it if this is empty. Only `problem` and `restart_warning` are meaningful."""
@@ -141,6 +135,8 @@ class WriteProtection:
     def on_each(self, nodes: Sequence[Address], step: Step) -> dict[Address, NodeProtection]:
         addresses = list(dict.fromkeys(nodes))
         with self.lock:
+            if len(addresses) == 1:
+                return {addresses[0]: self.on_node(addresses[0], step)}
             results = in_parallel(lambda address: self.on_node(address, step), addresses, self.access)
         return self.with_older_members(dict(zip(addresses, results, strict=True)))
 

@@ -64,6 +64,10 @@ def eviction_counts(infos: Iterable[Info]) -> dict[str, int]:
     return {name: count for name, count in counts.items() if count is not None}
 
 
+def evicted_since(before: dict[str, int], infos: Iterable[Info]) -> int:
+    return sum(max(count - before.get(run_id, count), 0) for run_id, count in eviction_counts(infos).items())
+
+
 def without_pings(checkpoint: Checkpoint) -> Checkpoint:
     streams = [
         replace(each, position=each.position._replace(offset=each.written_offset))

@@ -94,6 +94,7 @@ class SiteState(Stored):
     is_closing: bool = False  # a switchover is stopping the writes of this active site
     is_promoted: bool = False  # this active site has no standby yet
     has_refused: bool = False  # this standby has keys that the active site was seen to have lost
+    peer_addresses: list[str] = field(default_factory=list)  # of this active site's standby
 
     def field_name(self) -> bytes:
         return STATE_PREFIX + b"%d" % self.version
@@ -113,6 +114,9 @@ class Saved(Stored):
     is_resharded: bool = False  # the standby's slots have just moved
     stamps: dict[str, int] = field(default_factory=dict)  # see stamps.py
     primaries: list[str] = field(default_factory=list)  # of a standby whose failovers can lose writes
+    switch_evicted: dict[str, int] = field(
+        default_factory=dict
+    )  # after a switchover: those of the new active site
 
 
 @dataclass

@@ -9,7 +9,6 @@ If the records are lost, a role mark of a later generation stops it.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -26,9 +25,10 @@ from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import Request, SystemRouter
 from gossamer.ops.monitor.client_list import STANDBY_CLIENT, client_fields
+from gossamer.ops.standby.acl_protection import Reading
 from gossamer.ops.standby.full_memory import write_records
+from gossamer.ops.standby.logins import SET_AT_RUN_TIME, rewrite_warnings
 from gossamer.ops.standby.marks import (
-    Observations,
     combined,
     is_later,
     is_same,
@@ -49,6 +49,7 @@ from gossamer.ops.standby.records import (
     placement,
     record_key,
 )
+from gossamer.ops.standby.watch import RoleWatch
 from gossamer.ops.topology.tracking import tracker_of
 
 CLIENT_PREFIX: Final = STANDBY_CLIENT
@@ -92,8 +93,8 @@ def primary_names(system: System) -> list[str]:
 class Site:
     """Any thread may use it. `state` and `records` are those of the last `read`, and `marked` of `read_marks`."""
 
-    def __init__(self, router: SystemRouter, observations: Observations | None = None) -> None:
-        self.observations = observations or Observations()
+    def __init__(self, router: SystemRouter, watch: RoleWatch | None = None) -> None:
+        self.watch = watch or RoleWatch()
         self.router = router
         self.target = router.target
         self.lock = runtime.new_rlock()
@@ -131,6 +132,10 @@ class Site:
 
     def nodes(self) -> list[Address]:
         return nodes_of(self.router.system)
+
+    def addresses(self) -> list[str]:
+        """The seeds and the primaries, by which the other site recognizes this one."""
+        return sorted({str(each) for each in (*self.target.seeds, *self.router.addresses)})
 
     def live_nodes(self) -> list[Address]:
         """Without the replicas that the system knows to be down, whose timeouts would delay a change of roles."""
@@ -175,7 +180,7 @@ class Site:
 
     def read(self) -> SiteState | None:
         with self.lock:
-            seen = self.observations.active
+            seen = self.watch.active
             asked = set(self.slots) if self.state else {ANCHOR}
             records = self.fetch(asked)
             self.read_s = runtime.monotonic()
@@ -198,10 +203,10 @@ class Site:
         if seen and seen.pair == self.state.pair and seen.generation > self.state.generation:
             self.marked = state_in(mark_of(seen))
             self.state = combined(self.recorded(), self.marked)
-        if self.observations.active is seen:  # or another thread has a later result
-            self.observations.active = self.state if self.known_state.role == ACTIVE else None
+        if self.watch.active is seen:  # or another thread has a later result
+            self.watch.active = self.state if self.known_state.role == ACTIVE else None
         if self.known_state.role != STANDBY:
-            self.observations.standby_s = -math.inf
+            self.watch.watch({})
 
     def recorded(self) -> SiteState | None:
         states = [state for record in self.records.values() for state in record.states()]
@@ -265,10 +270,13 @@ class Site:
         except Refused:  # then the heartbeat's age is the only evidence
             return True
 
-    def is_owner_connected(self) -> bool:
+    def clients(self) -> list[dict[str, str]]:
+        """Of the anchor's node."""
         with self.lock:
-            clients = clients_in(self.router.call(0, record_key(ANCHOR), "CLIENT", "LIST", "TYPE", "normal"))
-        return any(each.get("name") == CLIENT_PREFIX + self.known_state.owner for each in clients)
+            return clients_in(self.router.call(0, record_key(ANCHOR), "CLIENT", "LIST", "TYPE", "normal"))
+
+    def is_owner_connected(self) -> bool:
+        return any(each.get("name") == CLIENT_PREFIX + self.known_state.owner for each in self.clients())
 
     # -- fencing --------------------------------------------------------------------------------------------
 
@@ -341,9 +349,7 @@ class Site:
             with cleanup_on_error(connection.close):
                 is_primary = address in self.router.addresses
                 if processes and is_primary and info_of(connection, "server").run_id not in processes:
-                    raise StandbyChanged(
-                        f"{address} has restarted or taken over, so the command must start again"
-                    )
+                    raise StandbyChanged(f"{address} has restarted or taken over, which ends this attempt")
                 if is_admitted:
                     admit(connection)
             return connection
@@ -468,6 +474,12 @@ class Site:
             self.protection.mark(outdated, mark)
 
     # -- write protection -----------------------------------------------------------------------------------
+
+    def new_rewrite_warnings(self, readings: dict[Address, Reading]) -> list[str]:
+        """For nodes whose users the tool saves. A process names each once."""
+        new = {address: each for address, each in readings.items() if address not in self.watch.rewritten}
+        self.watch.rewritten.update(new)
+        return rewrite_warnings(new, SET_AT_RUN_TIME)
 
     def is_protected(self) -> bool:
         """Whether any primary refuses applications' writes."""

@@ -51,7 +51,7 @@ from gossamer.ops.standby.pair import (
 )
 from gossamer.ops.standby.preconditions import check_switchover
 from gossamer.ops.standby.progress import StoredProgress, layout_of
-from gossamer.ops.standby.recorder import eviction_counts
+from gossamer.ops.standby.recorder import evicted_since, eviction_counts
 from gossamer.ops.standby.records import ACTIVE, STANDBY, Saved, Sent, record_key
 from gossamer.ops.standby.site import Site, StandbyChanged, Superseded, new_token, primary_names
 from gossamer.ops.standby.upkeep import SHORT_OUTAGE_S, WriteRates, backlog_bytes
@@ -155,6 +155,7 @@ class Switchover:
         self.old, self.new = copy.pair.active, copy.pair.standby
         self.nodes: dict[Site, list[Address]] = {}
         self.restart_warnings: list[str] = []
+        self.evicted: dict[str, int] = {}  # by the new site, up to the checkpoint of step 4
         copy.is_switching = True
 
     def run(self) -> Switched:
@@ -179,6 +180,8 @@ class Switchover:
             f"{self.new} is active, and {self.old} is its standby; writes stopped for {pause_s:.2f} s"
         )
         self.move_clients()
+        if count := evicted_since(self.evicted, self.new.router.on_primaries(info_of).values()):
+            self.print_line(f"warning: {self.new} has evicted {count:,} keys since it got the last write")
         generation = self.old.known_state.generation
         return Switched(str(self.new), str(self.old), generation, compared_keys, round(pause_s, 3))
 
@@ -191,11 +194,12 @@ class Switchover:
         self.print_line(f"compared {count:,} keys: {f'repaired {differences}' if differences else 'equal'}")
         copy = self.copy
         if missing := remaining_losses(
-            copy.reading, copy.writing, copy.findings.losses, copy.advance
+            copy.reading, copy.writing, copy.findings.losses, copy.advance, copy.indexes
         ).values():
             if not self.copy.options.allows_loss:
                 raise DataError(f"not safe to switch: {'; '.join(missing)}")
             self.print_line(f"warning: {'; '.join(missing)}")
+        copy.findings.set_warnings("indexes", copy.indexes.warnings)
         return count
 
     def prepare(self, rates: WriteRates) -> None:
@@ -285,6 +289,7 @@ class Switchover:
         saved.complete_ms, saved.was_complete, saved.is_exact = self.old.now_ms(), True, True
         saved.primaries = primary_names(self.old.router.system)
         saved.evicted = eviction_counts(self.copy.shards.infos.values())
+        saved.switch_evicted = self.evicted
         sent = Sent(1, generation, 0, {each.origin: list(each.position[:2]) for each in streams}, True)
         self.old.set_fields(self.old.slots, "saved", saved.encode(), "sent", sent.encode())
         state = replace(self.old.known_state, role=STANDBY, generation=generation, is_closing=False)
@@ -313,6 +318,7 @@ class Switchover:
             if info.run_id != before.run_id or not ReplicationStatus(info).is_primary:
                 raise DataError(f"not safe to switch: {address} has restarted or failed over; try again")
             self.copy.report_evictions(eviction_counts([before]), [info])
+            self.evicted |= eviction_counts([info])
             history = info.history()
             positions.append(ShardPosition(str(address), ranges_of(shard), history, info.run_id or ""))
         return positions

@@ -23,8 +23,7 @@ from gossamer.ops.standby.copying import StandbyCopy
 from gossamer.ops.standby.definitions import MISSING, is_of_keys, remaining_losses
 from gossamer.ops.standby.findings import login_warnings
 from gossamer.ops.standby.full_memory import write_record
-from gossamer.ops.standby.index_comparison import IndexComparison
-from gossamer.ops.standby.pair import COPY_FIELDS
+from gossamer.ops.standby.pair import COPY_FIELDS, with_standby
 from gossamer.ops.standby.records import ANCHOR, Report, placement, record_key
 from gossamer.ops.standby.site import CLIENT_PREFIX, Superseded
 from gossamer.ops.standby.status import MAX_LAG_S
@@ -79,7 +78,6 @@ class Upkeep:
         self.audit_s = self.settings_s = self.stored_s = 0.0
         self.reporting = copy.router(self.active, self.active.connect_fenced)
         self.rates: WriteRates | None = None
-        self.indexes = IndexComparison()
         self.reporter: object = None  # the client ID in the active site's record
         # The report that was last stored there, with the offsets of the last writes at that time.
         self.stored: tuple[Report, list[int]] | None = None
@@ -93,7 +91,7 @@ class Upkeep:
     def check_lag(self) -> None:
         complete_s = self.copy.mirror.complete_s
         is_late = self.copy.shards.is_verified and 0 < complete_s < runtime.monotonic() - MAX_LAG_S
-        line = f"the standby is more than {MAX_LAG_S:.0f} s behind; {self.active} may not answer"
+        line = f"the standby is more than {MAX_LAG_S:.0f} s behind"
         self.findings.set_warnings("lag", [line] if is_late else [])
 
     def keep_equal(self) -> None:
@@ -129,12 +127,12 @@ class Upkeep:
             self.copy.wait_for_checkpoint()
             before = self.findings.losses.copy()
             with self.active.new_router() as source, self.standby.new_router() as target:
-                remaining = remaining_losses(source, target, before, catch_up, self.indexes)
+                remaining = remaining_losses(source, target, before, catch_up, self.copy.indexes)
         except UNAVAILABLE as error:
             self.copy.check()
             self.findings.set_warnings(MISSING, [f"cannot compare the libraries and indexes: {error}"])
             return
-        self.findings.set_warnings(MISSING, [])
+        self.findings.set_warnings(MISSING, self.copy.indexes.warnings)
         self.findings.losses.update(remaining)
         for kind in before.keys() - remaining.keys():
             if not is_of_keys(kind):
@@ -164,8 +162,12 @@ class Upkeep:
         state = site.read()
         if state is not None and site.recorded() is not None and state.owner != site.expected_owner:
             raise Superseded(site)
-        if state is not None and state.is_promoted and not site.has_lost_records():
-            site.write(replace(state, is_promoted=False, peer=str(self.standby)))
+        if (
+            state is not None
+            and (state.is_promoted or not state.peer_addresses)
+            and not site.has_lost_records()
+        ):
+            site.write(with_standby(state, self.standby))
         if state is not None and site.slots_with_role() == set(placement(site.slots, site.router)):
             return
         self.copy.wait_for_checkpoint()  # which fails if a record is missing because its shard has lost its data

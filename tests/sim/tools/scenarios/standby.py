@@ -16,7 +16,7 @@ from sim.tools.histories import Case
 from sim.tools.mutants import Mutant
 from sim.tools.scenario import Scenario
 from sim.tools.sites import Applications, accepts_writes, name_of
-from sim.tools.systems import Cluster, Replicated
+from sim.tools.systems import Cluster, Group, Replicated, Sentinels
 from sim.tools.world import HOST
 
 KEY_FAULTS = ("flush", "evict", "fill", "go-back", "forget", "away")
@@ -31,10 +31,11 @@ STEPS = {
     "protect": rb"PROTECTION\s+\S+\s+on|SETUSER.*gossamer-standby-saved",
     "checkpoint": rb"HSET(\s+\S+){3}\s+saved\r",
     "switched": rb"MULTI.*\nswitched\r",
-    "stream": rb"PSYNC",
+    "stream": rb"PSYNC(?!.*\nnone\r)",  # not its trial, which changes nothing
     "write": rb"\n(key|first):",
     "snapshot": rb"BGSAVE",
 }
+REPEATED = ("fence#2", "write#2", "stream#2", "checkpoint#2")  # the same request again
 ROUNDS = 10
 REPAIRED = "another client has written"  # the status shows that for ten minutes
 
@@ -42,19 +43,21 @@ REPAIRED = "another client has written"  # the status shows that for ten minutes
 class Sites(Scenario):
     """A is active at first, and B its standby. `run` is a service, which is started again when it ends.
 
-    The replicas are down from the first snapshots on, until a failover needs them.
+    The replicas are down from the first snapshots on, until a failover needs them. So `isolate` would cut no link.
     """
 
     victims = ("a0", "b0")
     server_faults = ("crash", "kill", "freeze", "failover")
     key_faults = KEY_FAULTS
     steps = tuple(STEPS)
-    repeats = 1
+    repeats = 2
 
     @classmethod
     def faults_at(cls, step):
         """The usual faults concern the server of the step, and those of the keys either site."""
         name, what = step.split()[:2]
+        if step.endswith(REPEATED):
+            return []
         if not is_request(step):
             return [Fault("crash", name, step)] if what == "after" else []
         faults = [Fault(kind, "", step) for kind in cls.tool_faults if not what.startswith("later")]
@@ -65,8 +68,9 @@ class Sites(Scenario):
 
     def step_in(self, data):
         """Heartbeats, reports and logins are left out: nothing depends on their order."""
-        found = next((name for name in self.steps if re.search(STEPS[name], data, re.DOTALL)), "")
-        return found if found and change_in(data) else ""
+        if not change_in(data):
+            return ""
+        return next((name for name in self.steps if re.search(STEPS[name], data, re.DOTALL)), "")
 
     def pause(self, server, name):
         """A step between two commands. Returns whether a fault has happened there."""
@@ -237,7 +241,7 @@ class Sites(Scenario):
             earlier = [] if lines else advice
             for line in lines:
                 line = re.sub(
-                    r"[\d.]+:(\d+)", lambda at: name_of(self.site_of(self.world.server_at(int(at[1])))), line
+                    r"\S+:(\d+)\S*", lambda at: name_of(self.site_of(self.world.server_at(int(at[1])))), line
                 )
                 line = line.replace("OTHER", name_of(self.applications.other(chosen)))
                 self.execute(line.replace("SITE", name_of(chosen)))
@@ -348,9 +352,15 @@ class Switchover(Sites):
         if self.world.is_simulated and not self.applications.events and copies > len(sites.primaries(self.a)):
             self.world.violate("copied again", "no site has lost anything")
 
+    def fault_evict(self, server):
+        """What B evicts after the last check, and before the copy runs the other way, must be in a file."""
+        if server in self.b.servers and any(" after switched" in step for step in self.injector.steps):
+            for key in self.applications.needed:
+                self.applications.lower(key, sites.IN_A_FILE)
+        super().fault_evict(server)
+
     def is_source(self, site):
-        has_switched = any(" switched" in step for step in self.injector.steps)
-        return has_switched or super().is_source(site)
+        return site is self.a or f"{self.a.servers[0]} follows" in self.service.text
 
 
 class SwitchoverOfClusters(Switchover):
@@ -359,12 +369,44 @@ class SwitchoverOfClusters(Switchover):
     name = "standby-clusters"
     victims = ()  # only the server of the step
     tool_faults = ("kill-tool", "lose-reply")
-    server_faults = ("crash",)
+    server_faults = ("crash", "isolate")
     key_faults = ("flush", "evict", "fill", "forget")
     steps = ("close", "protect", "switched", "standby", "active", "open")
+    repeats = 1
 
     def new_site(self, name):
         return Cluster(self.world, (8192, 8192) if name == "a" else (4384, 12000), 0, name, **self.settings())
+
+
+class SwitchoverToSentinel(SwitchoverOfClusters):
+    """From a group to a site with Sentinels. Their replicas run, and both fail over by themselves."""
+
+    name = "standby-sentinel-group"
+    runs_on_peers = False
+    tool_faults = ("kill-tool",)
+    server_faults = ("crash", "kill", "isolate", "failover")
+    key_faults = ()
+
+    @classmethod
+    def faults_at(cls, step):
+        return super().faults_at(step) if step.split()[0] in ("a0", "a2", "b0") else []  # a2 is elected
+
+    def new_site(self, name):
+        kind, count = (Group, 3) if name == "a" else (Sentinels, 1)
+        return kind(self.world, count, name, repl_diskless_sync_delay=0)
+
+    def keep_snapshots(self):
+        self.b.save()
+
+    def fault_isolate(self, server):
+        if server in self.b.servers:
+            self.applications.endanger(self.b, self.injector.outage_s)
+        self.injector.fault_isolate(server)
+
+    def fault_failover(self, server):
+        if server in self.b.servers:  # the Sentinels do not stop the old primary's writes
+            self.applications.endanger(self.b, self.injector.outage_s)
+        self.injector.fault_failover(server)
 
 
 class Promotion(Sites):
@@ -393,7 +435,7 @@ class Promotion(Sites):
             if "OOM" in self.last.text:
                 self.world.violate("full", "the standby cannot be promoted")
             self.bring_back()
-        self.world.sleep(1.1)
+        self.world.sleep(0.1)
         if (
             self.pause(self.b.servers[0], "later")
             and not self.injector.pending
@@ -402,6 +444,7 @@ class Promotion(Sites):
             if self.b.primary() and not self.world.until(lambda: accepts_writes(self.b), 15):
                 self.world.violate("closed", "the promoted site refuses writes")
         self.cut_off(False)
+        self.service.wait_for_text("has no standby", 2)  # `run` closes A
 
 
 class Rejoin(Sites):
@@ -424,14 +467,23 @@ class Rejoin(Sites):
             self.serve().wait_for_text("follows", 1)
         else:
             super().operate()
+            if self.last.status == 0:  # the steps that replace the data
+                self.injector.wait_until_over()
+                self.serve().wait_for_text("follows", 1)
 
     def recover(self):
         self.last = None  # `status` advises the command again
 
 
 WITHOUT_STAMPS = edit(Stamps, "has_gone_back", "if slot in slots", "if False")
-WITHOUT_SAVING = edit(StandbyCopy, "before_snapshot", "not self.findings.needs_audit", "True")
+WITHOUT_SAVING = edit(StandbyCopy, "before_snapshot", "self.findings.needs_audit", "False")
 MUTANTS = [
+    Mutant(
+        "standby-copies-evictions-unsaved",
+        edit(StandbyCopy, "save_evicted_keys", "if before else", "if False else"),
+        Case("standby-switchover", ("evict:b0@b0 open#1",)),
+        "lost",
+    ),
     Mutant(
         "standby-replaces-foreign-writes-unsaved",
         WITHOUT_SAVING,
