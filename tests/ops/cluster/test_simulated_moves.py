@@ -110,6 +110,34 @@ def test_a_new_key_does_not_conceal_a_lost_one():
         assert cluster.reshard().status == 0
 
 
+def test_a_successor_that_replaces_a_value_at_the_target_is_reported():
+    with KitWorld(compat="valkey:9.1") as world:
+        cluster = TwoShards(world, replicas=1)
+        cluster.interrupt_reshard()
+        cluster.source.isolate()
+        cluster.source.value("DEL", WAITING)
+        assert cluster.call("SET", WAITING, "new") == b"OK"
+        cluster.source.kill()
+        cluster.shards[0][1].value("CLUSTER", "FAILOVER", "TAKEOVER")
+        world.sleep(1)
+        run = cluster.reshard()
+        assert run.status == 1 and "may be the newer ones" in run.text
+        assert WAITING in next(world.directory.rglob("kept-keys.jsonl")).read_text()
+
+
+def test_a_slow_replica_of_valkey_does_not_end_a_move():
+    def delay(_, data):
+        if b"IMPORTING" in data:
+            world.before_request.remove(delay)
+            cluster.shards[1][1].freeze()
+            world.later(2.5, lambda: cluster.shards[1][1].freeze(False))
+
+    with KitWorld(compat="valkey:9.1") as world:
+        cluster = TwoShards(world, replicas=1)
+        world.before_request.append(delay)
+        cluster.assert_whole(cluster.reshard())
+
+
 def test_a_failover_after_the_last_move_counts_as_no_loss():
     assert "may be missing" not in check("reshard-keys", "kill:b0@b0 BGSAVE#1").transcript
 

@@ -91,6 +91,7 @@ class Agent:
         self.joining = joining
         words = map(str, (joining.lookup.address, joining.wanted.shards, joining.wanted.replicas))
         self.journal = Journal("join", list(words), session.options.journal)
+        self.retry_s = self.backoff_s = 0.0  # after a failed move, since each attempt may save the targets
         self.has_damage = False  # a move has reported that keys may be wrong
         self.token = runtime.token_hex(8)
         self.pool = GrowingPool([session.options.access])
@@ -169,6 +170,7 @@ class Agent:
         """Record whether the roles and machines have stayed the same for long enough to repair the placement."""
         if roles != self.roles:
             self.roles, self.roles_s, self.has_acted = roles, runtime.monotonic(), False
+            self.retry_s = self.backoff_s = 0.0
         unchanged_s = runtime.monotonic() - self.roles_s
         self.state.is_stable = unchanged_s > min(STABLE_S, self.joining.wanted.grace_s)
         self.state.is_settled = unchanged_s > SETTLED_S and not self.has_acted
@@ -324,10 +326,13 @@ class Agent:
 
         mover = Mover(self.session, self.joining.migration, view)
         job = MoveJob(mover, self.journal)
+        self.backoff_s = min(2 * self.backoff_s + ROUND_S, STABLE_S)
         try:
             if not job.resume():
                 job.carry_out(moves)
+            self.backoff_s = 0.0
         finally:
+            self.retry_s = runtime.monotonic() + self.backoff_s
             self.has_damage |= mover.has_damage
 
     def renews_banned(self, members: Sequence[Member]) -> bool:
@@ -408,6 +413,8 @@ class Agent:
                 self.has_warned = True
                 for line in unreachable_pairs(self.state.members):
                     self.session.print_line(f"[ERR] {line}")
+            return False
+        if isinstance(step, Migrate) and runtime.monotonic() < self.retry_s:
             return False
         if self.may_act():
             try:

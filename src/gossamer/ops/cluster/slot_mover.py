@@ -52,6 +52,7 @@ from gossamer.ops.data.dataset import DataError
 SLOTS_AT_ONCE: Final = 32
 THROTTLED_SLOTS_AT_ONCE: Final = 512  # with a latency limit: each batch makes the nodes fsync nodes.conf
 REPORT_EVERY_S: Final = 5.0
+CATCH_UP_S: Final = 5.0
 AGREE_TIMEOUT_S: Final = 15.0
 
 
@@ -302,13 +303,13 @@ class Mover:
         taken = target.slots()  # an interrupted run may have updated only the target
         check_target([slot for slot in slots if slot not in source.me.migrating], source, target)
         opening = [slot for slot in slots if slot not in taken]
-        target.cluster_each(("SETSLOT", slot, "IMPORTING", source.node_id) for slot in opening)
+        self.set_slots(target, opening, "IMPORTING", source)
         # Redis 8 counts the target's keys only while it imports their slots.
         balance = KeyCountsBefore(slots, source, target, merges=True)
         closed = set(opening).difference(source.me.migrating)
         if hidden := {slot: count for slot, count in balance.at_target.items() if slot in closed}:
             self.report_hidden(hidden, source)
-        source.cluster_each(("SETSLOT", slot, "MIGRATING", target.node_id) for slot in opening)
+        self.set_slots(source, opening, "MIGRATING", target)
         keys.duplicates = 0
         refused: dict[int, DataError] = {}
         left = source.counts_by_database(slots)
@@ -351,20 +352,42 @@ class Mover:
         balance.check(self.migration, keys.duplicates)
         self.keys += balance.keys
 
+    def set_slots(
+        self, member: Member, slots: Sequence[int], state: str, peer: Member, but: str = ""
+    ) -> None:
+        """Valkey gives its replicas 2 s for a SETSLOT. If they were only slow, it is sent again."""
+        requests = [("SETSLOT", slot, state, peer.node_id) for slot in slots]
+        try:
+            member.cluster_each(requests, but)
+        except Refused as error:
+            replicas = self.view.replicas_of(member.node_id)
+            position = position_of(member) if replicas and error.code() == "NOREPLICAS" else None
+            if position is None:
+                raise
+            history, offset = position
+
+            def have_caught_up() -> bool:
+                return all(
+                    has_reached(each, history, offset) and status_of(each).is_linked for each in replicas
+                )
+
+            if not wait_for(have_caught_up, CATCH_UP_S):
+                raise
+            member.cluster_each(requests, but)
+
     def assign_owner(self, slots: Sequence[int], source: Member, target: Member) -> None:
         """Make the target the owner. It gets SETSLOT first: only it can claim the slots with a new config epoch."""
-        setslots = [("SETSLOT", slot, "NODE", target.node_id) for slot in slots]
         is_guarded = bool(slots) and could_undo_failover(self.view, target)
         if is_guarded:
             require_contact(self.view, target)
-        target.cluster_each(setslots)
+        self.set_slots(target, slots, "NODE", target)
         if slots and not is_guarded and self.view.replicas_of(target.node_id):
             require_claim_heard(source, target, slots)
         others = [member for member in self.view.primaries() if member is not source and member is not target]
         for member in [source, *others]:
             # A node that loses its last slot becomes a replica at once, and answers "only with masters".
             try:
-                member.cluster_each(setslots, but="only with")
+                self.set_slots(member, slots, "NODE", target, but="only with")
             except Refused as error:
                 # Valkey waits in vain for replicas that have left for the target. The claim has arrived anyway.
                 if error.code() != "NOREPLICAS" or not has_given_up(member, target, slots):

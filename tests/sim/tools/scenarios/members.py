@@ -15,10 +15,11 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.targets import Address
 from gossamer.ops.topology.tracking import CHECK_VALID_S
 from sim.simulation import edit
+from sim.tools.cluster_scenario import ClusterScenario
 from sim.tools.faults import SERVER_FAULTS
 from sim.tools.histories import Case
 from sim.tools.mutants import Mutant
-from sim.tools.scenario import Scenario
+from sim.tools.scenarios.slots import UNSAVED
 from sim.tools.systems import QUORUM, Cluster, keys_in, own_row, table_of
 from sim.tools.world import CONFIG_FILE, HOST
 
@@ -56,19 +57,14 @@ def names_of(servers):
     return " ".join(sorted(server.name for server in servers))
 
 
-class Job(Scenario):
-    """The keys are in shard a. The other shards only vote, and the steps on their nodes repeat those on others."""
+class Job(ClusterScenario):
+    """The keys are in shard a. The other shards only vote."""
 
     layout, spares, sizes, settings = "a0 a1, b0, c0", "", None, {}
     entry = "a0"  # the node that the command names
-    repeats = 1
-    stepped = "[an]"  # a pattern for the steps that get faults
+    twins = ("c0", "c1")
     tool_freeze_s = 6  # more than the `--wait` of the command
     members = shard = ""  # the goal: all nodes, and those of shard a
-
-    @classmethod
-    def faults_at(cls, step):
-        return super().faults_at(step) if re.match(cls.stepped, step) else []
 
     def __getattr__(self, name):
         if name not in self.world.servers:
@@ -144,7 +140,7 @@ class Create(Job):
     name = "create"
     subcommands = ("cluster create",)
     victims = ("a0",)
-    stepped = "a. (?!logs)"
+    twins = ("c0", "b1", "c1")
     members, shard = "a0 b0 c0 a1 b1 c1", "a0 a1"
 
     def build(self):
@@ -158,7 +154,7 @@ class Create(Job):
 class AddReplica(Job):
     name = "add-replica"
     subcommands = ("cluster add-node",)
-    spares, victims = "n0", ("a0", "n0")
+    spares, victims = "n0", ("a0", "a1", "n0")
     members, shard = "a0 a1 b0 c0 n0", "a0 a1 n0"
     server_faults = (*SERVER_FAULTS, "destroy")
 
@@ -182,7 +178,7 @@ class DeleteReplica(Job):
     name = "del-node"
     subcommands = ("cluster del-node",)
     layout, victims = "a0 a1 a2, b0, c0", ("a0", "a1")
-    stepped, entry = "a1|b0", "b0"
+    entry, followers = "b0", ("a2",)
     members, shard = "a0 a2 b0 c0", "a0 a2"
 
     def command(self):
@@ -193,7 +189,7 @@ class DeleteQuorumMember(DeleteReplica):
     """The named node is the one that leaves."""
 
     name = "del-node-quorum"
-    stepped, entry = "a[01]", "a1"
+    entry, twins = "a1", ("a3",)
     layout, settings, victims = "a0 a1 a2 a3", QUORUM, ("a0",)
     members = shard = "a0 a2 a3"
     runs_on_peers = False
@@ -210,7 +206,6 @@ class Forget(Job):
     name = "forget"
     subcommands = ("cluster forget",)
     layout, sizes, victims = "a0 a1, b0, c0, n0 n1", (5461, 5462, 5461, 0), ("n1",)
-    stepped = "a0|n1"
     members, shard = "a0 a1 b0 c0 n1", "a0 a1"
 
     def build(self):
@@ -235,7 +230,7 @@ class Move(Job):
     name = "move"
     subcommands = ("cluster move",)
     layout, spares, victims = "a0 a1", "n0 n1", ("a0", "n0")
-    stepped = "a|n0"
+    followers = ("a1", "n1")
     server_faults = (*SERVER_FAULTS, "destroy")
 
     @property
@@ -300,14 +295,20 @@ class Rolling(Job):
 
 
 class JoinOut(Job):
-    """The faults within a slot move are those of slots.py."""
-
     name = "join-out"
     subcommands = ("cluster join",)
     layout, spares, victims = "a0 a1", "n0 n1", ("n0",)
-    stepped = r"n. (after )?CLUSTER (MEET|REPLICATE)|n0 BGSAVE"
+    followers = ("a1", "n1")
     members = "a0 a1 n0 n1"
-    shards, options = 2, ""
+    shards, replicas, options = 2, 1, ""
+
+    def advice_in(self, run):
+        """`forget` is advised for a node that is gone for good, and every node returns."""
+        return [words for words in super().advice_in(run) if "forget" not in words]
+
+    @property
+    def admits(self):
+        return UNSAVED if not self.replicas or self.fault_count() > 1 or not self.world.is_simulated else []
 
     def build(self):
         super().build()
@@ -316,12 +317,17 @@ class JoinOut(Job):
 
     def command(self):
         wait_s = 5 * self.world.failure_s
-        return f"cluster join --dns nodes --shards {self.shards} --replicas 1 --once --wait {wait_s} {self.options}"
+        layout = f"--shards {self.shards} --replicas {self.replicas}"
+        return f"cluster join --dns nodes {layout} --once --wait {wait_s} {self.options}"
 
     def difference(self):
         rows = [own_row(server) for server in self.cluster.tables()]
         counts = [sum(each.primary_id == row.id for each in rows) for row in rows if row.ranges]
-        is_reached = len(counts) == self.shards and all(counts) and len(counts) + sum(counts) == len(rows)
+        is_reached = (
+            len(counts) == self.shards
+            and min(counts) >= self.replicas
+            and len(counts) + sum(counts) == len(rows)
+        )
         return super().difference() if is_reached else f"the shards have {counts} replicas"
 
 
@@ -329,15 +335,25 @@ class JoinIn(JoinOut):
     name = "join-in"
     layout, spares, sizes, victims = "a0 a1, b0 b1", "", (2, 16382), ("a0", "b0")
     settings = {"cluster_allow_replica_migration": "no"}
-    stepped = r"a. (after )?CLUSTER (FAILOVER|REPLICATE)"
+    followers = ("a1", "b1")
     members = "a0 a1 b0 b1"
     shards, options = 1, "--scale-in"
+
+
+class JoinWithoutReplicas(JoinIn):
+    name = "join-no-replicas"
+    layout, members, followers = "a0, b0", "a0 b0", ()
+    replicas, options = 0, "--scale-in --no-atomic"
+    server_faults = ("crash", "kill", "freeze", "isolate")
+
+    def keeps_a_copy(self, crashed):
+        return False
 
 
 class Call(Job):
     name = "call"
     subcommands = ("cluster call",)
-    layout, victims, stepped = "a0 a1", ("a1",), "a0"
+    layout, victims = "a0 a1", ("a1",)
     line = "CONFIG REWRITE"  # the goal: it is in each configuration file
     members = shard = "a0 a1"
 
@@ -354,7 +370,7 @@ class Call(Job):
 class SetTimeout(Call):
     name = "set-timeout"
     subcommands = ("cluster set-timeout",)
-    stepped, line = "a1", "cluster-node-timeout 2100"
+    line = "cluster-node-timeout 2100"
 
     def command(self):
         return f"cluster set-timeout {self.a0} 2100"
@@ -366,6 +382,11 @@ class Departure:
     layout, victims = "a0 a1 a2", ("a2",)
     tool_faults, server_faults = ("kill-tool",), ("departure", "reuse", "reuse-after-kill")
     entry = "a2"
+
+    @classmethod
+    def faults_at(cls, step):
+        """No tool can check a request that is on its way to that node, or that names only its address."""
+        return [] if step.startswith("a2") or "MEET" in step else super().faults_at(step)
 
     def build(self):
         super().build()
@@ -413,7 +434,6 @@ class Departure:
 
 class RollingWithDeparture(Departure, Rolling):
     name = "rolling-departure"
-    stepped = "a[01] RESTART"
     members = shard = "a0 a1 a2"
 
     def build(self):
@@ -423,7 +443,6 @@ class RollingWithDeparture(Departure, Rolling):
 
 class AddWithDeparture(Departure, AddReplica):
     name = "add-replica-departure"
-    stepped = "n0 CLUSTER REPLICATE"
     members = shard = "a0 a1 a2 n0"
 
 
@@ -432,7 +451,7 @@ class JoinWithDeparture(Departure, JoinOut):
 
     name = "join-departure"
     tool_faults, server_faults = ("lose-reply",), ("departure", "reuse")
-    stepped, shards = "n. CLUSTER REPLICATE", 1
+    shards = 1
     members = shard = "a0 a1 a2 n0 n1"
 
     def build(self):
@@ -446,6 +465,12 @@ MUTANTS = [
         "new-shard-without-a-replica",
         edit(joining, "new_shards", "found_groups(state, members, recipients, wanted)", "None"),
         Case("join-out", ("crash:n0@n0 BGSAVE#1",)),
+        "lost",
+    ),
+    Mutant(
+        "join-forgets-its-moves",
+        [(Journal, "read", lambda _: lambda _: {})],
+        Case("join-no-replicas", ("crash:b0@b0 BGSAVE#1",)),
         "lost",
     ),
     Mutant(

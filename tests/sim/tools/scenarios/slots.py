@@ -1,6 +1,7 @@
 """The subcommands of `gossamer cluster` that move slots."""
 
 from contextlib import nullcontext
+from unittest import mock
 
 from gossamer.cluster import replacement, stepping_down
 from gossamer.cluster.core import Core
@@ -10,9 +11,9 @@ from gossamer.ops.cluster.move_job import MoveJob
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.server.cluster.node import ClusterNode, SystemClusterBackend
 from sim.simulation import edit
+from sim.tools.cluster_scenario import ClusterScenario
 from sim.tools.histories import Case
 from sim.tools.mutants import Mutant
-from sim.tools.scenario import Scenario
 from sim.tools.systems import QUORUM, Cluster, keys_in, own_row
 from sim.tools.world import HOST
 
@@ -27,18 +28,14 @@ UNSAVED = [
 ]
 
 
-class SlotScenario(Scenario):
+class SlotScenario(ClusterScenario):
     sizes, replicas, settings = (5461, 5462, 5461), 1, {}
     moving = (0, 1)
     wanted = (5459, 5464, 5461)  # the number of slots of each shard
-    victims = ("a0", "b0")
-    repeats = 1
+    victims, followers = ("a0", "b0"), ("a1", "b1")
+    keys_per_slot = 12
     options = ""
     hides_keys = False
-
-    @classmethod
-    def faults_at(cls, step):
-        return [] if "SYNCSLOTS" in step else super().faults_at(step)  # SYNCSLOTS CAPA only asks
 
     @property
     def admits(self):
@@ -54,7 +51,7 @@ class SlotScenario(Scenario):
     def build(self):
         staying = [sum(self.sizes[:index]) + 10 for index, size in enumerate(self.sizes) if size > 10]
         cluster = Cluster(self.world, self.sizes, self.replicas, **self.settings)
-        self.cluster = self.watch(cluster, keys_in(self.moving, 12) + keys_in(staying, 2))
+        self.cluster = self.watch(cluster, keys_in(self.moving, self.keys_per_slot) + keys_in(staying, 2))
         self.primaries = [shard[0] for shard in cluster.shards]
 
     def advice_in(self, run):
@@ -81,14 +78,26 @@ class SlotScenario(Scenario):
         server.freeze()
         self.injector.last_for(1, lambda: server.freeze(False))
 
-    def fault_count(self):
-        return sum(" !! " in line and "@" in line and "delay:" not in line for line in self.world.transcript)
+    def fault_kill_unaware(self, server):
+        """`kill`, and on its return it hears from the source before it hears of its successor."""
+
+        def start():
+            del server.start
+            others = [each for each in self.cluster.answering() if each is not self.primaries[0]]
+            for each in others:
+                each.freeze()
+            server.start()
+            for each in others:
+                self.fault_delay(each)
+
+        self.injector.fault_kill(server)
+        server.start = start
 
     def check(self):
         if self.world.runs[0].status and not self.fault_count():
             self.world.violate("false failure", self.world.runs[0].text[-200:])
         super().check()
-        moving = keys_in(self.moving, 12)
+        moving = keys_in(self.moving, self.keys_per_slot)
         for kind, keys in self.models[0].differences().items():
             if kind != "unserved" and (
                 others := [key for key in keys if key.partition("+")[0] not in moving]
@@ -123,17 +132,30 @@ class ReshardByKey(Reshard):
 
 class ReshardWithoutReplicas(ReshardByKey):
     name = "reshard-no-replicas"
-    tool_faults = ("kill-tool",)  # reshard-keys has the others
-    replicas, repeats = 0, 1
+    replicas, repeats, followers = 0, 1, ()
     settings = {"cluster_require_full_coverage": "no"}  # clients continue while a shard is down
     server_faults = ("crash", "kill", "freeze", "isolate")
+
+
+class ReshardInBatches(ReshardWithoutReplicas):
+    """One slot has moved while the next is open. The first batch's steps are those of the base class."""
+
+    name = "reshard-batches"
+    repeats, keys_per_slot = 2, 8  # one MIGRATE for each slot
+
+    @classmethod
+    def faults_at(cls, step):
+        return super().faults_at(step) if step.endswith("#2") else []
+
+    def build(self):
+        super().build()
+        self.world.enter_context(mock.patch.object(slot_mover, "SLOTS_AT_ONCE", 1))
 
 
 class ReshardAsValkey(ReshardByKey):
     """Replicas know the open slots. Only the journal tells which nodes form a shard."""
 
     name = "reshard-valkey"
-    tool_faults = ("kill-tool",)  # reshard-keys has the others
     compat = "valkey:9.1"
     repeats = 1
     hides_keys = False
@@ -142,7 +164,6 @@ class ReshardAsValkey(ReshardByKey):
 
 class ReshardWithQuorum(ReshardByKey):
     name = "reshard-quorum"
-    tool_faults = ("kill-tool",)  # reshard-keys has the others
     replicas, settings = 2, QUORUM
     repeats = 1
     runs_on_peers = False
@@ -165,7 +186,7 @@ class Grow(Rebalance):
 
     name = "rebalance-grow"
     sizes, wanted, moving = (8192, 8192, 0), (8191, 8191, 2), (0, 8192)
-    victims = ("c0",)
+    victims, followers, twins = ("c0",), ("a1", "c1"), ("b1",)
 
 
 class GrowByKey(Grow):
@@ -176,7 +197,7 @@ class GrowByKey(Grow):
 class Drain(Rebalance):
     name = "rebalance-drain"
     sizes, wanted = (2, 8191, 8191), (0, 8191, 8193)
-    victims = ("a0",)
+    victims, followers = ("a0", "c0"), ("a1", "c1")
 
     def build(self):
         super().build()
@@ -187,6 +208,7 @@ class Drain(Rebalance):
 class DrainByKey(Drain):
     name = "rebalance-drain-keys"
     sizes, wanted = (2, 5461, 5460, 5461), (0, 5461, 5462, 5461)  # three shards remain, for an election
+    twins = ("d0", "d1")
     options = "--no-atomic"
     hides_keys = True
 
@@ -221,7 +243,7 @@ class FixDeadPrimary(FixOpenSlot):
 
     name = "fix-dead"
     sizes = (8192, 8192, 0)
-    victims = ("b1",)
+    victims, followers, twins = ("b1",), ("a1",), ("c1",)
     hides_keys = False
 
     def play(self):
@@ -317,13 +339,14 @@ MUTANTS = [
     Mutant(
         "slots-peer-replaced-target-is-overlooked",
         edit(slot_mover, "reason_to_stay_open", " or not (shard or node.slots)", ""),
-        Case("reshard-valkey", ("kill:b0@b0 CLUSTER SETSLOT NODE#1",), peer="valkey-server-9"),
+        Case("reshard-valkey", ("kill-unaware:b0@b0 CLUSTER SETSLOT NODE#1",), peer="valkey-server-9"),
         "stale",
     ),
     Mutant(
         "slots-peer-drain-fails-without-a-fault",
         [(slot_mover, "kept_in_shard", lambda _: keep_only_the_source)]
-        + returning(slot_mover, "has_given_up", False),
+        + returning(slot_mover, "has_given_up", False)
+        + returning(slot_mover, "position_of", None),
         Case("rebalance-drain-keys", ("delay:a1@c0 CLUSTER SETSLOT NODE#1",), peer="valkey-server-9"),
         "false failure",
     ),
