@@ -155,7 +155,7 @@ def test_a_move_is_finished_after_a_failover_of_its_source(kind, repair, monkeyp
         assert cluster.call(SUCCESSOR, "CLUSTER", "FAILOVER", "TAKEOVER") == b"+OK\r\n"
         wait_until(is_replaced, 60, "the failover")
         result = REPAIRS[repair](cluster)
-        has_failed = "valkey" not in kind and repair != "join"
+        has_failed = "valkey" not in kind
         assert result[0] == int(has_failed), result
         assert_whole(cluster, REPAIRS[repair](cluster) if has_failed else result)
         assert ("1 key(s) of slots 0 were hidden" in result[2]) == ("valkey" not in kind), result
@@ -199,7 +199,7 @@ def test_the_keys_that_had_moved_to_a_dead_target_are_collected_from_its_replica
         result = run(["fix", source, "--yes"])
         assert planned[0] == result[0], (planned, result)
         if "valkey" in kind:
-            assert result[0] == 1 and "Restart that node" in result[1] + result[2], result
+            assert result[0] == 1 and "Before it restarts" in result[1] + result[2], result
             assert run(["forget", source, dead, "--yes"])[0] == 0
             result = run(["fix", source, "--yes"])
         assert result[0] == 0, result

@@ -311,6 +311,17 @@ def test_the_fullest_replica_succeeds_a_primary_that_lost_its_volume() -> None:
     assert isinstance(step, PromoteReplica) and not step.has_majority
 
 
+@pytest.mark.parametrize("unlinked_s", [20, -1])
+def test_a_synchronized_replica_succeeds_a_primary_whose_address_another_node_has(unlinked_s: int) -> None:
+    state = pods_after_lost_volumes([0])
+    for node in state.members[0].known:
+        node.hostname = ""
+    state.members[0].known[0].flags = frozenset({"noaddr"})
+    state.statuses["id2"] = holding(500)
+    state.statuses["id2"].unlinked_s = unlinked_s
+    assert isinstance(next_step(state, DesiredLayout(3, 2)), PromoteReplica if unlinked_s > 0 else Wait)
+
+
 def test_a_higher_offset_in_another_history_does_not_promote_an_emptied_replica() -> None:
     state = pods_after_lost_volumes([0])
     state.statuses = {"id1": holding(3, "new", 900), "id2": holding(500, "old", 1)}

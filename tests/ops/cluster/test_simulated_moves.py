@@ -138,6 +138,32 @@ def test_a_slow_replica_of_valkey_does_not_end_a_move():
         cluster.assert_whole(cluster.reshard())
 
 
+def test_a_resumed_move_does_not_undo_a_later_job():
+    with KitWorld() as world:
+        cluster = Cluster(world, replicas=0)
+        a, b, c = cluster.servers
+        line = f"cluster reshard {a} --yes --from {a.id} --to"
+        world.before_request.append(lambda sock, data: b"SLOTSRANGE" in data and sock.process.kill())
+        assert world.run(f"{line} {b.id} --slots 3").status == 137
+        world.before_request.pop()
+        world.succeed(f"{line} {c.id} --slots 1")
+        assert "2 of 2 slots are left" in world.succeed(f"{line} {b.id} --slots 3 --dry-run").text
+        world.succeed(f"{line} {b.id} --slots 3")
+        assert [own_row(each).slot_count for each in cluster.servers] == [5458, 5464, 5462]
+
+
+def test_fix_promotes_no_replica_that_has_only_the_keys_of_its_former_shard():
+    with KitWorld() as world:
+        cluster = TwoShards(world, replicas=1)
+        moved = cluster.shards[0][1]
+        world.sleep(0.1)
+        for server in cluster.shards[1]:
+            server.kill()
+        moved.value("CLUSTER", "REPLICATE", cluster.target.id)
+        run = world.run(f"cluster fix {cluster.source} --yes")
+        assert run.status == 1 and "has received nothing" in run.text and not own_row(moved).ranges
+
+
 def test_a_failover_after_the_last_move_counts_as_no_loss():
     assert "may be missing" not in check("reshard-keys", "kill:b0@b0 BGSAVE#1").transcript
 

@@ -136,7 +136,7 @@ class Agent:
         self.state.has_seen_cluster = self.state.has_seen_cluster or any(
             node.slots for m in members.values() for node in m.known
         )
-        self.state.has_unfinished_job = bool(self.journal.read())
+        self.state.has_unfinished_job = not self.session.options.dry_run and bool(self.journal.read())
         self.remember()
         statuses = self.state.statuses = {node_id: status_of(member) for node_id, member in members.items()}
         self.state.quorums = {i: status.quorum for i, status in statuses.items() if status.quorum.state}
@@ -328,7 +328,7 @@ class Agent:
         job = MoveJob(mover, self.journal)
         self.backoff_s = min(2 * self.backoff_s + ROUND_S, STABLE_S)
         try:
-            if not job.resume():
+            if not (self.state.has_unfinished_job and job.resume()):
                 job.carry_out(moves)
             self.backoff_s = 0.0
         finally:

@@ -462,7 +462,10 @@ class Fixer:
         choice = choose_successor(replicas, read_candidate)
         best = choice.best
         refuse_diverged(best)
-        is_unsynced = not best.databases() and status_of(best).copy.offset <= 1
+        # A replica that has changed its shard may still have the keys of the former one.
+        is_unsynced = status_of(best).copy.offset <= 1 and not (
+            best.counts(slots_of(node)) if node.slots else best.databases()
+        )
         if is_unsynced and not self.fix_unreachable:
             self.session.print_line(
                 f"*** {best} replicates {node.address}, but has received nothing from it."

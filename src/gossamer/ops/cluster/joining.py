@@ -260,7 +260,7 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
     primaries = serving(members)
     gone = [node for node in absent_nodes(members).values() if node.slots]
     if gone:
-        names = ", ".join(str(node.address) for node in gone)
+        names = ", ".join(str(node.address) if node.address.port else node.node_id for node in gone)
         return Wait(f"{names} has slots and does not answer: a replica takes over, or `gossamer cluster fix`")
     missing = wanted.shards - len(primaries)
     empty = [member for member in staying(members, wanted) if member.is_primary and not member.me.slots]
@@ -333,6 +333,12 @@ def orphaned(state: State, members: Sequence[Member]) -> Step | None:
     has_majority = len(serving(members)) > len(owners)
     if not has_majority and not owners <= gone:
         return None  # the absent primaries may still return and vote
+    for member in members if has_majority else ():
+        # Redis never flags a primary as failed once another node answers at its address.
+        primary, status = absent.get(member.me.primary), state.statuses.get(member.node_id)
+        if primary and "noaddr" in primary.flags and status and (status.known_offset or 0) > 1:
+            if (status.unlinked_s or 0) > 0:  # it was in sync, and has not copied that other node
+                gone.add(primary.node_id)
     for node_id in sorted(owners & gone):
         replicas = [member for member in members if member.me.primary == node_id]
         is_one_missing = any(node.primary == node_id and other not in gone for other, node in absent.items())

@@ -13,8 +13,10 @@ from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 
 from gossamer.ops.cluster.key_mover import RETRY_FOR_S, RETRY_S, KeyMover, is_transient
+from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.moved_keys import Baseline, baseline_from_journal, position_of, report_losses
 from gossamer.ops.cluster.plan import RESUME, Journal, Move, moves_from_journal
+from gossamer.ops.cluster.replaced_targets import replacement_text
 from gossamer.ops.cluster.slot_mover import Mover, resumable
 from gossamer.ops.cluster.view import Member, ranges_text, serving
 from gossamer.ops.common.session import Stop
@@ -27,11 +29,13 @@ class MoveJob:
     def __init__(self, mover: Mover, journal: Journal) -> None:
         self.mover, self.session, self.view = mover, mover.session, mover.view
         self.journal = journal
-        self.content = {} if self.session.options.dry_run else journal.read()
+        self.content = journal.read()
         self.moves = moves_from_journal(self.content.pop("moves", None))
         self.baseline = baseline_from_journal(self.content.get("baseline"))
         if self.baseline.shards and not any(map(self.view.entry_of, self.baseline.run_ids)):
             self.content, self.baseline = {}, Baseline()  # of an earlier cluster at this address
+        if self.session.options.dry_run and not self.moves:
+            self.baseline = Baseline()  # or `fix` would act on it
         mover.before_key_moves = self.record_method
 
     # -- the journal ----------------------------------------------------------------------------------------
@@ -129,6 +133,31 @@ class MoveJob:
                 left.append(Move(move.slot, source, target))
         return left
 
+    def drop_superseded(self) -> None:
+        """Leave the slots that another job has given to a third shard meanwhile."""
+        ids, first = self.current_ids(), self.baseline.first_primary
+        present = {member.node_id for member in self.view.primaries()}
+        holders, taken = {move.slot: move.source for move in self.remaining()}, set()
+        for move in self.moves:
+            ends = {ids[move.source], ids[move.target]}
+            holder = holders.get(move.slot, move.source)
+            if ends <= present and holder not in ends and first(holder) not in (move.source, move.target):
+                taken.add(move.slot)
+        if taken:
+            self.session.print_line(
+                f"*** Slots {ranges_text(taken)} have moved to another shard, and stay there."
+            )
+            self.moves = [move for move in self.moves if move.slot not in taken]
+
+    def warn_of_replaced_targets(self) -> None:
+        """For a Valkey target whose successor has no slot left to keep open."""
+        for node_id in sorted({move.target for move in self.moves}.difference(self.baseline.positions)):
+            node = self.view.entry_of(node_id)
+            if self.is_by_key and node and node.role == "primary" and self.view.find(node_id) is None:
+                heir = self.view.current_primary(node_id, self.baseline.shards.get(node_id, ()))
+                if heir and not heir.me.importing and product_of(heir)[0] == "valkey":
+                    self.session.print_error(f"*** {replacement_text(heir, 'has', node)}.")
+
     def rejoin_shards(self) -> bool:
         """Returns whether a shard was split."""
         successors = self.successors()
@@ -188,7 +217,9 @@ class MoveJob:
         if not self.moves:
             return False
         with resumable():
-            mover.wait_for_earlier_run(view.primaries())
+            if not session.options.dry_run:
+                mover.wait_for_earlier_run(view.primaries())
+            self.drop_superseded()
             left = self.remaining()
             if not all(map(view.entry_of, {each for move in left for each in (move.source, move.target)})):
                 session.print_line(
@@ -198,6 +229,9 @@ class MoveJob:
             session.print_line(
                 f">>> Resuming the run of {self.content.get('begun')}: {len(left)} of {len(self.moves)} slots are left."
             )
+            if session.options.dry_run:
+                return True
+            self.warn_of_replaced_targets()
             if left:
                 self.baseline.positions.clear()
                 self.write()

@@ -135,7 +135,8 @@ def report_losses(
         missing = {slot: count for slot in slots if (count := baseline.keys[slot] - found.get(slot, 0)) > 0}
         is_first = target.node_id in (baseline.shards or baseline.run_ids)
         is_durable = has_aof(target) if is_first else bool(status_of(target).quorum.state)
-        is_loss = baseline.has_reverted(view, target) or (is_by_key and not is_durable)
+        has_reverted = baseline.has_reverted(view, target)
+        is_loss = has_reverted or (is_by_key and not is_durable)
         event = "restarted" if is_first else "replaced the target"
         if missing:
             result = (
@@ -148,6 +149,8 @@ def report_losses(
             )
         else:
             continue
+        if has_reverted:
+            result += " Its other slots have also lost all writes since its snapshot."
         label = "[ERR]" if is_loss else "***"
         session.print_error(f"\n{label} {target} has {event} during the move, and slots {result}")
         has_lost = has_lost or is_loss

@@ -39,6 +39,8 @@ def run_rebalance(session: Session, migration: MigrationOptions, options: Rebala
     with journal.open_view(session) as view:
         job = MoveJob(Mover(session, migration, view, "marks"), journal)
         if job.resume():
+            if session.options.dry_run:
+                report_moves(session, view, job.remaining())
             session.print_line()
             return 0
         weighed = weights_of(session, view, options)

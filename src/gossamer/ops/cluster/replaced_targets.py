@@ -2,6 +2,7 @@
 
 A Valkey primary that restarts with an importing slot, and finds that the source has given the slot up, takes it with
 a new config epoch. It then outranks the replica that replaced it, and the whole shard returns to its old data.
+An open move makes that less likely, but the successor may have got a SETSLOT NODE that the target never executed.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ def reason_after_promotion(replica: Member, primary: DiscoveredNode) -> str:
 
 def replacement_text(target: Member, verb: str, node: DiscoveredNode) -> str:
     return (
-        f"{target} {verb} replaced {node.address}, which could return with old data and win its slots back "
-        f"once this move is finished. Restart that node, or run `gossamer cluster forget {target} "
-        f"{node.node_id}`; then run the same command again"
+        f"{target} {verb} replaced {node.address}, which could return with old data and win its slots back. "
+        f"Before it restarts, run `gossamer cluster forget {target} {node.node_id}`, and then the same command "
+        "again. Delete that node's files before you add it again"
     )

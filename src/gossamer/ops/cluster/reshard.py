@@ -38,6 +38,8 @@ def run_reshard(session: Session, migration: MigrationOptions, names: list[str],
         mover = Mover(session, migration, view, "lines")
         job = MoveJob(mover, journal)
         if job.resume():
+            if options.dry_run:
+                report_moves(session, view, job.remaining())
             return 0
         if not check(session, view).is_healthy():
             session.print_error("*** Please fix your cluster problems before resharding")

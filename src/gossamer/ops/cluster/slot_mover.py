@@ -176,6 +176,8 @@ class Mover:
     def absence_of(self, node_id: str, consequence: str) -> Stop:
         node, seed = self.view.entry_of(node_id), self.view.members[0]
         remedy = "Restart it"
+        if node and "fail" in node.flags and node.is_connected:
+            remedy = "If it is back, wait two node timeouts, until it no longer counts as failed. Otherwise restart it"
         if self.view.replicas_of(node_id):
             remedy += f", or promote its replica with `gossamer cluster fix {seed}`"
         return Stop(
