@@ -7,7 +7,7 @@ import pytest
 from sim.tools.histories import check
 from sim.tools.kit import KitWorld
 from sim.tools.scenarios.failover import saved
-from sim.tools.systems import Replicated, Sentinels
+from sim.tools.systems import QUORUM, Replicated, Sentinels
 from support.servers import wait_until
 from support.systems.quorum import Writer
 from support.systems.sentinels import NAME, SentinelGroup
@@ -98,7 +98,6 @@ def test_sentinels_perform_the_failover_where_they_monitor() -> None:
         ("failover-sentinel", "lose-reply@s0 CLIENT UNPAUSE#1"),  # a Sentinel may close all connections
         ("failover-sentinel", "suspend-tool@sw0 SENTINEL FAILOVER#1"),
         ("failover", "crash:s2@s2 CONFIG REWRITE#1"),  # every server is a replica
-        ("failover", "crash:s0@s0 CONFIG REWRITE#1"),  # it must not return as a primary
         ("failover", "kill:s0@s0 CONFIG REWRITE#1"),  # the named server is down
         ("quorum-remove", "kill-tool@g1 CONFIG REWRITE#1"),
         ("config-password", "kill-tool@s1 CONFIG SET requirepass#1"),
@@ -143,6 +142,34 @@ def test_a_user_who_may_not_rewrite_the_file_fails_over_without_that():
         primary.value("ACL", "SETUSER", "default", "-config|rewrite")
         assert "will lose its new role" in world.succeed(f"failover {primary} --yes").text
         assert not saved(primary, "replicaof")
+
+
+@pytest.mark.slow
+def test_the_old_primary_does_not_restart_as_a_primary():
+    assert "both primaries" not in check("failover", "crash:s0@s0 CONFIG REWRITE#1").transcript
+
+
+@pytest.mark.slow
+def test_the_advice_to_keep_the_writes_of_a_replica_promotes_it():
+    transcript = check("failover-force", "crash:s2@s2 after CONFIG REWRITE#1").transcript
+    assert ":7001 has writes that" in transcript and ":7001 becomes the primary" in transcript
+
+
+@pytest.mark.slow
+def test_quorum_force_takes_the_log_of_a_marked_member_and_promotes_another():
+    with KitWorld() as world:
+        *lost, marked, other = Replicated(world, 4, **QUORUM).servers
+        assert world.until(lambda: lost[0].info().get("quorum_members_online") == "5")
+        marked.value("CONFIG", "SET", "replica-priority", 0)
+        world.sleep(0.2)
+        other.kill()
+        lost[0].call_each([["SET", "key", 1], ["WAIT", 3, 1000]])
+        for server in lost:
+            server.kill()
+        other.start()
+        assert f"{other} leads" in world.succeed(f"quorum force {marked},{other} --yes").text
+        other.value("CONFIG", "SET", "durability", "async")
+        assert other.value("GET", "key") == b"1"
 
 
 @pytest.mark.slow

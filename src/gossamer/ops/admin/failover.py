@@ -235,6 +235,7 @@ def following(address: Address, primary: InspectedServer) -> str:
 def report_absent(session: Session, address: Address, primary: InspectedServer) -> None:
     directive = f"replicaof {primary.address.host} {primary.address.port}"
     session.print_line(f"*** {address} does not answer: start it with `{directive}`, not as a primary.")
+    session.print_line("    If it comes back by itself, send it that as a command, and then CONFIG REWRITE.")
 
 
 def left_behind(

@@ -71,6 +71,7 @@ def set_list(
     for node, _ in opened.absent:
         if node.address in listed:
             session.print_line(f"*** {node.address} does not answer: start it with --{GROUP_MEMBERS} {value}")
+            session.print_line("    If it comes back by itself, use CONFIG SET, and then CONFIG REWRITE.")
 
 
 def wait_until_online(session: Session, primary: InspectedServer, addresses: Sequence[Address]) -> None:

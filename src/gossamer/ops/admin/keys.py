@@ -30,7 +30,7 @@ from gossamer.ops.data.replicated_writes import await_replica
 from gossamer.ops.data.shards import Layout
 from gossamer.ops.shell.key_sampling import key_text
 from gossamer.ops.standby.ending import FoundMarks
-from gossamer.ops.topology.failover_check import FailoverCheck, FailoverInProgress
+from gossamer.ops.topology.failover_check import FAILOVER_WAIT_S, FailoverCheck, FailoverInProgress
 from gossamer.ops.topology.tracking import tracked
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -75,7 +75,7 @@ def watch_primaries(session: Session, target: Target) -> Callable[[], str]:
         raise Stop(f"[ERR] {refusal}.")
 
     def risk() -> str:
-        limit_s = min(session.options.wait_s or check.wait_limit_s, check.wait_limit_s)
+        limit_s = min(session.options.wait_s or FAILOVER_WAIT_S, FAILOVER_WAIT_S)
         try:
             for shard in check.system.shards:
                 if shard.replicas and (address := shard.primary.address) in primaries:

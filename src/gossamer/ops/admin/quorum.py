@@ -15,12 +15,14 @@ from gossamer.ops.admin.group_members import GROUP_NAME, connect_member, set_lis
 from gossamer.ops.admin.quorum_group import Participant, QuorumGroup, groups_in
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, require_status, wait_for_status
+from gossamer.ops.cluster.takeover import read_candidate
 from gossamer.ops.common.quorum import LAST_RESORT, QuorumMember, QuorumStatus
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, address_named, open_system
 from gossamer.ops.common.targets import Address, Target, TargetError, parse_address
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.topology.promotion import force_quorum, promote_in_cluster
+from gossamer.ops.topology.successor import choose_successor
 
 UNHEALTHY: Final = 3
 
@@ -266,7 +268,7 @@ def already_forced(groups: list[QuorumGroup], journal: Journal) -> QuorumGroup |
     return None
 
 
-def choose_survivor(group: QuorumGroup) -> Participant:
+def choose_survivor(session: Session, group: QuorumGroup) -> InspectedServer:
     """The server that founds the new group.
 
     A current primary is preferred, because Sentinels would restore its role. If a replica has a longer log, the
@@ -274,16 +276,19 @@ def choose_survivor(group: QuorumGroup) -> Participant:
     """
     best = group.best()
     if best.status.is_self_electing:
-        return best
-    primaries = [
-        e for e in group.participants if e.status.is_unavailable and e.status.group == best.status.group
-    ]
-    return max(primaries, key=lambda each: (each.server.is_primary, each.status.position), default=best)
+        return best.server
+    survivors = [each for each in group.participants if each.status.group == best.status.group]
+    primaries = [each.server for each in survivors if each.status.is_unavailable]
+    preferred = [server for server in primaries if server.is_primary] or primaries
+    choice = choose_successor(preferred or [each.server for each in survivors], read_candidate)
+    if choice.objection:  # nothing else can restore the quorum, and the question that follows names it
+        session.print_line(f"*** {choice.best} {choice.objection}.")
+    return choice.best
 
 
 def force_group(session: Session, group: QuorumGroup, is_cluster: bool, journal: Journal) -> int:
     longest = group.best().status
-    survivor = choose_survivor(group).server
+    survivor = choose_survivor(session, group)
     missing = [member.address for member in group.missing()]
     session.document.setdefault("abandoned", missing)
     session.print_line(f"*** {group.describe_majority()}.")

@@ -83,7 +83,9 @@ def may_be_cut_off(primary: ReplicationStatus, shard: Shard, check: FailoverChec
     for node in shard.replicas:
         if fields := check.ask(node.address, lambda replica: info_of(replica, "replication")):
             theirs = ReplicationStatus(fields)
-            has_just_left = theirs.is_primary or 0 <= (theirs.unlinked_s or 0) < DETECTION_S
+            if theirs.is_primary and check.sentinels:
+                return False  # the caller's check learns of it from them
+            has_just_left = 0 <= (theirs.unlinked_s or 0) < DETECTION_S  # or it is promoted already
             if has_just_left and primary.replication_id in theirs.history_ids:
                 return True
         elif node.node_id and not node.is_failing() and waited_s <= GOSSIP_S:

@@ -35,6 +35,10 @@ def saved(server, name):
     return values[-1].replace('"', "") if values else None
 
 
+def directives_for(server, text):
+    return re.findall(rf"{server} does not answer: start it with (?:`|--)([^`\n]+)", text)
+
+
 class Administration(Scenario):
     """A task on one system, whose operator also follows the advice on how to start a server that is down."""
 
@@ -61,11 +65,16 @@ class Administration(Scenario):
         text = "".join(run.text for run in self.world.runs[self.runs_read :])
         self.runs_read = len(self.world.runs)
         for server in self.injector.down:
-            for line in re.findall(rf"{server} does not answer: start it with (?:`|--)([^`\n]+)", text):
+            for line in directives_for(server, text):
                 add_directive(server, line)
 
     def recover(self):
         super().recover()
+        if self.last.status == 0 and self.last in self.world.runs[self.runs_read :]:
+            for server in self.system.answering():  # it has come back by itself
+                for line in directives_for(server, self.last.text)[-1:]:
+                    command = line if line.startswith("replicaof") else f"CONFIG SET {line}"
+                    server.call_each([command.split(), ["CONFIG", "REWRITE"]])
         self.edit_files()
         for server in self.injector.down:
             # If nothing replaces a primary, it returns with its snapshot, and its replicas copy that.
@@ -310,6 +319,12 @@ class ClusterFailover(PlannedFailover):
 
 
 MUTANTS = [
+    Mutant(
+        "failover asks the Sentinel after another failover",
+        edit(SentinelPromotion, "request", '"gossamer_version" in fields', "False"),
+        Case("failover-sentinel", ("failover:s0@sw0 SENTINEL FAILOVER#1",)),
+        "unpaused",
+    ),
     Mutant(
         "failover --force ignores replica-priority 0",
         edit(successor, "mark_of", "else NO_PRIORITY", 'else ""'),
