@@ -184,7 +184,7 @@ def test_the_monitor_and_the_browser_show_a_server(server, tmp_path):
     tool(f"stat {at(server)} 0.1 1 --csv={tmp_path}/readings.csv")
     (reading,) = csv.DictReader((tmp_path / "readings.csv").read_text().splitlines())
     assert reading["keys"] == "2"
-    with Browse(at(server)) as browse:
+    with Browse(at(server), environment={}) as browse:
         assert browse.names() == ["greeting", "queue"]
 
 

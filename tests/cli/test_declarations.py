@@ -125,6 +125,7 @@ def test_acl_grants_what_an_option_needs_only_with_that_option():
         ),
     ],
 )
+@pytest.mark.usefixtures("mainly_simulated")
 def test_servers_accept_every_printed_user_and_none_is_an_administrator(kind):
     with ServerProcess(kind) as server, server.client() as client:
         for name in [name for name, each in SUBCOMMANDS.items() if each.needs]:

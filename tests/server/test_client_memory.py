@@ -70,15 +70,13 @@ class PeakGrowth:
 
 
 def each(*words):
-    return [tuple(word.replace("#", str(i + 1)) for word in words) for i in range(COPIES)]
+    """Each `#` becomes a number only in the test: what collection allocates slows the fork of every other file."""
+    return [words] * COPIES
 
 
 STRING = [("SET", "k", VALUE)]
 STREAM = [*each("XADD", "s", "#-1", "f", VALUE), ("XGROUP", "CREATE", "s", "g", "0")]
-HASH = [
-    ("HSET", "h", *[word for i in range(16) for word in (f"{n}:{i}", VALUE[: MB // 64])])
-    for n in range(COPIES)
-]
+HASH = each("HSET", "h", *[word for i in range(16) for word in (f"#:{i}", VALUE[: MB // 64])])
 JSON = [("JSON.SET", "j", "$", f'["{VALUE}"]')]
 REPEAT = f"local t = {{}} for i = 1, {COPIES} do t[i] = ARGV[1] end"
 LARGE_REPLIES = {
@@ -107,8 +105,8 @@ LARGE_REPLIES = {
 @pytest.mark.parametrize("name", LARGE_REPLIES)
 def test_a_reply_stops_growing_at_the_limit(server, admin, name):
     fill, request = LARGE_REPLIES[name]
-    for words in fill:
-        admin.call(*words)
+    for number, words in enumerate(fill, 1):
+        admin.call(*(word.replace("#", str(number)) for word in words))
     for limit, counter in (
         (OUTPUT_LIMIT, "client_output_buffer_limit_disconnections"),
         (CLIENTS_LIMIT, "evicted_clients"),

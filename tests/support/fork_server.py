@@ -95,9 +95,8 @@ class ForkServer:
     def can_start(self, args: Sequence[str], environment: Mapping[str, str]) -> bool:
         names = [name for name in {*environment, *self.environment} if name.startswith(READ_AT_START)]
         is_same = all(environment.get(name) == self.environment.get(name) for name in names)
-        return (
-            hasattr(os, "fork") and is_same and list(args[:3]) == COMMAND and args[3] in ("serve", "sentinel")
-        )
+        is_loaded = list(args[:3]) == COMMAND and (self.for_tools or args[3] in ("serve", "sentinel"))
+        return hasattr(os, "fork") and is_same and is_loaded
 
     def start_templates(self) -> None:
         """Start all of them now, so that the processes which this one forks can share them."""
@@ -207,7 +206,12 @@ def main() -> None:
 
     for name in sys.argv[2:]:
         importlib.import_module(name)
-    (load_tools if sys.argv[1] == "tools" else load_server)()
+    if sys.argv[1] == "server":
+        load_server()
+    elif sys.argv[2:]:  # the modules of a single tool
+        gc.freeze()
+    else:
+        load_tools()
     args, environment, directory, skips_teardown, log = fork_for_each_request()
     if skips_teardown:
         ignore_code_pages()

@@ -156,6 +156,7 @@ def used_bytes(server):
 
 
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_lower_limit_says_what_it_evicts_and_needs_consent_to_evict_everything(stack, kind):
     server = filled(stack, "allkeys-lru", kind)
     replica = with_replica(stack, server, lambda *words: stack.enter_context(Server(kind, words)))
@@ -179,6 +180,7 @@ def test_a_lower_limit_says_what_it_evicts_and_needs_consent_to_evict_everything
     succeeds("config", "set", server, "maxmemory", eviction["maxmemory"] + 1, "--yes")
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_policy_that_reaches_more_keys_of_a_full_server_is_announced(stack):
     server = filled(stack, "noeviction", expiring=10)
     assert "it will refuse writes" in succeeds(

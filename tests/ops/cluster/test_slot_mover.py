@@ -72,6 +72,7 @@ def content(cluster, index, database=0):
 
 
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.usefixtures("mainly_simulated")
 def test_every_database_moves(kind):
     with ClusterOfProcesses([kind], 2, 0, ["--cluster-databases", "4"]) as cluster:
         data = [fill(cluster, 0, database) for database in (2, 3)]
@@ -101,6 +102,7 @@ def test_every_database_moves(kind):
         assert [content(cluster, 0, database) for database in (2, 3)] == data
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_source_keeps_the_keys_that_a_careless_move_left_behind():
     with ClusterOfProcesses(["gossamer"], 2, 0, ["--cluster-databases", "4"]) as cluster:
         data = fill(cluster, 0, 2)

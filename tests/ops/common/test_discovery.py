@@ -74,6 +74,7 @@ def test_a_mixed_cluster_is_discovered_from_any_node_despite_a_dead_seed() -> No
 
 @pytest.mark.peers
 @pytest.mark.parametrize("kind", ["redis-server", "valkey-server", "gossamer"])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_chain_of_replicas_is_found_from_its_end(kind: str) -> None:
     with ServerProcess(kind) as top, ServerProcess(kind) as middle, ServerProcess(kind) as end:
         middle.client().call("REPLICAOF", "127.0.0.1", top.port)
@@ -112,6 +113,7 @@ def test_a_sentinel_gives_its_primary_by_name() -> None:
 
 
 @pytest.mark.processes
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_password_is_used_and_a_wrong_one_is_reported_with_the_address() -> None:
     with ServerProcess("gossamer", ["--requirepass", "secret"]) as server:
         address = at(server)[0]

@@ -180,6 +180,7 @@ def test_slots_move_between_the_snapshots_of_two_shards(kind, monkeypatch):
 
 @pytest.mark.peers
 @pytest.mark.parametrize("kind", ["valkey-server", "valkey-server-9", "gossamer"])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_resharding_does_not_wait_for_a_follower(kind):
     with ClusterOfProcesses([kind], 1, 1, AT_ONCE, compat="valkey:9.1") as cluster:
         primary = cluster.nodes[0]

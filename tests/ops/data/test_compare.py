@@ -90,6 +90,7 @@ def test_a_replica_is_read_itself(pair):
 
 
 @pytest.mark.parametrize("kind", ["gossamer", pytest.param("valkey-server-9", marks=pytest.mark.peers)])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_replica_of_a_cluster_is_compared_with_its_primary(kind):
     with ClusterOfProcesses([kind], 2, 1, [*AT_ONCE, "--enable-debug-command", "yes"]) as cluster:
         primary, other, replica, _ = cluster.nodes

@@ -51,6 +51,7 @@ class Watching:
 
 @pytest.mark.peers
 @pytest.mark.parametrize("kind", ["redis-server", "valkey-server", "gossamer"])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_columns_hold_the_numbers_of_info(kind: str) -> None:
     arguments = [
         "--appendonly",
@@ -85,6 +86,7 @@ def test_the_columns_hold_the_numbers_of_info(kind: str) -> None:
         assert columns["keys"] == 50 and told["keyspace_hits"] >= "50" and columns["exp"] == 1
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_rates_are_what_the_counters_grew_in_the_time() -> None:
     with (
         ServerProcess("gossamer") as server,
@@ -158,6 +160,7 @@ def test_a_mixed_cluster_is_shown_right_through_kill_failover_and_reshard() -> N
             assert watching.nodes()[address_of(source)].slots == [(5462, 10921)]
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_servers_that_were_merely_named_are_not_mistaken_for_one_system() -> None:
     with ServerProcess("gossamer") as one, ServerProcess("gossamer") as other:
         other.client().call("SET", "a", "1")
@@ -167,6 +170,7 @@ def test_servers_that_were_merely_named_are_not_mistaken_for_one_system() -> Non
             assert reading.columns["keys"] == 1 and not reading.alerts
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_stalled_server_does_not_delay_the_others_for_long() -> None:
     with ServerProcess("gossamer") as one, ServerProcess("gossamer") as other:
         with Watching(target_of(one), target_of(other), timeout_s=1.0) as watching:
@@ -187,6 +191,7 @@ def test_a_stalled_server_does_not_delay_the_others_for_long() -> None:
             watching.wait_for("its return", lambda nodes: bool(nodes[address_of(other)].fields))
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_seed_that_is_down_at_the_beginning_is_found_when_it_comes() -> None:
     with ServerProcess("gossamer") as one:
         late = ServerProcess("gossamer", port=free_port(), start=False)

@@ -241,6 +241,7 @@ def test_every_process_learns_that_the_users_could_not_be_saved(tmp_path):
         assert once("protect", server) == once("inspect", server) == NodeProtection(True)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_gossamer_refuses_writes_itself_and_keeps_its_users():
     with ServerProcess("gossamer") as server, connect(server) as early:
         server.call("ACL", "SETUSER", "limited", "on", ">l", "~*", "+@all", "-replconf")
@@ -260,6 +261,7 @@ def test_gossamer_refuses_writes_itself_and_keeps_its_users():
 
 
 @pytest.mark.parametrize("kind", ["gossamer", "valkey-server-9"])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_check_takes_one_round_trip_and_a_switch_two(kind):
     class Counting(Connection):
         def send_bytes(self, data):

@@ -11,12 +11,15 @@ import tempfile
 from pathlib import Path
 from urllib.parse import quote, urlencode
 
+from support.fork_server import ForkServer
 from support.servers import PACKAGE_ROOT, wait_until
 from support.web.browser import Browser
 from support.web.pages import LOGIN, PASSWORD, Served
 
 HEADERS = {**LOGIN, "X-Gossamer-Action": "yes"}
 WAIT_S = 120
+TEMPLATE = ForkServer({**os.environ, "PYTHONPATH": str(PACKAGE_ROOT)}, for_tools=True)
+TEMPLATE.imports_early = ("gossamer.cli.browse", "gossamer.web.browse.page")
 
 
 class ApiError(Exception):
@@ -86,6 +89,7 @@ class Browse(Api):
     """The program, until the end of a `with`. It must not print a traceback."""
 
     def __init__(self, *arguments, environment=None):
+        """With `--cases main` it is forked, unless it gets an `environment`."""
         self.output = tempfile.NamedTemporaryFile("w+")
         variables = {
             **os.environ,
@@ -94,7 +98,10 @@ class Browse(Api):
             **(environment or {}),
         }
         command = [sys.executable, "-m", "gossamer", "browse", "--port", "0", *map(str, arguments)]
-        self.process = subprocess.Popen(command, stdout=self.output, stderr=self.output, env=variables)
+        if TEMPLATE.skips_teardown and environment is None and TEMPLATE.can_start(command, variables):
+            self.process = TEMPLATE.start(command, variables, Path.cwd(), self.output.fileno())
+        else:
+            self.process = subprocess.Popen(command, stdout=self.output, stderr=self.output, env=variables)
         try:
             wait_until(lambda: port_in(self.printed()) or self.process.poll() is not None, WAIT_S, "the page")
             assert port_in(self.printed()), self.printed()
