@@ -99,6 +99,7 @@ def test_sentinels_perform_the_failover_where_they_monitor() -> None:
         ("failover-sentinel", "suspend-tool@sw0 SENTINEL FAILOVER#1"),
         ("failover", "crash:s2@s2 CONFIG REWRITE#1"),  # every server is a replica
         ("failover", "kill:s0@s0 CONFIG REWRITE#1"),  # the named server is down
+        ("failover-marked", "kill:s1@s2 CONFIG REWRITE#1"),  # the replica of --to is down
         ("quorum-remove", "kill-tool@g1 CONFIG REWRITE#1"),
         ("config-password", "kill-tool@s1 CONFIG SET requirepass#1"),
         ("keys-delete", "isolate:a0@a0 UNLINK#1"),
@@ -142,6 +143,11 @@ def test_a_user_who_may_not_rewrite_the_file_fails_over_without_that():
         primary.value("ACL", "SETUSER", "default", "-config|rewrite")
         assert "will lose its new role" in world.succeed(f"failover {primary} --yes").text
         assert not saved(primary, "replicaof")
+
+
+@pytest.mark.slow
+def test_a_switch_to_quorum_is_finished_if_only_the_primary_has_restarted_with_it():
+    check("config-durability", "crash:s0@s0 after CONFIG REWRITE#1", "crash:s1@iteration#1")
 
 
 @pytest.mark.slow

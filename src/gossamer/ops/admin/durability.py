@@ -53,9 +53,12 @@ class DurabilitySwitch:
     def check_on(self, primary: InspectedServer, replicas: list[InspectedServer]) -> None:
         linked = [each for each in replicas if status_of(each).is_linked]
         status = quorum_of(primary)
+        if status.is_unavailable and not status.group:
+            linked = replicas  # after an interrupted switch, it refuses those that lack the directive
         if len(linked) < MEMBERS_MIN - 1 and not status.group:
             raise Stop(
                 f"[ERR] durability quorum needs two connected Gossamer replicas, and {primary} has {len(linked)}."
+                + (" Name the disconnected ones too: PRIMARY,REPLICA." if status.is_unavailable else "")
             )
         self.groups.append((primary, 1 + len(linked)))
 

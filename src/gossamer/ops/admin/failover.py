@@ -500,7 +500,10 @@ def without_primary(
             session, choice, f"Name the replica whose data you want to keep: {command}."
         )
     if successor is None or successor not in orphans:
-        raise Stop(f"[ERR] {request.to} is not a reachable replica of {name}.")
+        raise Stop(
+            f"[ERR] {request.to} is not a reachable replica of {name}. "
+            f"To promote one that answers, run {typed(*forced)}."
+        )
     followers = [server for server in [*orphans, *old] if server is not successor]
     refuse_worse_copy(successor, followers)
     if reason := status_of(successor).divergence:  # named with --to: it may be the only copy left

@@ -308,6 +308,10 @@ class ClusterFailover(PlannedFailover):
         ]
         save_setting(self.marked, "cluster-replica-no-failover", "yes")
 
+    def keeps_a_copy(self, crashed):
+        """The cluster never promotes the marked replica, with or without a tool."""
+        return super().keeps_a_copy([self.marked, *crashed])
+
     def problem_of(self, cluster):
         """Only the first shard has keys and replicas; the others are there to vote."""
         voters = copy(cluster)
