@@ -317,7 +317,7 @@ def test_a_synchronized_replica_succeeds_a_primary_whose_address_another_node_ha
     for node in state.members[0].known:
         node.hostname = ""
     state.members[0].known[0].flags = frozenset({"noaddr"})
-    state.statuses["id2"] = holding(500)
+    state.statuses["id2"] = holding(500, "a" * 40, 900)
     state.statuses["id2"].unlinked_s = unlinked_s
     assert isinstance(next_step(state, DesiredLayout(3, 2)), PromoteReplica if unlinked_s > 0 else Wait)
 

@@ -13,6 +13,7 @@ from gossamer.server.cluster.node import ClusterNode, SystemClusterBackend
 from sim.simulation import edit
 from sim.tools.cluster_scenario import ClusterScenario
 from sim.tools.histories import Case
+from sim.tools.model import ACKNOWLEDGED, Write
 from sim.tools.mutants import Mutant
 from sim.tools.systems import QUORUM, Cluster, keys_in, own_row
 from sim.tools.world import HOST
@@ -83,6 +84,9 @@ class SlotScenario(ClusterScenario):
 
         def start():
             del server.start
+            (key,) = keys_in([self.sizes[0]])  # a write that only the successor has
+            assert self.cluster.call("SET", key, "new") == b"OK"
+            self.models[0].writes[key] = [Write(b"new", ACKNOWLEDGED, self.world.now())]
             others = [each for each in self.cluster.answering() if each is not self.primaries[0]]
             for each in others:
                 each.freeze()
@@ -340,7 +344,7 @@ MUTANTS = [
         "slots-peer-replaced-target-is-overlooked",
         edit(slot_mover, "reason_to_stay_open", " or not (shard or node.slots)", ""),
         Case("reshard-valkey", ("kill-unaware:b0@b0 CLUSTER SETSLOT NODE#1",), peer="valkey-server-9"),
-        "stale",
+        "lost",
     ),
     Mutant(
         "slots-peer-drain-fails-without-a-fault",
