@@ -161,7 +161,6 @@ def test_ordinary_restarts_and_flushes_need_no_decision(tmp_path):
                     run.wait_for(f"{at(passive)} follows")
                     wait_until(lambda active=active: do(active, ["HEXISTS", record_key(ANCHOR), "slots"]))
                     wait_until(lambda passive=passive: not accepts_writes(passive))
-                    become_equal([a], [b])
                 assert user_data(a) == user_data(b)
         done("promote", a)
         for site in (a, b):
@@ -241,7 +240,6 @@ def test_a_pair_of_release_0_6_0_continues_without_a_new_copy(tmp_path):
         with Run(a, b) as run:
             run.wait_for(f"{at(a)} follows")
             wait_until(lambda: b"gossamer-standby-role" in do(b, "ACL USERS"))
-            become_equal([a], [b])
         assert do(a, "GET count") == b"3" and full_syncs(b) == 0 and "comparing" not in str(run.lines)
         flush(b)
         assert (status(b)["role"], status(b)["generation"]) == ("active", 2)
