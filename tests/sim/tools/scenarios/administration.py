@@ -12,7 +12,7 @@ from sim.tools.systems import Cluster, Group, Replicated, keys_in
 
 
 class GroupTask(Administration):
-    victims = ("g0", "g1", "g2")
+    victims = ("g0", "g1")  # g2 is a follower like g1
     runs_on_peers = False
 
     def build_group(self, members=3):
@@ -42,7 +42,7 @@ class GroupTask(Administration):
 class QuorumAdd(GroupTask):
     name = "quorum-add"
     subcommands = ("quorum add",)
-    victims = ("g0", "g1", "g2", "g3")
+    victims = ("g0", "g1", "g3")
 
     def build(self):
         self.build_group()
