@@ -2,7 +2,7 @@
 
 import pytest
 
-from sim.tools import sites
+from sim.tools import histories, sites
 from sim.tools.kit import KitWorld
 from sim.tools.scenarios.standby import Sites
 from sim.tools.sites import accepts_writes, keys_of
@@ -133,6 +133,10 @@ def test_the_advice_names_the_newer_site_if_the_active_one_goes_back_before_a_sw
     pair.world.succeed(f"standby switchover {pair.both}")
     forget_everything(pair.b.servers[0])
     assert f"standby promote {pair.a}`" in pair.serve().wait(5).text
+
+
+def test_the_mark_of_a_returning_node_does_not_replace_a_rejoin():
+    histories.check("standby-rejoin", "away:a0@b0 mark#2")
 
 
 def test_a_refusal_holds_until_someone_decides(pair):

@@ -16,7 +16,7 @@ from typing import Final
 from urllib.parse import quote, unquote
 
 from gossamer.ops.data.dataset import DataError
-from gossamer.ops.standby.records import ACTIVE, SiteState
+from gossamer.ops.standby.records import ACTIVE, FORMER, STANDBY, SiteState
 
 PEER_MAX: Final = 1000  # bytes; a server limits the length of a mark
 
@@ -71,4 +71,9 @@ def combined(recorded: SiteState | None, marked: SiteState | None) -> SiteState 
     if recorded is None or marked is None:
         return recorded or marked
     state = replace(marked, owner=recorded.owner) if is_later(marked, recorded) else recorded
+    if (recorded.role, state.role) == (
+        FORMER,
+        STANDBY,
+    ):  # `rejoin` has not saved these keys, but another node's
+        state = replace(state, role=FORMER)
     return replace(state, version=max(marked.version, recorded.version))

@@ -487,7 +487,7 @@ MUTANTS = [
     Mutant(
         "standby-replaces-foreign-writes-unsaved",
         WITHOUT_SAVING,
-        Case("standby-rejoin", ("away:a0@b0 mark#1",)),
+        Case("standby-rejoin", ("away:a0@b0 mark#1", "kill-tool@a1 former#1")),
         "lost",
     ),
     Mutant(
