@@ -83,6 +83,13 @@ class Administration(Scenario):
                 if isinstance(self.system, Replicated) and self.system.primary() is None:
                     self.injector.endanger(server, SAVED)
 
+    def follow_advice(self, run):
+        """An advised command may stop, and advise another one."""
+        count = len(self.world.runs)
+        super().follow_advice(run)
+        if self.world.runs[count:] and self.world.runs[-1].status:
+            super().follow_advice(self.world.runs[-1])
+
     def advice_in(self, run):
         """Without the subcommands that are only mentioned."""
         return [words for words in super().advice_in(run) if any(HOST in word for word in words)]
