@@ -7,6 +7,7 @@ import pytest
 from gossamer.ops.cluster.slot_mover import Mover
 from sim.tools.histories import check
 from sim.tools.kit import KitWorld
+from sim.tools.scenarios.members import JoinWithoutReplicas
 from sim.tools.systems import Cluster, keys_in, own_row
 from sim.tools.world import HOST
 
@@ -162,6 +163,12 @@ def test_fix_promotes_no_replica_that_has_only_the_keys_of_its_former_shard():
         moved.value("CLUSTER", "REPLICATE", cluster.target.id)
         run = world.run(f"cluster fix {cluster.source} --yes")
         assert run.status == 1 and "has received nothing" in run.text and not own_row(moved).ranges
+
+
+def test_an_agent_that_cannot_write_its_journal_still_reports_a_loss(monkeypatch):
+    monkeypatch.setattr(JoinWithoutReplicas, "options", "--scale-in --no-atomic --journal a0/nodes.conf/x")
+    transcript = check("join-no-replicas", "crash:b0@b0 BGSAVE#1").transcript
+    assert "no journal" in transcript and "ADMITTED lost" in transcript
 
 
 def test_a_failover_after_the_last_move_counts_as_no_loss():

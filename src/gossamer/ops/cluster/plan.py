@@ -176,8 +176,13 @@ def moves_json(moves: Sequence[Move]) -> list[dict[str, object]]:
 
 
 def journal_directory(given: str) -> Path:
-    state = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
-    return Path(given) if given else Path(state) / "gossamer"
+    if given:
+        return Path(given)
+    try:
+        state = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
+    except RuntimeError:  # a container's user may have no home
+        state = "."
+    return Path(state) / "gossamer"
 
 
 class Journal:
@@ -235,6 +240,7 @@ class Journal:
         """Write the journal, completely or not at all. Warns if that fails."""
         if is_dry_run():
             return
+        has_warned = bool(self.unwritten)
         self.unwritten = json.dumps({"begun": runtime.local_time_text(), **content, **self.cluster})
         if self.path is None:
             return
@@ -244,9 +250,10 @@ class Journal:
                 file.write(self.unwritten.encode())
             self.unwritten = ""
         except OSError as error:
-            print_error(
-                f"no journal in {self.path.parent}: {error.strerror}; an interrupted run cannot resume"
-            )
+            if not has_warned:
+                print_error(
+                    f"no journal in {self.path.parent}: {error.strerror}; an interrupted run cannot resume"
+                )
 
     def write_moves(self, moves: Sequence[Move], **more: object) -> None:
         self.write({"moves": [vars(move) for move in moves], **more})
