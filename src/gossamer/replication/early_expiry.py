@@ -22,14 +22,15 @@ COMBINING_SETS: Final = frozenset(
 )
 # These store their result in the first key.
 STORING: Final = COMBINING_SETS | frozenset(b"ZRANGESTORE GEOSEARCHSTORE BITOP PFMERGE".split())
-OBSERVED: Final = COUNTING | MOVING | STORING | frozenset(b"HINCRBY HPEXPIREAT".split())
+OBSERVED: Final = MOVING | STORING | frozenset(b"HINCRBY HPEXPIREAT".split())
+COUNTED_MAX: Final = 8192
 
 
 @final
 class RecentWrites:
     def __init__(self) -> None:
-        self.counters: set[Name] = set()  # the keys that were counted from 0
-        self.fields: dict[Name, set[bytes]] = {}  # the same for the fields of each hash
+        self.counters: set[Name] = set()  # the keys whose TTL was set soon after they were counted
+        self.fields: dict[Name, set[bytes]] = {}  # the fields of each hash that were counted from 0
         self.results: dict[Name, set[Name]] = {}  # the keys that were computed from each key
         self.is_complete: bool = True  # False if an earlier process has forwarded some of them
 
@@ -52,6 +53,7 @@ class EarlyExpiry:
         self.set_results: set[Name] = set()
         self.has_expiring_sets: bool = False  # the source has had some
         self.checked: list[Name] = []  # the keys of the last `Doubts`
+        self.counted: set[bytes] = set()  # the keys of the last COUNTING commands
         self.recent: RecentWrites = RecentWrites()
         self.earlier: RecentWrites = RecentWrites()
 
@@ -60,14 +62,21 @@ class EarlyExpiry:
         self.earlier = self.recent
         self.recent = RecentWrites()
 
+    def record_count(self, key: bytes) -> None:
+        """Only a hint: a counter that is forgotten is copied instead of compared."""
+        if len(self.counted) >= COUNTED_MAX:
+            self.counted.clear()
+        self.counted.add(key)
+
+    def record_renewal(self, name: Name) -> None:
+        if name[1] in self.counted:
+            self.recent.counters.add(name)
+
     def observe(self, argv: list[bytes], names: list[Name], reply: object) -> None:
         """Take the target's reply to one of the OBSERVED commands."""
         command = argv[0]
         name = names[0]
-        if command in COUNTING:
-            if isinstance(reply, int) and abs(reply) == (abs(int(argv[2])) if len(argv) > 2 else 1):
-                self.recent.counters.add(name)
-        elif command == b"HINCRBY":
+        if command == b"HINCRBY":
             if isinstance(reply, int) and format_int(reply) == argv[3]:
                 self.recent.fields.setdefault(name, set()).add(argv[2])
         elif command == b"HPEXPIREAT":

@@ -18,7 +18,7 @@ from gossamer.base.numbers import format_int
 from gossamer.base.peers import HELLO_CHANNEL
 from gossamer.rdb.packed.ambiguous import form_of_payload
 from gossamer.rdb.transfer.entry_batches import KeySelection
-from gossamer.replication.early_expiry import OBSERVED, STORING, EarlyExpiry
+from gossamer.replication.early_expiry import COUNTING, OBSERVED, STORING, EarlyExpiry
 from gossamer.resp.reply_reader import ErrorReply
 from gossamer.resp.requests import write_request
 from gossamer.resp.write_stream import Unit
@@ -350,6 +350,9 @@ class Forwarder:
             if write.argv[0] in RENEWING:
                 _add(batch, forwarded, [b"PTTL", write.argv[1]])
                 forwarded.probed.append(write.names[0])
+                self.early_expiry.record_renewal(write.names[0])
+            elif write.argv[0] in COUNTING:
+                self.early_expiry.record_count(write.argv[1])
             elif write.argv[0] in COMBINING:
                 result = write.names[1 if write.argv[0] == b"SMOVE" else 0]
                 for name in write.names:
