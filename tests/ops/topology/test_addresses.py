@@ -39,12 +39,13 @@ def forward_to(server):
     world.server_at = lambda port: server if port == PUBLIC_PORT else KitWorld.server_at(world, port)
 
 
-def hide_fields(monkeypatch, names):
+def hide_fields(monkeypatch, names, port=None):
     call = Connection.call
 
     def call_and_hide(connection, *words):
         reply = call(connection, *words)
-        return re.sub(rb"(?m)^(%b):.*\n" % names, b"", reply) if words[0] == "INFO" else reply
+        hides = words[0] == "INFO" and port in (None, connection.address.port)
+        return re.sub(rb"(?m)^(%b):.*\n" % names, b"", reply) if hides else reply
 
     monkeypatch.setattr(Connection, "call", call_and_hide)
 
@@ -140,3 +141,21 @@ def test_a_restore_continues_after_a_restart_of_a_service_without_ids(world, mon
     world.before_request.append(restart_once)
     world.succeed(f"restore {source} {target} --scan --exact")
     assert restarts and target.value("KEYS", "*") == [b"source"]
+
+
+@pytest.mark.parametrize("option", ["--scan --exact", "--follow --replace"])
+def test_a_service_without_ids_is_told_from_another_by_the_marker(world, monkeypatch, option):
+    def redirect_once(sock, data):
+        if sock.server is target and b"\r\nsource\r\n" in data and target.is_running:
+            if target.call("KEYS", "*gossamer*"):
+                forward_to(other)
+                target.kill()
+
+    source, target, other = lone(world, "source"), lone(world, "target"), lone(world, "other")
+    target.value("FLUSHALL")
+    forward_to(target)
+    hide_fields(monkeypatch, b"run_id|master_replid2?|executable|config_file", PUBLIC_PORT)
+    world.before_request.append(redirect_once)
+    run = world.run(f"restore {source} {PUBLIC} {option}")
+    assert other.value("KEYS", "*") == [b"other"]
+    assert run.status == 1 and OTHER in run.text

@@ -101,6 +101,7 @@ class ServerRestore:
         self.site = TargetSite(self.router)
         self.marks = not self.options.dry_run
         self.marker_db = max(self.scope.in_target().db, 0)
+        self.own_key = OwnKey(self.marker_db, ["GET", MARKER], lambda value: value in self.markers)
         self.plan: dict[str, object] = {
             "parts": [part.name for part in self.parts],
             "taken_ms": [part.taken_ms for part in self.parts],
@@ -124,8 +125,10 @@ class ServerRestore:
             value = json.dumps(self.plan | state | self.systems).encode()
             self.markers.add(value)
             self.on_marker("SET", value)
+            self.own_key.is_set = self.marks
 
     def unmark(self) -> None:
+        self.own_key.is_set = False
         if self.marks:
             self.on_marker("DEL")
 
@@ -520,6 +523,5 @@ def restore(
         job = ServerRestore(parts, router, options, progress, print_line)
         if parts[0].is_live:  # the next run may read from other nodes
             job.plan.update(parts=[without_passwords(word)], taken_ms=[0])
-        marker = OwnKey(job.marker_db, ["GET", MARKER], lambda value: value in job.markers)
-        with closing(job), tracker_of(router.target).recognizing_data(marker):
+        with closing(job), tracker_of(router.target).recognizing_data(job.own_key):
             return job.run() if job.admit() else None

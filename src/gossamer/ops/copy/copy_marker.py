@@ -116,6 +116,7 @@ class CopyMarker:
         count = InfoSnapshot(self.router).key_count()
         if self.call("SET", self.value(), *([] if takes_over else [b"NX"])) is None:
             raise DataError(f"{self.router.target}: another copy into it is running")
+        self.own_key.is_set = True
         self.heartbeat.start()
         try:
             try:
@@ -138,7 +139,7 @@ class CopyMarker:
     def remove(self) -> None:
         """A marker that came back in a failover would let a later run with --replace discard the clients' writes."""
         self.stop_heartbeat()
-        self.is_removed = True
+        self.is_removed, self.own_key.is_set = True, False
         self.router.refresh()  # a replaced primary may have accepted the heartbeats
         for _ in range(REMOVALS):
             before = InfoSnapshot(self.router)

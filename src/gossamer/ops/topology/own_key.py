@@ -10,7 +10,7 @@ from gossamer.ops.common.inquiries import SCAN_KEYS, databases_of
 from gossamer.ops.common.scanning import scan
 
 
-@dataclass(frozen=True)
+@dataclass
 class OwnKey:
     db_index: int
     request: Sequence[Word]  # reads the key
@@ -18,6 +18,7 @@ class OwnKey:
     # The databases that the tool may change, and those of their keys; by default, all.
     covers_db: Callable[[int], bool] = lambda _: True
     covered_keys: Callable[[int, list[bytes]], list[bytes]] | None = None
+    is_set: bool = False  # the tool has written it, and has not begun to delete it
 
     def holds_other_data(self, connection: Connection) -> bool:
         """Whether a server has keys that the tool may change, but not this one."""

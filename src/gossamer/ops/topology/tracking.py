@@ -273,6 +273,9 @@ class TrackedSystem:
     def is_server(self, known: Identity, connection: Connection) -> bool:
         address, status = connection.address, ReplicationStatus(info_of(connection, "replication"))
         if status.replication_id is None:  # a Sentinel, or a service without IDs
+            own_key, is_new = self.own_key, connection.checked_s == -math.inf
+            if own_key is not None and own_key.is_set and is_new and address in known.primaries:
+                return not self.probe(address, own_key.holds_other_data, Connection)
             return True
         if known.kind == "sentinel":
             return self.is_monitored(known, connection, status)
