@@ -339,6 +339,11 @@ class JoinIn(JoinOut):
     members = "a0 a1 b0 b1"
     shards, options = 1, "--scale-in"
 
+    def build(self):
+        super().build()
+        key = f"{KEYS[0]}:large"  # its shard gets the highest offset, which wins an election
+        self.cluster.route([["SET", key, "x" * 50_000], ["DEL", key]])
+
 
 class JoinWithoutReplicas(JoinIn):
     name = "join-no-replicas"
@@ -530,7 +535,7 @@ MUTANTS = [
         "moved-replica-keeps-its-history",
         edit(roles, "follow", "if changes_shard:", "if False:")
         + edit(roles, "read_role", "unsynced.on_new_replica(core, sender)", "pass"),
-        Case("join-in", ("crash:b0@a0 CLUSTER REPLICATE#1",)),
+        Case("join-in", ("crash:b0@a0 CLUSTER REPLICATE#1",), seed=1),  # gossip decides
         "lost",
         is_in_server=True,
     ),

@@ -13,7 +13,7 @@ from gossamer.server.cluster.node import ClusterNode, SystemClusterBackend
 from sim.simulation import edit
 from sim.tools.cluster_scenario import ClusterScenario
 from sim.tools.histories import Case
-from sim.tools.model import ACKNOWLEDGED, Write
+from sim.tools.model import ACKNOWLEDGED, Model, Write
 from sim.tools.mutants import Mutant
 from sim.tools.systems import QUORUM, Cluster, keys_in, own_row
 from sim.tools.world import HOST
@@ -273,6 +273,8 @@ MUTANTS = [
         "slots-outdated-new-primary-imports",
         returning(SystemClusterBackend, "confirm_data", True)
         + returning(Core, "lacks_claim", False)
+        # A larger second import would pass the stale replica's offset, and wait for it in vain.
+        + edit(Model, "changes", "number < self.added_limit", "False")
         + edit(stepping_down, "check_for_lost_data", "replacement.applies(core)", "False"),
         Case(
             "rebalance-grow",
