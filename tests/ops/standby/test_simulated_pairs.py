@@ -7,6 +7,7 @@ from sim.tools.kit import KitWorld
 from sim.tools.scenarios.standby import Sites
 from sim.tools.sites import accepts_writes, keys_of
 from sim.tools.systems import Replicated
+from support.tools.standby_pairs import follow
 
 pytestmark = pytest.mark.slow
 
@@ -157,3 +158,21 @@ def test_a_refusal_holds_until_someone_decides(pair):
         world.runs[-1].kill()
         assert world.start(f"standby run {pair.both} {option}").wait_for_text("follows", 5)
     assert keys_of(pair.a) == keys_of(pair.b)
+
+
+@pytest.mark.parametrize("is_watched", [True, False])
+def test_a_failover_of_the_standby_needs_a_decision_only_if_run_has_missed_it(is_watched):
+    with KitWorld() as world:
+        a, b = Replicated(world, 0, "a", hz=1), Replicated(world, 1, "b", hz=1)
+        run = follow(world, a, sites.name_of(b))
+        world.sleep(1.5)
+        run.is_frozen = not is_watched
+        b.servers[0].cut_from_tools()
+        world.sleep(5)
+        b.servers[0].kill()
+        b.servers[0].cut_from_tools(False)
+        b.servers[1].value("REPLICAOF", "NO", "ONE")
+        a.call("SET", "late", 1)
+        run.is_frozen = False
+        assert world.until(lambda: keys_of(b) or "may have been promoted" in run.text)
+        assert bool(keys_of(b)) == is_watched
