@@ -100,6 +100,10 @@ def test_sentinels_perform_the_failover_where_they_monitor() -> None:
         ("failover", "crash:s2@s2 CONFIG REWRITE#1"),  # every server is a replica
         ("failover", "kill:s0@s0 CONFIG REWRITE#1"),  # the named server is down
         ("failover-marked", "kill:s1@s2 CONFIG REWRITE#1"),  # the replica of --to is down
+        (
+            "quorum-add",
+            "crash:g0@g0 CONFIG REWRITE#1",
+        ),  # the new member has the list, and the primary has not
         ("quorum-remove", "kill-tool@g1 CONFIG REWRITE#1"),
         ("config-password", "kill-tool@s1 CONFIG SET requirepass#1"),
         ("keys-delete", "isolate:a0@a0 UNLINK#1"),

@@ -147,7 +147,9 @@ def run_add(session: Session, target: Target, address: Address) -> int:
         server = connect_member(session, target, opened, primary.server, address)
         if not agreed(session, f"{address} joins; group-members becomes {','.join(map(str, listed))}"):
             return declined(session)
-        server.call("CONFIG", "SET", GROUP_NAME, primary.status.group_name)
+        # After an interrupted run, it would forward the change to a primary that may not list it yet.
+        if server.settings(GROUP_NAME).get(GROUP_NAME) != primary.status.group_name:
+            server.call("CONFIG", "SET", GROUP_NAME, primary.status.group_name)
         set_list(session, opened, listed, server)
         wait_until_online(session, primary.server, [address])
         session.document["added"] = str(address)
