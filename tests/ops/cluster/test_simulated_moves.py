@@ -111,19 +111,21 @@ def test_a_new_key_does_not_conceal_a_lost_one():
         assert cluster.reshard().status == 0
 
 
-def test_a_successor_that_replaces_a_value_at_the_target_is_reported():
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_successor_that_undoes_a_write_at_the_target_is_reported(is_deleted):
     with KitWorld(compat="valkey:9.1") as world:
         cluster = TwoShards(world, replicas=1)
         cluster.interrupt_reshard()
         cluster.source.isolate()
         cluster.source.value("DEL", WAITING)
         assert cluster.call("SET", WAITING, "new") == b"OK"
+        assert not is_deleted or cluster.call("DEL", WAITING) == 1
         cluster.source.kill()
         cluster.shards[0][1].value("CLUSTER", "FAILOVER", "TAKEOVER")
         world.sleep(1)
         run = cluster.reshard()
-        assert run.status == 1 and "may be the newer ones" in run.text
-        assert WAITING in next(world.directory.rglob("kept-keys.jsonl")).read_text()
+        assert run.status == 1 and ("come back" if is_deleted else "may be the newer ones") in run.text
+        assert is_deleted or WAITING in next(world.directory.rglob("kept-keys.jsonl")).read_text()
 
 
 def test_a_slow_replica_of_valkey_does_not_end_a_move():

@@ -63,6 +63,7 @@ def run_fix(
                 )
             fixer.end_ties()
             fixer.job.handle_old_snapshots()
+            fixer.job.report_replaced_sources()
             fixer.replace_lost_targets()
             # A primary that does not answer may have the keys of its open slots, so those are closed after cover().
             later = {

@@ -13,12 +13,13 @@ from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 
 from gossamer.ops.cluster.key_mover import RETRY_FOR_S, RETRY_S, KeyMover, is_transient
-from gossamer.ops.cluster.move_checks import product_of
+from gossamer.ops.cluster.move_checks import may_have_deleted, product_of
 from gossamer.ops.cluster.moved_keys import Baseline, baseline_from_journal, position_of, report_losses
 from gossamer.ops.cluster.plan import RESUME, Journal, Move, moves_from_journal
 from gossamer.ops.cluster.replaced_targets import replacement_text
 from gossamer.ops.cluster.slot_mover import Mover, resumable
 from gossamer.ops.cluster.view import Member, ranges_text, serving
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.waiting import retry_refused
 
@@ -187,6 +188,21 @@ class MoveJob:
             retry_refused(partial(keys.drop_outdated, slot), is_transient, RETRY_FOR_S, RETRY_S)
         holder.read()
 
+    def report_replaced_sources(self) -> None:
+        """A successor may have missed that a key left an open slot, after which a client deleted it at the target."""
+        view, baseline = self.view, self.baseline
+        for source in view.primaries():
+            is_successor = baseline.first_primary(source.node_id) != source.node_id
+            if not is_successor or baseline.has_every_write(view, source) or status_of(source).quorum.state:
+                continue
+            slots = source.counts(sorted(source.me.migrating))
+            targets = map(view.current_primary, sorted({source.me.migrating[slot] for slot in slots}))
+            if any(target and may_have_deleted(target) for target in targets):
+                self.mover.report_damage(
+                    f"{source} has replaced the source while slots {ranges_text(slots)} were moving. It may have "
+                    "copies of keys that clients have deleted at the target, and those come back."
+                )
+
     def handle_old_snapshots(self) -> None:
         """A source that has loaded an old snapshot has the moved keys again. They must not count as current."""
         view, baseline, slots = self.view, self.baseline, self.slots()
@@ -239,6 +255,7 @@ class MoveJob:
             begun = [move for move in self.moves if move.slot not in untouched]
             mover.is_resuming = self.is_by_key
             self.handle_old_snapshots()
+            self.report_replaced_sources()
             split = {each.node_id for each in serving(view.members)}.intersection(self.successors())
             mover.move([move for move in self.remaining() if move.source not in split])
         session.document["moved"] = len(left)
