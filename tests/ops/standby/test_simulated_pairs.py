@@ -136,8 +136,9 @@ def test_the_advice_names_the_newer_site_if_the_active_one_goes_back_before_a_sw
     assert f"standby promote {pair.a}`" in pair.serve().wait(5).text
 
 
-def test_the_mark_of_a_returning_node_does_not_replace_a_rejoin():
-    histories.check("standby-rejoin", "away:a0@b0 mark#2")
+@pytest.mark.parametrize("fault", ["away:a0@b0 mark#2", "away:b0@a0 standby#2"])
+def test_either_site_may_fail_over_to_a_replica_that_has_missed_a_rejoin(fault):
+    histories.check("standby-rejoin", fault)
 
 
 def test_a_refusal_holds_until_someone_decides(pair):

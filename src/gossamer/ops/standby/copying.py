@@ -289,6 +289,14 @@ class StandbyCopy(CopyJob):
         if self.findings.needs_audit and not self.has_saved_foreign_keys:
             self.save_differing_keys(f"{self.target} was writable")
             self.has_saved_foreign_keys = True
+        elif self.recorder is not None and not self.recorder.was_complete:
+            active = (
+                self.pair.active
+            )  # it may have lost keys that `rejoin` did not save, because both sites had them
+            active.adopt_topology()
+            active.read()
+            if active.has_lost_records():
+                self.save_differing_keys(f"{active} was flushed or has lost data")
 
     def before_repair(self) -> None:
         self.before_snapshot()

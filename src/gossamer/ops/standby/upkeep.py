@@ -174,6 +174,10 @@ class Upkeep:
         site.set_admitted(False)
         site.read()
         if site.has_lost_records():
+            nodes = site.protection.inspect(site.router.addresses).values()
+            site.set_admitted(
+                any(each.is_protected for each in nodes)
+            )  # a replica that has missed a promotion
             state = self.copy.pair.active_state()
             state.owner = site.expected_owner
             site.write(state, COPY_FIELDS)
