@@ -35,6 +35,8 @@ from gossamer.replication.stream import ReplicationStream
 ASKS_WITHIN_US: Final = 10_000_000
 # How long the guard lasts after the start of a cluster node, or of a server that Sentinels monitor.
 CLUSTER_GUARD_US: Final = 60_000_000
+# After one replica has resumed, the others have this long. They retry every second.
+OTHER_REPLICAS_US: Final = 2_000_000
 REPLICAS_MAX: Final = 1024  # most replicas remembered
 LATER: Final = b"NOMASTERLINK Safe start: this server has less than you may have, and waits for a decision"
 OUTDATED: Final = b"NOMASTERLINK Safe start: another replica has more than this server"
@@ -278,8 +280,13 @@ class SafeStart:
             return False
         stream = self.stream
         if stream.shares_history(replication_id, offset) and offset <= stream.offset() + 1:
-            self.decide()
+            self.stop_expecting(endpoint)  # it may have restarted from a snapshot that is just as old
+            self.has_resumed = True
+            until_us: i64 = self.engine.loop_state.now_us + OTHER_REPLICAS_US
+            self.since_us = min(self.since_us, until_us - CLUSTER_GUARD_US)
             return False
+        if self.has_resumed and not self.holding and replication_id != stream.second_id:
+            return False  # nothing shows that its history is the later one
         self.yield_to_replica(endpoint, offset)
         return True
 
