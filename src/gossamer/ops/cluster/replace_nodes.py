@@ -97,6 +97,11 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
     with resumed_view(session, earlier) as view, closing(ClusterView([])) as opened:
         if earlier is None or earlier.node_ids.isdisjoint(view.members[0].cluster_ids):
             journaled = {}
+            if not any(node.slots for node in view.members[0].known):
+                raise Stop(
+                    f"[ERR] The cluster of {view.members[0]} has no slots, so there is nothing to move. If it has "
+                    f"moved already, run `gossamer cluster check {addresses[0]}`."
+                )
             if not check(session, view, quiet=True).is_healthy():
                 session.print_line("*** Please fix your cluster problems before moving it")
                 return 1
