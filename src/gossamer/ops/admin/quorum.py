@@ -301,7 +301,9 @@ def force_group(session: Session, group: QuorumGroup, is_cluster: bool, journal:
     session.print_line("*** They must stay down: if they still run, they go on accepting writes.")
     if not agreed(session, f"{survivor} founds a new quorum with that log"):
         return declined(session)
-    journal.write({"group": longest.group, "holder": str(group.best().server)})
+    holder = str(group.best().server)
+    if journal.read().get("holder") != holder:  # or the next run would not recognize an earlier run's group
+        journal.write({"group": longest.group, "holder": holder})
     if not is_cluster and not longest.is_self_electing:
         group.point_at(survivor)
     if is_cluster and quorum_of(survivor).is_follower:

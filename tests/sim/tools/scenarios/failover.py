@@ -124,10 +124,11 @@ class Failover(Administration):
         super().set_up()
         self.world.before_request.append(self.check_choice)
         if not self.world.is_simulated:  # a Redis primary can save its new role only after the handover
-            self.admits = tuple((kind, "are both primaries") for kind in ("lost", "stale", "returned"))
+            self.admits += tuple((kind, "are both primaries") for kind in ("lost", "stale", "returned"))
 
     def recover(self):
-        for _ in range(ROUNDS_OF_ADVICE if self.injector.down and type(self.system) is Replicated else 1):
+        super().recover()  # a server may also stop during this
+        for _ in range(ROUNDS_OF_ADVICE - 1 if self.injector.down and type(self.system) is Replicated else 0):
             super().recover()
 
     def check_choice(self, sock, data):
@@ -175,6 +176,10 @@ class PlannedFailover(Failover):
 
 class ForcedFailover(PlannedFailover):
     name = "failover-force"
+    # The new primary has restarted from its snapshot and accepted writes, so each copy has some that the other lacks.
+    admits = tuple(
+        (kind, "To keep them and lose the primary's data") for kind in ("lost", "stale", "returned")
+    )
     victims = ("s1", "s2")
 
     def build(self):
