@@ -242,7 +242,7 @@ SUBCOMMANDS: Final = (
         [option.MULTIPLE_OWNERS],
         "10.0.0.1:7000",
         Writes.NOTHING,
-        CHECKS,
+        f"{CHECKS} cluster|countkeysinslot",
     ),
     declare(
         "info HOST:PORT",

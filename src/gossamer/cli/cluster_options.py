@@ -67,7 +67,6 @@ MULTIPLE_OWNERS: Final = flag(
     "--search-multiple-owners",
     help="look for slots that have keys on several nodes",
     harmless=True,
-    needs="cluster|countkeysinslot",
 )
 FIX_UNREACHABLE: Final = flag(
     "--fix-with-unreachable-primaries",
