@@ -96,13 +96,16 @@ class Administration(Scenario):
 
     def fault_failover(self, server):
         """Without Sentinels or an election, the other operator also has to tell and save the new roles."""
-        if type(self.system) is not Replicated:
+        if isinstance(self.system, Cluster | Group | Sentinels):
             return self.injector.fault_failover(server)
         old = self.system.primary()
         if old and any(old.call("FAILOVER", "TIMEOUT", 5000, *more) == b"OK" for more in (["REWRITE"], [])):
             self.injector.last_for(6.1)
             self.world.until(lambda: old.info().get("master_failover_state") == "no-failover", 6, 0.05)
-            if primary := self.world.server_at(int(old.info().get("master_port", 0))):
+            port = old.info().get("master_port") or (saved(old, "replicaof") or "0").split()[-1]
+            if primary := self.world.server_at(int(port)):
+                if not old.is_running and self.system.primary() is None:  # it died during the handover
+                    primary.call("REPLICAOF", "NO", "ONE")
                 self.announce(primary)
 
     def announce(self, primary):
