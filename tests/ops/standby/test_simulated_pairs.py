@@ -94,6 +94,18 @@ def test_only_the_standby_of_a_cache_may_evict_keys(pair, policy):
     assert (keys_of(pair.a) != keys_of(pair.b)) == is_cache
 
 
+def test_status_and_promote_report_evictions_that_no_copy_has_seen(pair):
+    pair.a.call("SET", "session", "x", "EX", 9999)
+    pair.world.sleep(1)
+    pair.service.kill()
+    pair.b.call("CONFIG", "SET", "maxmemory-policy", "volatile-random", "maxmemory", 1)
+    assert pair.world.until(lambda: "session" not in keys_of(pair.b))
+    pair.b.call("CONFIG", "SET", "maxmemory", 0)
+    assert "has evicted 1 keys" in str(status(pair.b)["problems"])
+    result = pair.world.succeed(f"standby promote {pair.b} --json").json()
+    assert "has evicted 1 keys" in str(result["warnings"]) and not result["is_consistent"]
+
+
 def forget_everything(server, keeps_snapshot=True):
     server.kill()
     sites.put_back(server, "old" if keeps_snapshot else "original", "dump.rdb")

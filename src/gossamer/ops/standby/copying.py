@@ -32,11 +32,18 @@ from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.standby.definitions import kind_of
 from gossamer.ops.standby.durability import make_durable
 from gossamer.ops.standby.findings import Findings
-from gossamer.ops.standby.full_memory import CACHE_EVICTED, CACHE_TEXT, EVICTED, are_caches, write_record
+from gossamer.ops.standby.full_memory import (
+    CACHE_EVICTED,
+    CACHE_TEXT,
+    EVICTED,
+    are_caches,
+    evicted_since,
+    write_record,
+)
 from gossamer.ops.standby.index_comparison import IndexComparison
 from gossamer.ops.standby.pair import Pair
 from gossamer.ops.standby.progress import StoredProgress
-from gossamer.ops.standby.recorder import StandbyRecorder, continuous, evicted_since
+from gossamer.ops.standby.recorder import StandbyRecorder, continuous
 from gossamer.ops.standby.records import ANCHOR, Heartbeat, record_key
 from gossamer.ops.standby.site import Site, StandbyChanged, Superseded
 from gossamer.ops.standby.stamps import Stamps

@@ -6,7 +6,7 @@ that has begun to write may finish, so they are then written by one.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 from gossamer.ops.common.client import Refused, Word
@@ -48,6 +48,15 @@ def write_record(router: Router, key: bytes, *words: Word) -> bool:
     request = Request(0, key, [("HSET", key, *words)])
     write_records(router, [request])
     return bool(request.replies[0])
+
+
+def eviction_counts(infos: Iterable[Info]) -> dict[str, int]:
+    counts = {info.run_id or str(info.address): info.number("evicted_keys") for info in infos}
+    return {name: count for name, count in counts.items() if count is not None}
+
+
+def evicted_since(before: dict[str, int], infos: Iterable[Info]) -> int:
+    return sum(max(count - before.get(run_id, count), 0) for run_id, count in eviction_counts(infos).items())
 
 
 def are_caches(active: Collection[Info], standby: Collection[Info]) -> bool:

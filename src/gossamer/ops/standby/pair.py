@@ -203,10 +203,9 @@ def roles_in_pair(first: Site, second: Site) -> Pair:
                 f"`gossamer standby rejoin {old} {new}`"
             )
         return Pair(old, new)  # a switchover has taken effect
-    raise PairError(
+    raise undecided(
         f"the roles contradict each other: {old} is {earlier.role} in generation {earlier.generation}, and {new} is "
-        f"{later.role} in generation {later.generation}. Choose the active site with `gossamer standby promote "
-        "--allow-loss`"
+        f"{later.role} in generation {later.generation}"
     )
 
 

@@ -30,7 +30,7 @@ from gossamer.ops.standby.preconditions import check_rejoin, check_site
 from gossamer.ops.standby.progress import StoredProgress
 from gossamer.ops.standby.records import ACTIVE, FORMER, STANDBY, SiteState
 from gossamer.ops.standby.site import Site, Superseded, new_token
-from gossamer.ops.standby.status import INCONSISTENT, moment_text, repair_text
+from gossamer.ops.standby.status import INCONSISTENT, moment_text, repair_text, unreported_evictions
 
 UNKNOWN_PEER: Final = "OTHER"
 CLAIMS: Final = 5  # a copy that restarts may claim the site at the same moment
@@ -83,7 +83,7 @@ def promote(site: Site, allows_loss: bool, print_line: PrintLine) -> Promoted:
         print_line(f"{site} stays active, and has no standby now")
         return concluded(site, Promoted(str(site), site.known_state.generation), True, print_line)
     check_change(f"open {site} for writes. {loss_text(site, progress)}")
-    losses = list(site.anchor().report().losses.values())
+    losses = [*site.anchor().report().losses.values(), *unreported_evictions(site, progress)]
     progress = take_over(site)
     site.open(site.live_nodes())
     result = Promoted(str(site), site.known_state.generation, is_consistent=progress.is_exact and not losses)

@@ -16,13 +16,13 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Word, encode, text_of
 from gossamer.ops.common.discovery import Connect, as_list
 from gossamer.ops.common.inquiries import info_of
-from gossamer.ops.common.reports import NO_INFO, Info
+from gossamer.ops.common.reports import NO_INFO
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.copy.copy_checkpoint import Checkpoint, Recorder
 from gossamer.ops.copy.mirror import Mirror
 from gossamer.ops.data.router import Pipeline, Request, Router, RouterLink
-from gossamer.ops.standby.full_memory import despite_limit, write_records
+from gossamer.ops.standby.full_memory import despite_limit, eviction_counts, write_records
 from gossamer.ops.standby.progress import StoredProgress, layout_of
 from gossamer.ops.standby.records import Saved, Sent, encode_slots, placement, record_key
 from gossamer.ops.standby.site import Site, StandbyChanged, primary_names
@@ -57,15 +57,6 @@ def continuous(site: Site, may_reconnect: bool) -> Connect:
         return connection
 
     return connect
-
-
-def eviction_counts(infos: Iterable[Info]) -> dict[str, int]:
-    counts = {info.run_id or str(info.address): info.number("evicted_keys") for info in infos}
-    return {name: count for name, count in counts.items() if count is not None}
-
-
-def evicted_since(before: dict[str, int], infos: Iterable[Info]) -> int:
-    return sum(max(count - before.get(run_id, count), 0) for run_id, count in eviction_counts(infos).items())
 
 
 def without_pings(checkpoint: Checkpoint) -> Checkpoint:

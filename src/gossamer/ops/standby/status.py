@@ -9,8 +9,10 @@ from typing import Final
 
 from gossamer.ops.common.client import unless_denied
 from gossamer.ops.common.discovery import Connect
+from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.data.router import SystemRouter
+from gossamer.ops.standby.full_memory import CACHE_EVICTED, EVICTED, evicted_since
 from gossamer.ops.standby.logins import outdated_copies
 from gossamer.ops.standby.progress import StoredProgress
 from gossamer.ops.standby.protection import NodeProtection, WriteProtection
@@ -118,11 +120,20 @@ def read_status(
     return status
 
 
+def unreported_evictions(site: Site, progress: StoredProgress) -> list[str]:
+    """Those since the last checkpoint. A copy that is stopped or idle has not noticed them."""
+    if not progress.evicted or site.anchor().report().losses.keys() & {EVICTED, CACHE_EVICTED}:
+        return []
+    count = evicted_since(progress.evicted, site.router.on_primaries(info_of).values())
+    return [f"the standby lacks data: it has evicted {count:,} keys"] if count else []
+
+
 def describe_standby(site: Site, status: SiteStatus) -> None:
     progress, heartbeat = StoredProgress.of(site), site.anchor().heartbeat()
     status.complete_until_ms = progress.complete_ms or None
     is_running = site.has_live_owner(STALLED_MS)
     status.is_consistent = progress.was_exact if is_running else progress.is_exact
+    status.problems += unreported_evictions(site, progress)
     if progress.is_repairing or not progress.was_complete:
         status.problems.append(repair_text(progress))
     if not is_running:

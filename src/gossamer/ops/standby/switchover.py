@@ -39,6 +39,7 @@ from gossamer.ops.standby.copying import ROUND_S, StandbyCopy
 from gossamer.ops.standby.definitions import remaining_losses
 from gossamer.ops.standby.durability import make_durable
 from gossamer.ops.standby.findings import Findings, login_warnings, restart_warnings
+from gossamer.ops.standby.full_memory import evicted_since, eviction_counts
 from gossamer.ops.standby.pair import (
     COPY_FIELDS,
     Pair,
@@ -51,7 +52,6 @@ from gossamer.ops.standby.pair import (
 )
 from gossamer.ops.standby.preconditions import check_switchover
 from gossamer.ops.standby.progress import StoredProgress, layout_of
-from gossamer.ops.standby.recorder import evicted_since, eviction_counts
 from gossamer.ops.standby.records import ACTIVE, STANDBY, Saved, Sent, record_key
 from gossamer.ops.standby.site import Site, StandbyChanged, Superseded, new_token, primary_names
 from gossamer.ops.standby.upkeep import SHORT_OUTAGE_S, WriteRates, backlog_bytes
