@@ -141,7 +141,6 @@ class KitWorld(World):
         clock.stopped_at_us = START_US + math.ceil(time_s * 1e6)
         # The compiled servers read the clock often, and call a built-in method several times as fast.
         clock.now_us = clock.wake_us = clock.unix_us = clock.stopped_at_us.__int__
-        clock.time = TestClock.time(clock).__float__
 
     def new_port(self):
         return 7000 + len(self.servers)

@@ -91,6 +91,7 @@ class Sites(Scenario):
         self.both = " ".join(self.names)
         self.applications = Applications(self.a, self.b)
         self.service = None
+        self.failovers = []  # the threads of another operator
         self.advised_from = {}  # by run: how much it had printed at the last promotion
         for server in self.world.servers.values():
             sites.keep_files(server, "original")
@@ -165,7 +166,8 @@ class Sites(Scenario):
         if server.kind != "gossamer" and server in self.a.servers:  # its replica does not take over its users
             self.applications.both_open_until_s = math.inf
         self.injector.last_for(1)
-        self.world.spawn(fail_over).join()
+        self.failovers.append(self.world.spawn(fail_over))
+        self.failovers[-1].join()
 
     def fault_away(self, server):
         """A failover to a replica that has missed everything since the snapshots."""
@@ -331,6 +333,8 @@ class Outages(Sites):
         self.world.sleep(1.2)
         self.service.kill()
         self.pause(source, "later-down")
+        for thread in self.failovers:  # it saves the roles last
+            thread.join()
         if source.is_running and self.world.until(lambda: source.call("PING") == b"PONG", 5):
             source.restart()
             self.a.call("DEL", "probe")  # so that its statistics prove no loss
