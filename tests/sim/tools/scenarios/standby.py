@@ -223,7 +223,7 @@ class Sites(Scenario):
             run = self.world.run(f"standby status {name}")
             found = re.findall(r"^problem: +(.*)", run.text, re.MULTILINE) if run.status != 1 else [run.text]
             lines += [line for line in found if REPAIRED not in line]
-        if sum("belongs to no pair" in line for line in lines) == 2:  # both refer to the output of `run`
+        if sum("; see `gossamer standby run`" in line for line in lines) == 2:  # both sites say so
             lines += re.findall(r".*`gossamer standby promote.*", self.service.text)[-1:]
         return lines
 
