@@ -34,6 +34,7 @@ from gossamer.ops.cluster.steps import (
 )
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text, replicas_of, serving
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode, unowned_slots
+from gossamer.ops.monitor.alert import cli_command, typed
 from gossamer.ops.topology.successor import (
     choose_successor,
 )
@@ -192,6 +193,10 @@ def unfinished_job(state: State, members: Sequence[Member], wanted: DesiredLayou
     return removal if isinstance(removal, Forget) else Migrate("the slots of an interrupted step")
 
 
+def fix_command(members: Sequence[Member]) -> str:
+    return typed("cluster", "fix", (serving(members) or members)[0])
+
+
 def drained_with_keys(state: State, members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
     """A drained primary that restarts from an old snapshot imports its former slots. That is no move to finish."""
     for member in members if len(serving(members)) >= wanted.shards else ():
@@ -199,7 +204,8 @@ def drained_with_keys(state: State, members: Sequence[Member], wanted: DesiredLa
             if state.statuses[member.node_id].copy.keys and not any(each.me.migrating for each in members):
                 return Wait(
                     f"{member} has keys of slots {ranges_text(member.me.importing)}, which nobody moves to it. If it "
-                    "has loaded an old snapshot, empty it with FLUSHALL. Then run `gossamer cluster fix`"
+                    "has loaded a snapshot from before they were moved away, copy its files and empty it: "
+                    f"{cli_command(str(member), 'FLUSHALL')}. Then run {fix_command(members)}"
                 )
     return None
 
@@ -212,7 +218,7 @@ def left_open(state: State, members: Sequence[Member]) -> Step | None:
         if slots := view.slots_moving_to(node_id):
             return Wait(
                 f"slots {ranges_text(slots)} were moving to {node.address}, which does not answer: "
-                "it returns, or `gossamer cluster fix` collects their keys"
+                f"it returns, or {fix_command(members)} collects their keys"
             )
     moves = {}
     for member in view.primaries():
@@ -241,7 +247,7 @@ def still_open(members: Sequence[Member]) -> Step | None:
     slots = ClusterView([member for member in members if member.is_primary]).open_slots()
     if not slots:
         return None
-    return Wait(f"slots {ranges_text(slots)} are open: their move ends, or `gossamer cluster fix` ends it")
+    return Wait(f"slots {ranges_text(slots)} are open: their move ends, or {fix_command(members)} ends it")
 
 
 def disputed(members: Sequence[Member]) -> Step | None:
@@ -261,7 +267,7 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
     gone = [node for node in absent_nodes(members).values() if node.slots]
     if gone:
         names = ", ".join(str(node.address) if node.address.port else node.node_id for node in gone)
-        return Wait(f"{names} has slots and does not answer: a replica takes over, or `gossamer cluster fix`")
+        return Wait(f"{names} has slots and does not answer: a replica takes over, or {fix_command(members)}")
     missing = wanted.shards - len(primaries)
     empty = [member for member in staying(members, wanted) if member.is_primary and not member.me.slots]
     recipients: list[Member] = []

@@ -303,7 +303,10 @@ class JoinOut(Job):
     shards, replicas, options = 2, 1, ""
 
     def advice_in(self, run):
-        """`forget` is advised for a node that is gone for good, and every node returns."""
+        """`forget` is for a node that never returns, and FLUSHALL for one whose snapshot is known to be old."""
+        is_warned = any("files may be from before the move" in each.text for each in self.world.runs)
+        if "FLUSHALL" in run.text and not is_warned:
+            return []
         return [words for words in super().advice_in(run) if "forget" not in words]
 
     @property
