@@ -39,3 +39,22 @@ def test_a_restart_with_all_data_does_not_wait_for_a_second_replica():
         primary.start()
         world.sleep(4)
         primary.value("CLUSTER", "SETSLOT", 0, "MIGRATING", world.servers["b0"].id)
+
+
+def test_a_restarted_primary_does_not_yield_to_a_replica_from_before_its_promotion():
+    with KitWorld() as world:
+        cluster = Cluster(world, replicas=2)
+        first, second, absent = cluster.shards[0]
+        assert first.call_each([["SET", KEY, "old"], ["WAIT", 2, 1500]])[1] == 2
+        absent.freeze()
+        second.value("CLUSTER", "FAILOVER")
+        assert world.until(lambda: second.call("SET", KEY, "new") == b"OK")
+        second.value("SAVE")
+        first.kill()
+        second.value("ACL", "SETUSER", "default", "-psync", "-sync")  # until its restart
+        absent.freeze(False)
+        world.sleep(1.5)
+        second.kill()
+        second.start()
+        world.sleep(4)
+        assert cluster.wait_until_ok().call("GET", KEY) == b"new"

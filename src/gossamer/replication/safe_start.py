@@ -285,6 +285,10 @@ class SafeStart:
             until_us: i64 = self.engine.loop_state.now_us + OTHER_REPLICAS_US
             self.since_us = min(self.since_us, until_us - CLUSTER_GUARD_US)
             return False
+        # Offsets continue through failovers. But after a diskless load, the snapshot may be of another shard.
+        is_comparable: bool = self.engine.config.settings.repl_diskless_load == b"disabled"
+        if is_comparable and offset <= stream.second_offset:
+            return False  # it has missed the failover that promoted this node
         if self.has_resumed and not self.holding and replication_id != stream.second_id:
             return False  # nothing shows that its history is the later one
         self.yield_to_replica(endpoint, offset)
