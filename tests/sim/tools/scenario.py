@@ -21,6 +21,7 @@ class Scenario:
     tool_faults, server_faults = TOOL_FAULTS, SERVER_FAULTS
     compat = "redis:7.2"  # of the kit's servers
     runs_on_peers = True
+    rounds_of_advice = ROUNDS_OF_ADVICE
     admits = ()  # pairs of a kind of difference, and the pattern with which a failing tool reports it
 
     def __init__(self, world):
@@ -105,7 +106,7 @@ class Scenario:
 
     def recover(self):
         """After a failure, do what the messages advise, and repeat the task."""
-        for _ in range(1 if self.injector.down else ROUNDS_OF_ADVICE):
+        for _ in range(1 if self.injector.down else self.rounds_of_advice):
             if self.last.status != 0:
                 self.follow_advice(self.last)
                 self.operate()
@@ -155,11 +156,11 @@ class Scenario:
             self.check_keys(model)
 
     def check_keys(self, model):
-        if not model.differences():
-            return
-        self.world.until(lambda: "unserved" not in model.differences(), 5 * self.world.failure_s, 1)
+        deadline_s = self.world.now() + 5 * self.world.failure_s
+        while "unserved" in (differences := model.differences()) and self.world.now() < deadline_s:
+            self.world.sleep(1)
         failures = "\n".join(run.text for run in self.world.runs if run.status)
-        for kind, keys in model.differences().items():
+        for kind, keys in differences.items():
             if model in self.models and any(
                 kind == k and re.search(said, failures) for k, said in self.admits
             ):

@@ -229,6 +229,7 @@ class Move(Job):
 
     name = "move"
     subcommands = ("cluster move",)
+    rounds_of_advice = 4  # a lost node takes three: to find it dead, to name another, and `fix`
     layout, spares, victims = "a0 a1", "n0 n1", ("a0", "n0")
     followers = ("a1", "n1")
     server_faults = (*SERVER_FAULTS, "destroy")
