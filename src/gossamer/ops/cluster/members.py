@@ -66,6 +66,8 @@ def run_add_node(session: Session, as_replica: bool, primary_id: str) -> int:
         journaled = journal.read()
         if not check(session, view).is_healthy() and not journaled:
             return 1
+        if uncovered := view.uncovered():
+            raise view.lacks_primary(f"slots {ranges_text(uncovered)}")
         others = [member for member in view.members if format_address(member.address) != format_address(new)]
         primary = resumed_primary(view, journaled, primary_id) if as_replica or primary_id else None
         if primary is None and primary_id:

@@ -114,7 +114,13 @@ class MoveJob:
         """For each node of the plan, the primary of its shard. If none answers, the node stands for itself."""
         successors, found = self.successors(), {}
         for node_id in sorted({node_id for move in self.moves for node_id in (move.source, move.target)}):
-            primary = self.view.current_primary(node_id, self.baseline.shards.get(node_id, ()))
+            shard, kept = self.baseline.shards.get(node_id, ()), self.baseline.kept_slots.get(node_id)
+            primary = self.view.current_primary(node_id, shard)
+            if (
+                primary and primary.node_id not in shard
+            ):  # a drained source may have won the half of a split shard
+                own = (each for each in self.view.primaries() if each.node_id in shard)
+                primary = next((each for each in own if kept in each.slots()), primary)
             found[node_id] = successors.get(primary.node_id, primary).node_id if primary else node_id
         return found
 
