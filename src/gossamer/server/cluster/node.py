@@ -428,8 +428,8 @@ class ClusterNode:
             self.check_data()
         myself = self.state.myself
         is_complete: bool = self.config.settings.appendonly and has_keys(self.engine)
-        is_importing: bool = replacement.applies(self.machine.core) and len(self.state.importing) > 0
-        if (myself.votes() or is_importing) and not is_complete:
+        is_moving = bool(self.state.importing) or any([h.is_source for h in self.state.handovers.values()])
+        if (myself.votes() or (is_moving and replacement.applies(self.machine.core))) and not is_complete:
             holders = [node for node in self.shard_peers() if node.node_id not in self.state.unsynced]
             self.replication.replicas.safe_start.expected = frozenset([endpoint_of(node) for node in holders])
         if myself.is_replica() and myself.node_id in self.state.unsynced:
