@@ -57,7 +57,9 @@ class Baseline:
         """Whether its shard has gone back to a snapshot. Gossamer would have yielded to a replica with more data."""
         if not self.has_reloaded(primary):
             return False
-        return not primary.is_gossamer() or all(map(self.has_reloaded, view.replicas_of(primary.node_id)))
+        shard = self.shards.get(self.first_primary(primary.node_id), self.run_ids)
+        former = [each for each in view.replicas_of(primary.node_id) if each.node_id in shard]
+        return not primary.is_gossamer() or all(map(self.has_reloaded, former))
 
     def may_have_new_keys(self, view: ClusterView) -> bool:
         """Whether clients may have added keys to these shards since. Replicas count their primary's commands too."""
