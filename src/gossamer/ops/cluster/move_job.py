@@ -24,6 +24,11 @@ from gossamer.ops.common.session import Stop
 from gossamer.ops.common.waiting import retry_refused
 
 
+def inherits_open_slots(replica: Member) -> bool:
+    product, version, _ = product_of(replica)
+    return (product == "valkey" and not version.startswith("7.")) or bool(status_of(replica).quorum.state)
+
+
 class MoveJob:
     """Methods raise Stop."""
 
@@ -209,6 +214,30 @@ class MoveJob:
                     "copies of keys that clients have deleted at the target, and those come back."
                 )
 
+    def report_late_assignment(self) -> None:
+        """A source's successor serves the open slots itself, and drops those writes when the target claims them.
+
+        The mover checks the source's role before it assigns the slots, but that request may be delayed.
+        """
+        view, baseline = self.view, self.baseline
+        if not self.is_by_key or baseline.positions:
+            return
+        sources = {move.source for move in self.moves} or set(map(baseline.first_primary, self.mover.senders))
+        candidates = [
+            member
+            for member in view.members
+            if baseline.first_primary(member.node_id) in sources and baseline.has_sought_votes(member)
+            if not inherits_open_slots(member)
+        ]
+        if not candidates or 0 < len(self.moves) == len(self.remaining()):
+            return
+        is_mid_batch = any(each.counts(sorted(each.me.importing)) for each in view.primaries())
+        if not is_mid_batch and (baseline.may_have_new_keys(view) or may_have_deleted(candidates[0])):
+            self.mover.report_damage(
+                f"The shard of {candidates[0]} has held an election during the move. If its new primary has accepted "
+                "writes or deletions for the slots that were moving then, those are undone."
+            )
+
     def handle_old_snapshots(self) -> None:
         """A source that has loaded an old snapshot has the moved keys again. They must not count as current."""
         view, baseline, slots = self.view, self.baseline, self.slots()
@@ -254,6 +283,7 @@ class MoveJob:
             if session.options.dry_run:
                 return True
             self.warn_of_replaced_targets()
+            self.report_late_assignment()
             if left:
                 self.baseline.positions.clear()
                 self.write()
@@ -274,6 +304,7 @@ class MoveJob:
         """After the last move: check the result, save it, and remove the journal."""
         mover = self.mover
         with resumable():
+            self.report_late_assignment()
             self.record_positions()
             mover.settle(self.baseline.shards)
             if self.rejoin_shards():

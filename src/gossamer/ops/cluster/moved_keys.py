@@ -32,6 +32,7 @@ class Baseline:
     kept_slots: dict[str, int] = field(default_factory=dict)  # by primary: a slot that does not move
     writes: dict[str, int | None] = field(default_factory=dict)  # by node ID: calls that may add keys
     positions: dict[str, tuple[str, int]] = field(default_factory=dict)  # by primary, after the last move
+    elections: dict[str, int] = field(default_factory=dict)  # by node ID: its requests for votes
 
     def add_shard(self, view: ClusterView, primary: Member, moving: Collection[int]) -> None:
         if any(primary.node_id in shard for shard in self.shards.values()):
@@ -42,6 +43,16 @@ class Baseline:
         for member in [primary, *view.replicas_of(primary.node_id)]:
             self.run_ids[member.node_id] = run_id_of(member)
             self.writes[member.node_id] = write_calls(member, ADDS_NO_KEYS)
+            self.has_sought_votes(member)
+
+    def has_sought_votes(self, member: Member) -> bool:
+        """Since the last call. Roles would not show a failback, or the successor of a source that was drained."""
+        before = self.elections.get(member.node_id)
+        with suppress(Refused):  # it is loading the keys of a new primary
+            count = member.message_count("cluster_stats_messages_auth-req_sent")
+            self.elections[member.node_id] = count
+            return before is not None and count not in (0, before)
+        return False
 
     def first_primary(self, node_id: str) -> str:
         return next((primary for primary, shard in self.shards.items() if node_id in shard), node_id)
@@ -116,6 +127,7 @@ def baseline_from_journal(content: object) -> Baseline:
                 {primary: int(slot) for primary, slot in dict(content.get("kept_slots", ())).items()},
                 dict(content.get("writes", ())),
                 {key: (str(name), int(at)) for key, (name, at) in dict(content.get("positions", ())).items()},
+                dict(content.get("elections", ())),
             )
     return Baseline()
 

@@ -8,6 +8,7 @@ from gossamer.cluster.core import Core
 from gossamer.ops.cluster import move_job, slot_mover
 from gossamer.ops.cluster.fix import Fixer
 from gossamer.ops.cluster.move_job import MoveJob
+from gossamer.ops.cluster.moved_keys import Baseline
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.server.cluster.node import ClusterNode, SystemClusterBackend
 from sim.simulation import edit
@@ -26,6 +27,7 @@ UNSAVED = [
     ("stale", r"\[ERR\] .* may be the newer ones"),
     ("returned", r"\[ERR\] .* may have copies"),
     *((kind, r"\[ERR\] .* has restarted from a snapshot") for kind in ("returned", "stale")),
+    *((kind, r"\[ERR\] .* has held an election") for kind in ("lost", "returned", "stale")),
 ]
 
 
@@ -270,6 +272,33 @@ def keep_only_the_source(session, view, source):
 
 MUTANTS = [
     Mutant(
+        "slots-late-assignment-is-not-reported",
+        returning(MoveJob, "report_late_assignment", None),
+        Case("reshard-keys", ("freeze-tool@b0 CLUSTER SETSLOT NODE#1", "failover:a0@iteration#500")),
+        "lost",
+    ),
+    Mutant(
+        "slots-drained-source-counts-as-a-copy",
+        edit(Baseline, "has_reverted", " if each.node_id in shard", ""),
+        Case(
+            "rebalance-drain",
+            ("crash:c0@c0 logs Slot handover finished as confirmed#1", "crash:c1@request#1"),
+            30001,
+        ),
+        "lost",
+    ),
+    Mutant(
+        "slots-drained-source-starts-unguarded",
+        edit(ClusterNode, "data_loaded", "h.is_source for", "False for"),
+        Case(
+            "rebalance-drain",
+            ("kill:c0@c0 logs Slot handover electing claimed#1", "crash:a0@iteration#900"),
+            30042,
+        ),
+        "lost",
+        True,
+    ),
+    Mutant(
         "slots-outdated-new-primary-imports",
         returning(SystemClusterBackend, "confirm_data", True)
         + returning(Core, "lacks_claim", False)
@@ -285,7 +314,7 @@ MUTANTS = [
     ),
     Mutant(
         "slots-importing-primary-starts-unguarded",
-        edit(ClusterNode, "data_loaded", " or is_importing", ""),
+        edit(ClusterNode, "data_loaded", "bool(self.state.importing) or ", ""),
         Case("rebalance-grow-keys", ("crash:c0@c0 CLUSTER SETSLOT NODE#1",)),
         "lost",
         is_in_server=True,
