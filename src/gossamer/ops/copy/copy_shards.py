@@ -365,6 +365,8 @@ class SourceShards:
             found = None if discovers or goals else self.unchanged_goals()
             if found is None:
                 found, discovers = self.start_shard_threads(), True
+            if any(goal[1] < goals.get(copy, goal)[1] for copy, goal in found.items()):
+                goals = {}  # a failover has lost the awaited writes
             goals = {copy: goals.get(copy, goal) for copy, goal in found.items()}
             asked_s = asked_s or self.asked_s
             discovery_s = runtime.monotonic() + DISCOVERY_PERIOD_S
