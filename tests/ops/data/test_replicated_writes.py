@@ -2,6 +2,7 @@
 
 import pytest
 
+from sim.tools import histories
 from sim.tools.kit import KitWorld
 from sim.tools.systems import Cluster, Replicated, keys_in
 
@@ -47,3 +48,15 @@ def test_deleting_keys_fails_on_a_primary_that_is_cut_off_and_warns_if_its_repli
         primary.isolate(False)
         replica.kill()
         assert f"no replica of {primary} is online" in world.succeed(line).text
+
+
+@pytest.mark.parametrize(
+    ("faults", "seed"),
+    [
+        (("failover:a0@a0 DEL marker#1", "isolate:a1@request#3"), 30014),
+        (("crash:a0@a0 after SET#1", "isolate:a1@iteration#2"), 30049),
+    ],
+    ids=["failover", "restart"],
+)
+def test_a_restore_waits_for_a_replica_that_is_cut_off_from_a_new_primary(faults, seed):
+    histories.check("restore-backup", *faults, seed=seed)

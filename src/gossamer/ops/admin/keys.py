@@ -78,7 +78,9 @@ def watch_primaries(session: Session, target: Target) -> Callable[[], str]:
         limit_s = min(session.options.wait_s or FAILOVER_WAIT_S, FAILOVER_WAIT_S)
         try:
             for shard in check.system.shards:
-                if shard.replicas and (address := shard.primary.address) in primaries:
+                if (shard.replicas or shard.primary.node_id) and (
+                    address := shard.primary.address
+                ) in primaries:
                     with unless_denied(), session.connect(address, target.access) as primary:
                         await_replica(primary, shard, check, limit_s)
         except (FailoverInProgress, Unreachable) as error:

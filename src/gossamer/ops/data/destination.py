@@ -192,6 +192,9 @@ class Destination:
 
     def __post_init__(self) -> None:
         self.before = InfoSnapshot(self.router)
+        if self.lacks_primary():
+            self.router.refresh()
+            self.before = InfoSnapshot(self.router)
         self.stored = KeyLog()
         self.expected = self.before.databases()
         self.writer = KeyWriter(self.router, self.tally, self.replaces, self.expect)
@@ -201,7 +204,15 @@ class Destination:
         can_check = any(each not in self.unwatched or free_bytes(each) is not None for each in evicting)
         if not self.allows_loss and can_check:
             self.writer.before_batch = self.check_memory
-        self.has_failed_over = False  # a primary was replaced or restarted, so it may have older values
+        # A primary was replaced or restarted, so it may have older values.
+        self.has_failed_over = self.lacks_primary()
+
+    def lacks_primary(self) -> bool:
+        """Whether `before` has a replica in place of a slot's owner, whose own failover would then go unnoticed."""
+        replicas = [
+            address for address, each in self.before.nodes.items() if ReplicationStatus(each).is_replica
+        ]
+        return self.router.is_cluster() and any(address in self.router.owners for address in replicas)
 
     def expect(self, entries: list[Entry]) -> None:
         """Record that the target must have these keys, which all belong to one database."""

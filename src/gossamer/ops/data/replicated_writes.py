@@ -34,7 +34,8 @@ def await_replicas(router: SystemRouter, limit_s: float = 0.0) -> None:
     limit_s = limit_s or router.wait_limit_s
     for shard in data_shards(router.system):
         link = router.link(shard.primary.address)
-        for _ in attempts(limit_s, POLL_S) if shard.replicas else ():
+        # Just after a failover, other cluster nodes do not list the former primary as a replica yet.
+        for _ in attempts(limit_s, POLL_S) if shard.replicas or router.is_cluster() else ():
             try:
                 with unless_denied():
                     await_replica(link, shard, router.failover_check, limit_s)
@@ -60,7 +61,7 @@ def await_replica(primary: ServerInfo, shard: Shard, check: FailoverCheck, limit
         if offset is not None and offset >= goal:
             return
         if offset is None and not may_be_cut_off(status, shard, check, waited_s):
-            if address not in check.unreplicated:
+            if shard.replicas and address not in check.unreplicated:
                 check.unreplicated.add(address)
                 print_error(
                     f"warning: no replica of {address} is online, so a failover would lose the changes"
@@ -86,7 +87,9 @@ def may_be_cut_off(primary: ReplicationStatus, shard: Shard, check: FailoverChec
             if theirs.is_primary and check.sentinels:
                 return False  # the caller's check learns of it from them
             has_just_left = 0 <= (theirs.unlinked_s or 0) < DETECTION_S  # or it is promoted already
-            if has_just_left and primary.replication_id in theirs.history_ids:
+            # A cluster primary that has restarted has a new ID, and may still yield to a former replica.
+            is_former = bool(node.node_id) and theirs.is_link_down and (theirs.known_offset or 0) > 1
+            if has_just_left and (is_former or primary.replication_id in theirs.history_ids):
                 return True
         elif node.node_id and not node.is_failing() and waited_s <= GOSSIP_S:
             return True
