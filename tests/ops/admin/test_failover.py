@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from sim.tools import histories
 from sim.tools.histories import check
 from sim.tools.kit import KitWorld
 from sim.tools.scenarios.failover import saved
@@ -227,3 +228,8 @@ def test_the_doctor_interrupts_a_full_sync_only_if_it_loses_keys(has_lost_a_key)
         assert world.until(lambda: "wait_bgsave" in primary.info().get("slave0", ""), 5)
         found = world.run(f"doctor {replica} --json").json()["findings"]
         assert any("REPLICAOF NO ONE" in each["remedy"] for each in found) == has_lost_a_key, found
+
+
+@pytest.mark.slow
+def test_a_dead_successor_is_not_started_before_the_sentinels_have_replaced_it():
+    histories.check("failover-sentinel", "kill:s2@s2 CONFIG REWRITE#1", "freeze:sw1@iteration#5", seed=30101)

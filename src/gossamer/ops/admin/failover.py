@@ -691,6 +691,11 @@ def finish_with_sentinels(session: Session, promotion: SentinelPromotion, earlie
         else:
             session.print_line(f"*** {address} does not answer: start it with `replica-priority {own}`.")
     primary = promotion.primary()
+    if not status_at(primary, promotion.target.access, session.connect).info:
+        raise Stop(
+            f"[ERR] The primary {primary} does not answer. Keep it stopped until the Sentinels have replaced it, or "
+            "its replicas lose every write that its files lack. Then run the same command again."
+        )
     return primary != earlier.primary and earlier.concerns(promotion.on(primary, status_of))
 
 

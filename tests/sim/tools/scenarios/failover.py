@@ -262,6 +262,11 @@ class SentinelFailover(Failover):
     def faults_at(cls, step):
         return super().faults_at(step) + ([Fault("suspend-tool", "", step)] if is_request(step) else [])
 
+    def recover(self):
+        super().recover()
+        if "until the Sentinels have replaced it" in self.last.text:
+            self.world.until(lambda: self.system.primary().is_running, 30 * self.world.failure_s, 1)
+
     def fault_suspend_tool(self, sock):
         """A freeze that outlasts the tool's pause."""
         sock.process.is_frozen = True
