@@ -204,7 +204,7 @@ def drained_with_keys(state: State, members: Sequence[Member], wanted: DesiredLa
             if state.statuses[member.node_id].copy.keys and not any(each.me.migrating for each in members):
                 return Wait(
                     f"{member} has keys of slots {ranges_text(member.me.importing)}, which nobody moves to it. If it "
-                    "has loaded a snapshot from before they were moved away, copy its files and empty it: "
+                    "has loaded an old snapshot, from before they were moved away, copy its files and empty it: "
                     f"{cli_command(str(member), 'FLUSHALL')}. Then run {fix_command(members)}"
                 )
     return None
