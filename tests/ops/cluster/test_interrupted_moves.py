@@ -255,7 +255,7 @@ def test_a_target_that_was_replaced_before_any_key_moved_needs_no_flag(kind):
 
 @pytest.mark.sample(2)
 @pytest.mark.peers
-@pytest.mark.parametrize("repair", ["fix", "join", "fix without SHARDS"])
+@pytest.mark.parametrize("repair", ["fix", "join", "fix without SHARDS", "fix as advised"])
 @pytest.mark.parametrize("kind", ["valkey-server", "valkey-server-9"])
 def test_a_move_stays_open_until_the_replaced_valkey_target_has_returned(kind, repair, monkeypatch):
     """If the source gave the slot up, that node would take it with a new epoch, and outrank its successor."""
@@ -280,13 +280,19 @@ def test_a_move_stays_open_until_the_replaced_valkey_target_has_returned(kind, r
         }
         monkeypatch.setattr("gossamer.ops.cluster.joining.OPEN_FOR_S", 0.0)
         status, output, errors = run(words[repair.split()[0]])
-        assert status == 1 and ("Waiting" if repair == "join" else "Restart that") in output + errors, (
+        assert status == 1 and ("Waiting" if repair == "join" else "cluster forget") in output + errors, (
             output + errors
         )
         assert moving in cluster.call(SOURCE, "CLUSTER", "NODES")
-        old.start()
-        wait_until(cluster.agrees, 60, "the old target as a replica")
-        assert_whole(cluster, fix(cluster))
+        if repair == "fix as advised":
+            advised = output.partition("`gossamer cluster forget ")[2].partition("`")[0].split()
+            for command in (["forget", *advised, "--yes"], words["fix"]):
+                assert (result := run(command))[0] == 0, result
+            assert heir.value("EXISTS", *KEYS) == len(KEYS)
+        else:
+            old.start()
+            wait_until(cluster.agrees, 60, "the old target as a replica")
+            assert_whole(cluster, fix(cluster))
         assert heir.value("GET", "a") == b"after the failover"
 
 

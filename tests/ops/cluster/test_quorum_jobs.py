@@ -187,7 +187,7 @@ def test_the_agent_spreads_shards_again_after_their_pods_have_moved(world):
     assert "same-host" not in world.run(f"doctor {nodes[0]}").text
     await_groups(cluster, 3, 3, 3)
     assert_nothing_lost(model)
-    assert sum(len(writes) - 1 for writes in model.writes.values()) == model.count, "a write was refused"
+    assert model.count and not model.refused, "a write was refused"
 
 
 def test_the_agent_adds_and_removes_shards_and_replicas(world):

@@ -32,7 +32,7 @@ class Model:
         self.changing = list(keys)[1::2]
         self.added = []  # each is the name of a changing key, a plus sign and a number
         self.risks = []
-        self.count = 0
+        self.count = self.refused = 0
         self.is_prompted = self.is_stopped = False
         self.thread = None
         requests = [["SET", key, "first"] for key in keys]
@@ -87,6 +87,7 @@ class Model:
         for words, write, each in zip(requests, writes, replies, strict=True):
             write.level = self.level_of(*each)
             if write.level is None:
+                self.refused += 1
                 self.writes[words[1]].remove(write)
 
     def level_of(self, reply, confirmed):
