@@ -2,6 +2,7 @@
 
 import pytest
 
+from sim.tools import histories
 from sim.tools.kit import KitWorld
 from sim.tools.systems import Cluster, keys_in
 
@@ -58,3 +59,7 @@ def test_a_restarted_primary_does_not_yield_to_a_replica_from_before_its_promoti
         second.start()
         world.sleep(4)
         assert cluster.wait_until_ok().call("GET", KEY) == b"new"
+
+
+def test_a_source_that_has_released_its_last_slots_yields_to_no_replica():
+    histories.check("join-in", "crash:a0@a0 logs Slot handover fenced released#1")

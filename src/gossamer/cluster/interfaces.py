@@ -169,7 +169,7 @@ class ClusterBackend:
         return True
 
     def forget_replicas(self) -> None:
-        """Stop counting the former replicas for lacks_data(), because this node is leaving its cluster."""
+        """Stop counting the former replicas for lacks_data(), because this shard no longer needs its keys."""
 
     def forget_history(self) -> None:
         """Stop offering this replica's history in PSYNC, because it is that of another shard.

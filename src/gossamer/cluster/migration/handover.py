@@ -121,6 +121,10 @@ def decide(core: Core, record: Handover) -> None:
         # The replicas have this stage now, so none of them can be elected and reclaim the slots without the
         # keys.
         delete_copy(core, record)
+        if record.is_source and not (
+            core.state.myself.votes() or core.state.importing or core.group.exists()
+        ):
+            core.backend.forget_replicas()  # after a restart, they have only the released keys to offer
     elif stage == CLAIMED or stage == CONFIRMED:
         if not owns_all:
             # A newer claim has won some of the slots. Serving them would give them two owners.

@@ -19,6 +19,7 @@ from gossamer.base.errors import ConfigError
 from gossamer.cluster import former_shard, left_keys, replacement, stepping_down, unsynced
 from gossamer.cluster.interfaces import ClusterBackend
 from gossamer.cluster.machine import TICK_MS, TICKS_A_SECOND, Cluster
+from gossamer.cluster.migration.record import RELEASED
 from gossamer.cluster.nodes import Link, Node, State, is_suspect, new_myself
 from gossamer.cluster.nodes_file import file_text, open_slots_text, read_open_slots
 from gossamer.cluster.routing import Router
@@ -428,7 +429,8 @@ class ClusterNode:
             self.check_data()
         myself = self.state.myself
         is_complete: bool = self.config.settings.appendonly and has_keys(self.engine)
-        is_moving = bool(self.state.importing) or any([h.is_source for h in self.state.handovers.values()])
+        undecided = [each for each in self.state.handovers.values() if each.stage != RELEASED]
+        is_moving = bool(self.state.importing) or any([each.is_source for each in undecided])
         if (myself.votes() or (is_moving and replacement.applies(self.machine.core))) and not is_complete:
             holders = [node for node in self.shard_peers() if node.node_id not in self.state.unsynced]
             self.replication.replicas.safe_start.expected = frozenset([endpoint_of(node) for node in holders])

@@ -289,7 +289,7 @@ MUTANTS = [
     ),
     Mutant(
         "slots-drained-source-starts-unguarded",
-        edit(ClusterNode, "data_loaded", "h.is_source for", "False for"),
+        edit(ClusterNode, "data_loaded", "each.is_source for", "False for"),
         Case(
             "rebalance-drain",
             ("kill:c0@c0 logs Slot handover electing claimed#1", "crash:a0@iteration#900"),
