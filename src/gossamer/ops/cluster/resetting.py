@@ -15,7 +15,7 @@ from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.client import Refused, Word
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.replication import status_of
-from gossamer.ops.common.saving import has_aof, is_saving
+from gossamer.ops.common.saving import await_rewrite, has_aof, is_saving
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.waiting import retry_refused, wait_for
 from gossamer.resp.reply_reader import ErrorReply
@@ -42,17 +42,8 @@ def reset_softly(member: Member, others: Iterable[Member] = ()) -> None:
     try:
         if isinstance(saved, ErrorReply):
             retry_refused(partial(member.call, save), lambda error: "in progress" in error.text, BUSY_S)
-        problem = "" if save == "SAVE" else await_rewrite(member)
+        problem = "" if save == "SAVE" else await_rewrite(member, BUSY_S)
     except Refused as error:
         problem = error.text
     if problem:
         print_error(f"warning: {member} may load its old keys after a crash, until {save}: {problem}")
-
-
-def await_rewrite(member: Member) -> str:
-    """Why the AOF has not been rewritten; empty if it has."""
-    if not wait_for(lambda: not is_saving(member), BUSY_S):
-        return f"the rewrite is not complete after {BUSY_S:g} s"
-    return (
-        "the rewrite failed" if member.info("persistence").get("aof_last_bgrewrite_status") == "err" else ""
-    )

@@ -7,7 +7,7 @@ from typing import Final
 
 from gossamer.ops.common.client import Refused, pairs
 from gossamer.ops.common.inquiries import ServerInfo, info_of
-from gossamer.ops.common.waiting import attempts
+from gossamer.ops.common.waiting import attempts, wait_for
 
 NO_PERSISTENCE: Final = "it has no persistence"
 
@@ -50,3 +50,11 @@ def begin_snapshot(server: ServerInfo) -> bool:
             raise
         return False
     return True
+
+
+def await_rewrite(server: ServerInfo, timeout_s: float) -> str:
+    """After BGREWRITEAOF: why the AOF has not been rewritten; empty if it has."""
+    if not wait_for(lambda: not is_saving(server), timeout_s):
+        return f"the rewrite is not complete after {timeout_s:g} s"
+    has_failed = info_of(server, "persistence").get("aof_last_bgrewrite_status") == "err"
+    return "the rewrite failed" if has_failed else ""
