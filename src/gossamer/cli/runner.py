@@ -84,9 +84,9 @@ def execute(subcommand: Subcommand, arguments: Arguments) -> int:
     try:
         if arguments.dry_run:
             with guard.dry_run():
-                status = run_in_encoding(subcommand, arguments)
+                status = run_interruptibly(subcommand, arguments)
         else:
-            status = run_in_encoding(subcommand, arguments)
+            status = run_interruptibly(subcommand, arguments)
         sys.stdout.flush()
         return status or 0
     except guard.DryRunStop as stop:
@@ -113,6 +113,16 @@ def execute(subcommand: Subcommand, arguments: Arguments) -> int:
             text = f"{error.filename2 or error.filename or ''}: {error.strerror}".removeprefix(": ")
         print_error(without_passwords(f"{arguments.program}: {text}"))
         return ERROR
+
+
+def run_interruptibly(subcommand: Subcommand, arguments: Arguments) -> int | None:
+    """If a signal's handler raises an exception as a wait of `threading` begins, a RuntimeError replaces it."""
+    try:
+        return run_in_encoding(subcommand, arguments)
+    except RuntimeError as error:
+        if isinstance(error.__context__, (KeyboardInterrupt, SystemExit)):
+            raise error.__context__ from None
+        raise
 
 
 def run_in_encoding(subcommand: Subcommand, arguments: Arguments) -> int | None:

@@ -50,8 +50,8 @@ class GrowingPool:
     def add_thread(self) -> None:
         try:
             runtime.new_thread(target=self.work, name="request", daemon=True).start()
-        except RuntimeError:  # the system allows no more, so the others do the work
-            if not self.threads:
+        except RuntimeError as error:  # if the system allows no more, the others do the work
+            if not self.threads or "can't start new thread" not in str(error):
                 raise
         else:
             self.threads += 1
