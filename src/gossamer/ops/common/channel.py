@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 TIMEOUT_S: Final = 5.0
 TUNNEL_TIMEOUT_S: Final = 20.0  # ssh has to log in first
 TIMED_OUT: Final = "no answer in time"
+CLOSED: Final = "the connection is closed"
 OUT_OF_FILES: Final = "this process has too many open files: raise the hard limit (ulimit -H -n)"
 FEW_FILES: Final = 100  # with more, the soft limit is raised: it is often 256 or 1,024
 MANY_FILES: Final = 10_240  # the most that macOS always grants
@@ -190,12 +191,13 @@ class Channel:
         if unread_bytes(sock):
             return True
         if sock.fileno() < 0:
-            raise self.lost("the connection is closed")
+            raise self.lost(CLOSED)
         return runtime.is_readable(sock, timeout_s)
 
     def set_timeout(self, timeout_s: float | None) -> None:
         """Set how long a reply may take from now on; None means for ever."""
-        self.socket.settimeout(timeout_s)
+        if self.socket.fileno() >= 0:  # otherwise the next request fails
+            self.socket.settimeout(timeout_s)
 
     # -- closing ------------------------------------------------------------------------------------------
 
@@ -229,6 +231,8 @@ def reason_of(error: Exception) -> str:
         return TIMED_OUT
     if isinstance(error, OSError) and error.errno == errno.EMFILE:
         return OUT_OF_FILES
+    if isinstance(error, OSError) and error.errno == errno.EBADF:
+        return CLOSED
     if type(error).__module__ == "ssl":
         text = (getattr(error, "reason", "") or str(error)).replace("_", " ").lower()
         detail = getattr(error, "verify_message", "")
