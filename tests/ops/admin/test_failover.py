@@ -9,6 +9,7 @@ from sim.tools.histories import check
 from sim.tools.kit import KitWorld
 from sim.tools.scenarios.failover import saved
 from sim.tools.systems import QUORUM, Replicated, Sentinels
+from sim.tools.world import NO_REPLY
 from support.servers import wait_until
 from support.systems.quorum import Writer
 from support.systems.sentinels import NAME, SentinelGroup
@@ -233,3 +234,24 @@ def test_the_doctor_interrupts_a_full_sync_only_if_it_loses_keys(has_lost_a_key)
 @pytest.mark.slow
 def test_a_dead_successor_is_not_started_before_the_sentinels_have_replaced_it():
     histories.check("failover-sentinel", "kill:s2@s2 CONFIG REWRITE#1", "freeze:sw1@iteration#5", seed=30101)
+
+
+@pytest.mark.slow
+def test_a_sentinel_that_stalls_in_its_failover_is_reported_before_the_pause_ends():
+    with KitWorld() as world:
+        system = Sentinels(world)
+        sentinel, old = system.sentinels[0], system.servers[0]
+
+        def stall(server, lines):
+            if server is sentinel and any("selected-slave" in line for line in lines):
+                sentinel.freeze()
+
+        world.after_iteration.append(stall)
+        run = world.run(f"failover {sentinel} --yes")
+        assert run.status == 1 and "later writes may be lost" in run.text
+        assert old.call("SET", "key", 1, timeout_s=1) == NO_REPLY
+        world.after_iteration.remove(stall)
+        sentinel.freeze(False)
+        world.sleep(35)  # it does nothing for 30 s after a stall
+        world.succeed(f"failover {sentinel} --yes")
+        assert not system.settle()

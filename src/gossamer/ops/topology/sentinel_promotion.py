@@ -8,6 +8,7 @@ cannot, so that is checked just before the request, and again after it.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -150,7 +151,7 @@ class SentinelPromotion:
                     raise Stop(f"[ERR] A replica has just left {primary}: run the same command again.")
                 self.request(old, deadline_s)
             finally:
-                new = self.release(old)
+                new = self.release(old, deadline_s + DEMOTION_S)
             return new
 
     def request(self, old: Address, deadline_s: float) -> None:
@@ -188,17 +189,29 @@ class SentinelPromotion:
             f"stay paused for up to {self.pause_s:.0f} s, or they could be lost. Run the same command again."
         )
 
-    def release(self, old: Address) -> Address:
+    def release(self, old: Address, paused_until_s: float = math.inf) -> Address:
         """End the pause of a server that is or was the primary. Returns the primary."""
 
         def demote_and_unpause(server: Connection) -> Address:
             # A Sentinel that changes the server's role closes this connection, so no outdated order arrives.
-            new = self.on(self.sentinel, lambda sentinel: self.outcome(sentinel, old))
-            if new != old and not status_of(server, "replication").is_replica:
+            try:
+                new = self.on(self.sentinel, lambda sentinel: self.outcome(sentinel, old))
+            except Unreachable as error:
+                raise Stop(
+                    f"[ERR] {self.sentinel} does not answer ({error.reason}), and may have begun the failover. If "
+                    f"that ends after the pause of {old} ({self.pause_s:.0f} s), later writes may be lost. "
+                    "Run the same command again."
+                ) from None
+            is_replaced = new != old and not status_of(server, "replication").is_replica
+            if is_replaced:
                 server.call("REPLICAOF", new.host, new.port)  # or it would accept the paused writes
                 with suppress(Refused):  # the Sentinels then demote it after a restart
                     server.call("CONFIG", "REWRITE")
             server.call("CLIENT", "UNPAUSE")
+            if is_replaced and runtime.monotonic() > paused_until_s:
+                raise Stop(
+                    f"[ERR] {new} is the primary, but the pause of {old} ended first: its last writes may be lost."
+                )
             return new
 
         return self.on(old, demote_and_unpause)
