@@ -61,5 +61,60 @@ def test_a_restarted_primary_does_not_yield_to_a_replica_from_before_its_promoti
         assert cluster.wait_until_ok().call("GET", KEY) == b"new"
 
 
+@pytest.mark.parametrize("load", ["disabled", "swapdb"])
+def test_a_restarted_primary_does_not_yield_to_writes_that_its_promotion_discarded(load):
+    with KitWorld() as world:
+        cluster = Cluster(world, replicas=1, repl_diskless_load=load)
+        first, second = cluster.shards[0]
+        assert first.call_each([["SET", KEY, "old"], ["WAIT", 1, 1500]])[1] == 1
+        first.isolate()
+        first.value("SET", KEY, "discarded" * 1000)
+        assert world.until(lambda: second.call("SET", KEY, "new") == b"OK")
+        second.value("SAVE")
+        second.value("ACL", "SETUSER", "default", "-psync", "-sync")  # until its restart
+        first.isolate(False)
+        assert world.until(lambda: second.value("CLUSTER", "REPLICAS", second.id))
+        world.sleep(1)
+        second.kill()
+        second.start()
+        world.sleep(4)
+        assert cluster.wait_until_ok().call("GET", KEY) == b"new"
+
+
+@pytest.mark.parametrize("late", ["a1", "a2"])
+def test_an_outdated_replica_does_not_replace_the_only_copy_on_one_that_refuses_failovers(late):
+    with KitWorld() as world:
+        cluster = Cluster(world, replicas=2)
+        primary, outdated, marked = cluster.shards[0]
+        marked.value("CONFIG", "SET", "cluster-replica-no-failover", "yes")
+        assert primary.call_each([["SET", KEY, "old"], ["WAIT", 2, 1500]])[1] == 2
+        outdated.value("SAVE")
+        primary.value("SAVE")
+        assert primary.call_each([["SET", KEY, "new"], ["WAIT", 2, 1500]])[1] == 2
+        for server in (primary, outdated):
+            server.kill()
+            server.start()
+        world.servers[late].freeze()
+        world.sleep(1.1)
+        world.servers[late].freeze(False)
+        world.sleep(3 * world.failure_s)
+        primary.value("SAVE")  # a second restart must not make it forget that it is outdated
+        primary.kill()
+        primary.start()
+        world.sleep(3)
+        assert f"run CLUSTER FAILOVER TAKEOVER on {marked}." in primary.log()
+        command = f"failover {marked} --to {marked} --force"
+        findings = world.run(f"doctor {primary}").text
+        assert f"`gossamer {command}`" in findings and "[cluster-bus]" not in findings
+        wrong = f"failover {outdated} --to {outdated}"
+        assert f"`gossamer doctor {primary}`" in world.run(f"failover {primary} --to {outdated} --yes").text
+        assert f"{marked} has writes that {outdated} lacks" in world.run(f"{wrong} --force --dry-run").text
+        if late == "a1":
+            marked.value("CLUSTER", "FAILOVER", "TAKEOVER")
+        else:
+            assert world.run(f"{command} --yes").status == 0
+        assert cluster.wait_until_ok().call("GET", KEY) == b"new"
+
+
 def test_a_source_that_has_released_its_last_slots_yields_to_no_replica():
     histories.check("join-in", "crash:a0@a0 logs Slot handover fenced released#1")

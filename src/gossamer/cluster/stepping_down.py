@@ -27,8 +27,8 @@ MARGIN_MS: Final = 500  # added to the manual failover timeout before asking aga
 def successor(core: Core, with_data: bool) -> Node | None:
     """The replica with the most data; among equals the one with the smaller id, as in elections.
 
-    `with_data`: the replica must already have this shard's data, since it will get none from this node. A
-    replica that has restarted has it too, but reveals its offset only in PSYNC.
+    `with_data`: the replica must already have more of this shard's data than this node, since it will get none. A
+    replica that has restarted reveals its offset only in PSYNC.
     """
     best: Node | None = None
     most: i64 = 0
@@ -41,9 +41,10 @@ def successor(core: Core, with_data: bool) -> Node | None:
             continue
         offset: i64 = replica.offset
         if with_data:
-            offset = max(offset, core.backend.offset_asked_by(replica))
-            if offset == 0 or replica.node_id in core.state.unsynced:
+            asked: i64 = core.backend.offset_asked_by(replica)
+            if (asked == 0 and offset <= core.backend.offset()) or replica.node_id in core.state.unsynced:
                 continue
+            offset = max(offset, asked)
         if best is None or offset > most or (offset == most and replica.node_id < best.node_id):
             best = replica
             most = offset

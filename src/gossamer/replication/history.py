@@ -119,6 +119,14 @@ class History(WriteFeed):
         self.unchanged = loaded
         self.engine.effects.switch_feed(self, True)
 
+    def restore_ancestors(self, fields: dict[bytes, bytes]) -> None:
+        """Without the guard, restore only the ancestors of the position that the loaded file records."""
+        loaded = copy_in_file(fields)
+        if loaded is not None and position_of(fields, 1).replication_id:
+            self.stream.past = loaded.at(0, "", 0)
+            if not self.engine.is_replica:
+                self.stream.past.add_ancestor(loaded.replication_id, loaded.offset, True)
+
     def move_stream(self, replication_id: bytes, offset: i64) -> None:
         stream = self.stream
         if stream.replication_id != replication_id or stream.offset() != offset:
@@ -156,8 +164,10 @@ class History(WriteFeed):
         return self.offered() if self.is_shared else self.held()
 
     def aux(self) -> list[tuple[bytes, bytes]]:
-        """The auxiliary fields for a snapshot."""
-        if not self.engine.config.settings.safe_start_guard:
+        """The auxiliary fields for a snapshot. A cluster node needs its ancestors even without the guard."""
+        has_ancestors: bool = self.stream.backlog is not None and len(self.stream.past.ancestors) > 0
+        is_in_cluster: bool = self.engine.backends.cluster is not None
+        if not (self.engine.config.settings.safe_start_guard or (is_in_cluster and has_ancestors)):
             return []
         return [(HISTORY_FIELD, encode(self.stored()))]
 

@@ -170,10 +170,10 @@ class PrimaryLink:
             self.forget_connection()
 
     def silence_ms(self) -> i64:
-        """Milliseconds since the last contact with the primary; very large before the first sync."""
+        """Milliseconds since the last contact with the primary; very large without its data, or if that is outdated."""
         if self.is_electable():
             return 0
-        if not self.has_data:
+        if not self.has_data or self.guard.primary_is_outdated:
             return NEVER_MS
         since_us: i64 = self.last_received_us if self.state == CONNECTED else self.down_since_us
         return (self.engine.loop_state.now_us - since_us) // 1000

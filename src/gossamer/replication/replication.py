@@ -99,6 +99,8 @@ class Replication:
         self.follow_guard()
         if self.engine.config.settings.safe_start_guard:
             self.replicas.safe_start.begin(self.persistence.loaded_aux)
+        elif self.engine.backends.cluster is not None:
+            self.replicas.safe_start.history.restore_ancestors(self.persistence.loaded_aux)
         self.quorum.begin()
 
     def follow_guard(self) -> None:

@@ -158,7 +158,11 @@ class SafeStart:
         if self.engine.is_replica:
             return b""
         if not self.engine.config.settings.safe_start_guard:
-            return LATER if self.refuses_for_cluster(replica.endpoint(), replication_id, offset) else b""
+            if self.refuses_for_cluster(replica.endpoint(), replication_id, offset):
+                return LATER
+            if not self.holding:
+                return b""
+            return LATER if offset > self.stream.offset() + 1 else OUTDATED
         if replica.copy is None and replica.is_server:
             self.assess_unguarded(replica, replication_id, offset)
         if replica.is_server and replica.endpoint() in self.refused:
@@ -254,11 +258,16 @@ class SafeStart:
             self.asked[endpoint] = offset
         if not self.holding:
             self.enter(False, True)
-            if self.engine.config.settings.safe_start_guard:
-                self.disconnect_replicas()  # otherwise their offsets would keep growing
+            self.disconnect_replicas()  # otherwise their offsets would keep growing
+            until = (
+                "this server is made a replica, or REPLICAOF NO ONE says that its data set is the right one"
+            )
+            if self.engine.backends.cluster is not None:
+                address = endpoint.decode("utf-8", "replace")
+                until = f"a replica takes over. If none does, run CLUSTER FAILOVER TAKEOVER on {address}"
             self.log.notice(
                 "Safe start: a replica has a history that this server has not, or more of it. Writes are refused until "
-                "this server is made a replica, or REPLICAOF NO ONE says that its data set is the right one."
+                f"{until}."
             )
 
     # -- cluster mode -------------------------------------------------------------------------------------
@@ -285,6 +294,9 @@ class SafeStart:
             until_us: i64 = self.engine.loop_state.now_us + OTHER_REPLICAS_US
             self.since_us = min(self.since_us, until_us - CLUSTER_GUARD_US)
             return False
+        history = replication_id.decode("latin-1")
+        if history in stream.past.ancestors and history not in stream.past.restarts:
+            return False  # a failover has discarded whatever else it has
         # Offsets continue through failovers. But after a diskless load, the snapshot may be of another shard.
         is_comparable: bool = self.engine.config.settings.repl_diskless_load == b"disabled"
         if is_comparable and offset <= stream.second_offset:
@@ -322,7 +334,7 @@ class SafeStart:
         self.enter(False, False)
 
     def add_info_fields(self, info_fields: InfoFields) -> None:
-        if self.engine.config.settings.safe_start_guard and not self.engine.is_replica:
+        if self.holding or (self.engine.config.settings.safe_start_guard and not self.engine.is_replica):
             state = b"conflict" if self.refused else b"serving"
             info_fields[b"safe_start_state"] = (
                 b"outdated" if self.holding else b"waiting" if self.waiting else state

@@ -292,12 +292,23 @@ def successor_of(
 def refuse_guarded(primary: Replica, successor: Replica) -> None:
     """Raise Stop if `safe-start-guard` keeps the successor from catching up."""
     ours, theirs = status_of(successor), status_of(primary)
+    if theirs.guard == "outdated" and isinstance(successor, Member):
+        raise Stop(
+            f"[ERR] {primary} has restarted with less data than a replica, and cannot hand over. "
+            f"`gossamer doctor {primary}` names the replica to promote."
+        )
     if ours.refusal or (not ours.is_linked and theirs.guard in ("outdated", "conflict")):
         raise Stop(
             f"[ERR] {primary} cannot hand over: safe-start-guard keeps it from replacing the data of {successor}. "
             f"Copy the keys that you need from {primary} (`gossamer restore`), stop it, and use --force. "
             f"To keep the primary's data instead, see `gossamer doctor {successor}`."
         )
+
+
+def warn_of_discarded_writes(session: Session, successor: Replica, replicas: Sequence[Replica]) -> None:
+    for other in replicas:
+        if other is not successor and lacks_writes(read_candidate(successor), read_candidate(other)):
+            session.print_line(f"*** {other} has writes that {successor} lacks, and will lose them.")
 
 
 def eligible(replicas: list[Replica], primaries: Sequence[Replica]) -> list[Replica]:
@@ -508,9 +519,7 @@ def without_primary(
     refuse_worse_copy(successor, followers)
     if reason := status_of(successor).divergence:  # named with --to: it may be the only copy left
         session.print_line(f"*** {successor} has diverged from {name}: {reason}")
-    for other in orphans:
-        if other is not successor and lacks_writes(read_candidate(successor), read_candidate(other)):
-            session.print_line(f"*** {other} has writes that {successor} lacks, and will lose them.")
+    warn_of_discarded_writes(session, successor, orphans)
     how = f"of {name}, which has less data" if old else f"without {name}"
     if not agreed(session, f"{successor} becomes the primary {how}; unreplicated writes are lost"):
         return declined(session)
@@ -742,7 +751,9 @@ def in_cluster(session: Session, target: Target, request: FailoverRequest) -> in
             refuse_worse_copy(
                 successor if is_forced else primary, [primary, *view.replicas_of(successor.me.primary)]
             )
-        if request.force and not is_forced:
+        if is_forced:
+            warn_of_discarded_writes(session, successor, view.replicas_of(successor.me.primary))
+        elif request.force:
             session.print_error(
                 f"warning: {primary} answers, so it is paused until {successor} has caught up"
             )

@@ -328,9 +328,15 @@ class ClusterFailover(PlannedFailover):
         ]
         save_setting(self.marked, "cluster-replica-no-failover", "yes")
 
-    def keeps_a_copy(self, crashed):
-        """The cluster never promotes the marked replica, with or without a tool."""
-        return super().keeps_a_copy([self.marked, *crashed])
+    def recover(self):
+        """If only the marked replica has the last writes, the shard is down until the operator asks the doctor."""
+        super().recover()
+        if self.world.is_simulated and len(self.injector.crashed) > 1 and not self.injector.down:
+            if self.system.settle():
+                for words in self.advice_in(self.world.run(f"doctor {self.marked}")):
+                    if words[0] == "failover":
+                        self.world.run([*words, "--yes"])
+                super().recover()
 
     def problem_of(self, cluster):
         """Only the first shard has keys and replicas; the others are there to vote."""

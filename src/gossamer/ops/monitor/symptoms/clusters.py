@@ -95,6 +95,8 @@ def bus(system: SystemWindow) -> Iterator[Alert]:
             node = system.answering(other)
             if node is None or not peer.pending_s or (peer.pending_s < SILENT_BUS_S and not peer.is_failing):
                 continue
+            if node.status.guard == "outdated":  # it is silent so that a replica takes over
+                continue
             has_waited = [
                 other in each.peers and each.peers[other].pending_s for each in earlier_views(system, address)
             ]

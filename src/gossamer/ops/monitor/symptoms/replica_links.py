@@ -13,9 +13,11 @@ from gossamer.ops.monitor.samples import REPLICA, NodeSample, Sample
 from gossamer.ops.monitor.symptoms.best_copy import (
     FETCHING,
     RESTART_RISK,
+    caution,
     is_member,
     lacks_most_keys,
     may_have_keys,
+    successor_among,
 )
 from gossamer.ops.monitor.symptoms.systems import SystemWindow, host_and_port, listed, settings_of
 from gossamer.ops.monitor.symptoms.window import part_of
@@ -31,6 +33,16 @@ HANDSHAKE: Final = ("replconf", "psync")
 GUARD_REMEDY: Final = (
     "The primary's log names the replicas. REPLICAOF NO ONE on it confirms its data, and discards theirs."
 )
+
+
+def takeover_remedy(system: SystemWindow, primary: NodeSample) -> str:
+    """For an outdated cluster node, which accepts no REPLICAOF; otherwise empty."""
+    replicas = [node for node in system.servers if node.shard == primary.shard and node.status.is_replica]
+    if primary.status.guard != "outdated" or primary.info.get("cluster_enabled") != "1" or not replicas:
+        return ""
+    choice = successor_among(replicas)
+    command = typed("failover", choice.best.address, "--to", choice.best.address, "--force")
+    return f"Unless the cluster does so, promote the replica with the most data: {command}.{caution(choice)}"
 
 
 def unreachable(node: NodeSample, sample: Sample) -> Alert | None:
@@ -97,7 +109,7 @@ def broken_link(system: SystemWindow, node: NodeSample) -> Alert | None:
         )  # fmt: skip
     if upstream is not None and upstream.status.guard_refuses_replicas and not status.is_syncing:
         why = f"safe-start-guard on {upstream.address} is in the state {upstream.status.guard}."
-        return alert(WARNING, "guarded", why, GUARD_REMEDY)
+        return alert(WARNING, "guarded", why, takeover_remedy(system, upstream) or GUARD_REMEDY)
     # After a refused PSYNC, Redis and Valkey send SYNC, and report a synchronization that the primary knows nothing of.
     if upstream is not None and system.entry_of(node) is None:
         if system.lasts(node, lambda each: each.status.is_link_down):

@@ -23,7 +23,12 @@ from gossamer.ops.monitor.symptoms.best_copy import (
     successor_among,
     with_keys,
 )
-from gossamer.ops.monitor.symptoms.replica_links import GUARD_REMEDY, STALL_MIN_S, unlinked_since
+from gossamer.ops.monitor.symptoms.replica_links import (
+    GUARD_REMEDY,
+    STALL_MIN_S,
+    takeover_remedy,
+    unlinked_since,
+)
 from gossamer.ops.monitor.symptoms.sentinels import may_reset
 from gossamer.ops.monitor.symptoms.server_view import of_application
 from gossamer.ops.monitor.symptoms.systems import (
@@ -377,5 +382,6 @@ def guarded(system: SystemWindow) -> Iterator[Alert]:
             continue
         yield Alert(
             severity, "guarded", node.address, text, f"safe-start-guard is in the state {state}.",
-            remedy=f"{remedy}. {GUARD_REMEDY}", explains=("GUARDED", "NOREPLICAS", "LOADING"),
+            remedy=takeover_remedy(system, node) or f"{remedy}. {GUARD_REMEDY}",
+            explains=("GUARDED", "NOREPLICAS", "LOADING"), leads_to=("cluster-down",),
         )  # fmt: skip
