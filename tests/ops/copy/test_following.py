@@ -4,9 +4,11 @@ import pytest
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.discovery import DiscoveredNode
-from gossamer.ops.common.targets import Address
+from gossamer.ops.common.targets import Address, parse_target
 from gossamer.ops.copy.copy_shards import ShardCopy
 from gossamer.ops.data.dataset import MARKER
+from gossamer.ops.data.destination import InfoSnapshot
+from gossamer.ops.data.router import SystemRouter
 from ops.copy.simulated import Node, shards, single
 from sim.tools.scenarios.copies import CountingModel
 from sim.tools.systems import QUORUM, Cluster, Replicated
@@ -133,3 +135,18 @@ def test_a_copy_follows_failovers_of_a_source_and_a_target_with_a_quorum(world):
         running.switch_over()
     model.system = target
     assert not model.differences() and data(Node(target.servers[1])) == data(Node(second))
+
+
+def test_a_snapshot_by_an_outdated_router_still_shows_the_next_failover(world):
+    def fail_over():
+        old = cluster.fail_over(cluster.servers[0])
+        assert world.until(lambda: old.info()["role"] == "slave")
+        world.sleep(5 * world.failure_s)  # until the next election is allowed
+
+    cluster = Cluster(world, [16384])
+    with SystemRouter(parse_target(str(cluster))) as router:
+        fail_over()
+        before = InfoSnapshot(router)
+        assert not InfoSnapshot(router).has_failed_over_since(before)
+        fail_over()
+        assert InfoSnapshot(router).has_failed_over_since(before)

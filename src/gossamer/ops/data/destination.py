@@ -60,6 +60,13 @@ class InfoSnapshot:
 
     def __init__(self, router: Router) -> None:
         self.nodes: dict[Address, Info] = router.on_primaries(counted_info_of)
+        if self.has_replica_among(router.owners):
+            router.refresh()
+            self.nodes = router.on_primaries(counted_info_of)
+        self.lacks_primary = self.has_replica_among(router.owners)  # whose failover would go unnoticed
+
+    def has_replica_among(self, owners: list[Address]) -> bool:
+        return any(ReplicationStatus(each).is_replica and at in owners for at, each in self.nodes.items())
 
     def key_count(self, db_index: int = -1) -> int:
         """The number of keys in one database, or in all."""
@@ -82,8 +89,10 @@ class InfoSnapshot:
     def has_failed_over_since(self, before: InfoSnapshot) -> bool:
         """Whether a primary was replaced or restarted, so that it may lack writes."""
         earlier, now = before.by_process(), self.by_process()
-        return is_replaced(earlier, now) or any(
-            now[name].has_restarted_since(earlier[name]) for name in earlier
+        return (
+            before.lacks_primary
+            or is_replaced(earlier, now)
+            or any(now[name].has_restarted_since(earlier[name]) for name in earlier)
         )
 
     def evictions_since(self, before: InfoSnapshot) -> str:
@@ -192,9 +201,6 @@ class Destination:
 
     def __post_init__(self) -> None:
         self.before = InfoSnapshot(self.router)
-        if self.lacks_primary():
-            self.router.refresh()
-            self.before = InfoSnapshot(self.router)
         self.stored = KeyLog()
         self.expected = self.before.databases()
         self.writer = KeyWriter(self.router, self.tally, self.replaces, self.expect)
@@ -204,15 +210,7 @@ class Destination:
         can_check = any(each not in self.unwatched or free_bytes(each) is not None for each in evicting)
         if not self.allows_loss and can_check:
             self.writer.before_batch = self.check_memory
-        # A primary was replaced or restarted, so it may have older values.
-        self.has_failed_over = self.lacks_primary()
-
-    def lacks_primary(self) -> bool:
-        """Whether `before` has a replica in place of a slot's owner, whose own failover would then go unnoticed."""
-        replicas = [
-            address for address, each in self.before.nodes.items() if ReplicationStatus(each).is_replica
-        ]
-        return self.router.is_cluster() and any(address in self.router.owners for address in replicas)
+        self.has_failed_over = False  # a primary was replaced or restarted, so it may have older values
 
     def expect(self, entries: list[Entry]) -> None:
         """Record that the target must have these keys, which all belong to one database."""
