@@ -10,9 +10,12 @@ from gossamer.ops.browse.text import BrowseError
 from gossamer.ops.common.client import Connection, Unreachable
 from gossamer.ops.common.discovery import discover
 from gossamer.ops.common.targets import parse_target
+from gossamer.ops.data.dataset import MARKER
 from gossamer.ops.topology.tracking import tracked
 from sim.tools.kit import KitWorld
-from sim.tools.systems import Cluster, Replicated
+from sim.tools.scenarios.copies import CountingModel, shorten_waits
+from sim.tools.sites import keys_of
+from sim.tools.systems import Cluster, Replicated, keys_in
 
 pytestmark = pytest.mark.slow
 SETTINGS = {"hz": 2, "repl_diskless_sync_delay": 0, "appendonly": "yes"}
@@ -159,3 +162,50 @@ def test_a_service_without_ids_is_told_from_another_by_the_marker(world, monkeyp
     run = world.run(f"restore {source} {PUBLIC} {option}")
     assert other.value("KEYS", "*") == [b"other"]
     assert run.status == 1 and OTHER in run.text
+
+
+@pytest.mark.parametrize("option", ["--scan --exact", "--follow"])
+@pytest.mark.parametrize("has_our_keys", [False, True])
+def test_a_managed_cluster_with_new_nodes_is_recognized_by_the_marker(
+    world, monkeypatch, option, has_our_keys
+):
+    def replace_nodes(sock, data):
+        if (
+            sock.server in old.answering()
+            and b"\r\nsource\r\n" in data
+            and (marker := old.call("GET", MARKER))
+        ):
+            if has_our_keys:
+                new.call("SET", MARKER, marker)
+            forward_to(new.servers[0])
+            for server in old.servers:
+                server.kill()
+
+    shorten_waits(world)
+    source = lone(world, "source")
+    old, new = (Cluster(world, [8192, 8192], 0, name) for name in ("old", "new"))
+    keys = keys_in([0, 16383])
+    new.route([["SET", key, 1] for key in keys])
+    forward_to(old.servers[0])
+    hide_fields(monkeypatch, b"executable")
+    world.before_request.append(replace_nodes)
+    run = world.start(f"restore {source} {PUBLIC} {option}")
+    if run.wait_for_text(" follows "):
+        run.signal("SIGUSR1")
+    assert (run.wait().status, keys_of(new)) == ((0, {"source"}) if has_our_keys else (1, set(keys)))
+
+
+def test_a_copy_between_clusters_continues_while_both_move_to_new_nodes(world):
+    source, target = (Cluster(world, [16384], 0, name) for name in "st")
+    clients = CountingModel(source, keys_in([0, 9000], 2))
+    run = world.start(f"restore {source} {target} --follow")
+    assert run.wait_for_text(" follows ")
+    clients.start()
+    for cluster in (source, target):
+        (old,) = cluster.servers
+        world.succeed(f"cluster move {old} --to {cluster.add_spare(f'new-{old.name}')} --yes")
+        old.kill()
+    clients.stop()
+    run.signal("SIGUSR1")
+    clients.system = target
+    assert run.wait().status == 0 and not clients.differences()

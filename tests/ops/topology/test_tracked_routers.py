@@ -1,11 +1,9 @@
 """What a router writes to after its system has changed while it was idle."""
 
 from contextlib import ExitStack, suppress
-from dataclasses import replace
 
 import pytest
 
-from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.router import SystemRouter
@@ -95,23 +93,3 @@ def test_a_cluster_that_was_created_again_is_used_only_if_it_is_empty(start, key
     with suppress(DataError):
         write(router)
     assert do(node, "KEYS *") == (keys or [b"ours"])
-
-
-def test_a_service_may_replace_all_nodes_behind_its_address(start):
-    old, new = (start(ClusterOfProcesses([REDIS], 1, 0)).nodes[0] for _ in range(2))
-    behind = [old]
-
-    class Service(Connection):
-        def __init__(self, address, access):
-            super().__init__(replace(address, port=behind[-1].port), access)
-
-        def call(self, *words):
-            reply = super().call(*words)
-            return reply.replace(b"executable:", b"hidden:") if words[0] == "INFO" else reply
-
-    router = start(SystemRouter(parse_target(at(old)), Service))
-    do(new, "SET earlier 1")
-    behind.append(new)
-    old.crash()
-    write(router)
-    assert do(new, "GET ours") == b"1"

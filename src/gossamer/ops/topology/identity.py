@@ -25,7 +25,7 @@ class Match(IntEnum):
 
     NONE = 0
     INCOMPLETE = 1  # a replica without its primary, or a whole cluster without slots
-    REBUILT = 2  # a cluster or a group with new IDs; it counts only while it has no keys
+    REBUILT = 2  # a cluster or a group with new IDs; it counts only if it has no foreign keys
     RESTARTED = 3  # only the address is the same
     RELATED = 4  # it continues an earlier replication history, or has only some of the nodes
     PROMOTED = 5  # it continues the last replication history, as a detached replica does too
@@ -117,7 +117,7 @@ class Identity:
         if match or not any(node.slots for node in system.nodes()):
             return match
         if self.is_managed and system.is_managed:  # a service may replace all nodes behind its address
-            return Match.RESTARTED
+            return Match.REBUILT
         return Match.NONE if self.shared_nodes(system) or system.uncovered_slots() else Match.REBUILT
 
     def match_sentinel(self, system: System, named: Sequence[Address]) -> Match:

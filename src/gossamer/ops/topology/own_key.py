@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from gossamer.base.crc16 import key_slot
 from gossamer.ops.common.client import Connection, Reply, Word, unless_denied
 from gossamer.ops.common.inquiries import SCAN_KEYS, databases_of
 from gossamer.ops.common.scanning import scan
@@ -19,6 +20,15 @@ class OwnKey:
     covers_db: Callable[[int], bool] = lambda _: True
     covered_keys: Callable[[int, list[bytes]], list[bytes]] | None = None
     is_set: bool = False  # the tool has written it, and has not begun to delete it
+
+    @property
+    def slot(self) -> int:
+        key = self.request[1]
+        assert isinstance(key, bytes)
+        return int(key_slot(key))
+
+    def is_in(self, connection: Connection) -> bool:
+        return self.is_ours(selected(connection, self.db_index).call(*self.request))
 
     def holds_other_data(self, connection: Connection) -> bool:
         """Whether a server has keys that the tool may change, but not this one."""

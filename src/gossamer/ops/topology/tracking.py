@@ -169,13 +169,21 @@ class TrackedSystem:
             return match
         is_other: Callable[[Connection], bool] | None = None
         if match == Match.REBUILT:
-            is_other = holds_keys
+            is_other = None if system.is_managed and self.has_own_key(system, connect) else holds_keys
         elif system.kind != "cluster" and (self.own_key or self.may_be_replaced(system.primary_process)):
             is_other = self.is_other_server
         for shard in system.shards:
             if is_other is not None and self.probe(shard.primary.address, is_other, connect):
                 return Match.NONE
         return match
+
+    def has_own_key(self, cluster: System, connect: Connect) -> bool:
+        own_key = self.own_key
+        return own_key is not None and any(
+            self.probe(node.address, own_key.is_in, connect)
+            for node in cluster.nodes()
+            if any(first <= own_key.slot <= last for first, last in node.slots)
+        )
 
     def may_be_replaced(self, process: Info) -> bool:
         return is_no_restart(self.system.primary_process, process, runtime.monotonic() - self.discovered_s)
@@ -265,7 +273,7 @@ class TrackedSystem:
         if ids == known.node_ids:
             return True
         known = self.refreshed(connection.address)
-        if known.is_managed or 2 * len(ids & known.node_ids) > len(known.node_ids):
+        if 2 * len(ids & known.node_ids) > len(known.node_ids):
             return True
         # A node that has just joined knows few others.
         return ids <= known.node_ids and (not owners or len(ids) > 1)
