@@ -223,8 +223,22 @@ def test_a_promotion_fails_if_nothing_can_store_it(tmp_path):
         assert "may lose its role" in standby("promote", b)[1]["error"] and accepts_writes(b)
         assert "may lose its role" in str(done("promote", b, "--allow-loss")["warnings"])
         (b.directory / "dump.rdb").rmdir()
+
+
+def test_the_old_site_cannot_overwrite_one_whose_promotion_was_not_stored(tmp_path):
+    with paired(REDIS, tmp_path) as (a, b):
         do(b, "ACL SETUSER default -bgsave")  # as for the users of release 0.6.0
         assert "may lose its role" in str(done("promote", b)["warnings"])
+        do(a, "SET late 1")
+        crash(b)
+        assert "may have been promoted" in attempt(a, b) and accepts_writes(b) and not do(b, "EXISTS late")
+
+
+def test_a_promotion_fails_if_a_restart_would_protect_the_site_again(tmp_path):
+    with paired(f"{REDIS}+file", tmp_path) as (_, b):
+        for user in do(b, "ACL USERS"):
+            do(b, ["ACL", "SETUSER", user, "-bgsave", "-config|rewrite"])
+        assert "may lose its role" in standby("promote", b)[1]["error"] and accepts_writes(b)
 
 
 def test_a_pair_of_release_0_6_0_continues_without_a_new_copy(tmp_path):

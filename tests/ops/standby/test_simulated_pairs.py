@@ -1,5 +1,7 @@
 """What a pair costs, and what it does with full servers and with sites that have forgotten their roles."""
 
+import errno
+
 import pytest
 
 from sim.tools import histories, sites
@@ -125,7 +127,7 @@ def test_an_empty_system_replaces_the_standby_but_needs_a_decision_at_its_addres
 @pytest.mark.parametrize("keeps_snapshot", [True, False])
 def test_a_watched_standby_may_restart_without_its_mark(pair, keeps_snapshot):
     pair.b.servers[0].kill()
-    pair.world.sleep(8)
+    pair.world.sleep(0.5)
     forget_everything(pair.b.servers[0], keeps_snapshot)
     assert becomes_healthy(pair) and keys_of(pair.a) == keys_of(pair.b) and not accepts_writes(pair.b)
 
@@ -139,6 +141,75 @@ def test_a_site_that_forgets_right_after_its_promotion_does_not_revert(pair, is_
     pair.service.is_frozen = False
     pair.world.sleep(4)
     assert accepts_writes(pair.b) and "late" not in keys_of(pair.b)
+
+
+def needs_decision(pair):
+    """Whether `run` says so, and leaves B as it is."""
+    pair.a.call("SET", "late", 1)
+    before = keys_of(pair.b)
+    has_asked = pair.serve().wait_for_text("may have been promoted", 8)
+    pair.world.sleep(2)
+    return has_asked and keys_of(pair.b) == before and accepts_writes(pair.b)
+
+
+def test_a_firewall_that_rejects_run_does_not_hide_a_promotion(pair):
+    world, b, connect = pair.world, pair.b.servers[0], pair.b.servers[0].connect
+
+    def reject(*_):
+        if world.scheduler.current.process is pair.service:
+            raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
+
+    b.connect = lambda: reject() or connect()
+    world.before_request.append(lambda sock, _: sock.server is b and reject())
+    world.sleep(4)
+    world.succeed(f"standby promote {b}")
+    forget_everything(b)
+    b.connect = connect
+    world.before_request.pop()
+    assert needs_decision(pair)
+
+
+@pytest.mark.parametrize("is_used", [True, False])
+def test_an_aof_confirms_the_role_only_until_an_application_writes(pair, is_used):
+    """An AOF from before a promotion looks the same."""
+    world, b = pair.world, pair.b.servers[0]
+    pair.service.kill()
+    b.value("CONFIG", "SET", "appendonly", "yes")
+    world.sleep(1)
+    b.kill()
+    sites.forget(b)
+    b.configure(appendonly="yes", **pair.settings()).start()
+    assert world.until(lambda: keys_of(pair.b))
+    if is_used:
+        b.value("SET", "new", 1)
+    assert needs_decision(pair) if is_used else pair.serve().wait_for_text("follows", 5)
+
+
+def test_a_snapshot_from_before_the_first_checkpoint_does_not_confirm_the_role():
+    def save_once(sock, data):
+        if b"\nMARK\r" in data and not saved:
+            saved.append(sock.server.value("SAVE"))
+            sites.keep_files(sock.server, "early")
+
+    with KitWorld() as world:
+        pair, saved = SingleServers(world), []
+        world.before_request.append(save_once)
+        pair.build()
+        pair.service.kill()
+        world.succeed(f"standby promote {pair.b}")
+        (b := pair.b.servers[0]).kill()
+        sites.put_back(b, "early", "dump.rdb")
+        sites.forget(b)
+        b.start()
+        assert needs_decision(pair)
+
+
+def test_a_replaced_site_without_its_role_is_closed_under_another_name_too(pair):
+    pair.service.kill()
+    pair.world.succeed(f"standby promote {pair.b}")
+    pair.a.route([["FLUSHALL"], ["SET", "late", 1]])
+    run = pair.world.start(f"standby run localhost:{pair.a.servers[0].port} {pair.b}")
+    assert run.wait_for_text("was promoted", 5) and not accepts_writes(pair.a)
 
 
 def test_the_advice_names_the_newer_site_if_the_active_one_goes_back_before_a_switchover(pair):

@@ -53,7 +53,9 @@ def make_durable(site: Site, print_line: PrintLine, is_required: bool = False) -
             is_denied = isinstance(error, Refused) and error.is_denial()
         if unmarked and unsaved:
             line = f"a restart of {address} may lose its role, because {unsaved}, and {unmarked}"
-            if is_required and unsaved != NO_PERSISTENCE and not is_denied:
+            # A node that restarts without its protection stops the copy. With it, it is the standby again.
+            would_revert = nodes[address].restart_warning and address in site.stored_protection
+            if is_required and (would_revert or (unsaved != NO_PERSISTENCE and not is_denied)):
                 raise DataError(
                     f"{site} was opened, but {line}. Correct that and run the same command again, or accept it "
                     "with --allow-loss"
@@ -94,12 +96,19 @@ def watch_role(site: Site) -> None:
 def would_know_of_promotion(site: Site, node: DiscoveredNode, saved: Saved) -> bool:
     """A replica may have been away, and a primary may have restarted without its mark."""
     reading = site.inspector.readings[node.address]
-    if reading.info.run_id in saved.evicted:  # the process that got the last checkpoint
+    if reading.info.run_id in (
+        *saved.evicted,
+        site.known_state.run_id,
+    ):  # it got the last checkpoint or owner
         return True
     if saved.primaries and (node.node_id or str(node.address)) not in saved.primaries:
         return False
-    is_unchanged = mark_in(reading) or reading.has_traces() or reading.info.get(FIELD) == "on"
-    return bool(is_unchanged or reading.denial or reading.info.get("aof_enabled") != "0")
+    if mark_in(reading) or reading.has_traces() or reading.info.get(FIELD) == "on":
+        return True
+    # Its files may be from before a promotion, so they do not permit discarding what applications have written.
+    may_be_current = bool(reading.denial or reading.info.get("aof_enabled") != "0")
+    primaries = site.inspector.marks(site.router.addresses)
+    return may_be_current and not any(map(site.inspector.has_run_writes, primaries))
 
 
 def doubt_about_role(site: Site) -> str:
@@ -116,10 +125,10 @@ def doubt_about_role(site: Site) -> str:
 def missing_evidence(site: Site) -> str:
     if site.recorded() is None:  # its mark may be that of a replica which has missed the promotion
         return "has lost its role" if site.key_count() or not site.is_protected() else ""
-    answering, saved = site.inspector.marks(site.nodes()), site.anchor().saved()
+    answering, saved = site.inspector.marks(site.nodes()), site.anchor().saved() or Saved(0, 0, "")
     nodes = [node for node in site.router.system.nodes() if node.address in answering]
-    if saved is None or any(would_know_of_promotion(site, node, saved) for node in nodes):
+    if any(would_know_of_promotion(site, node, saved) for node in nodes):
         return ""
     if site.marked:
         return "has failed over from a primary that cannot confirm its role"
-    return "has restarted from a snapshot without its role mark"
+    return "has restarted without its role mark"

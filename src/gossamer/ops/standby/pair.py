@@ -174,13 +174,13 @@ def stored_roles(first: Site, second: Site) -> Pair:
             return Pair(peer, site)  # the active site was flushed, or is not the same: its history tells
         if site.state.role == ACTIVE and is_unused(peer):
             return Pair(site, peer)
-        if site.state.is_promoted and peer.state is None and site.state.peer == str(peer):
+        if site.state.is_promoted and peer.state is None and may_be_standby_of(site.state, peer):
             return Pair(site, peer, is_replaced=True)
         if peer.state is not None and has_replaced(site.state, peer.state):
             return Pair(site, peer, is_replaced=True)
     for site, peer in ((first, second), (second, first)):
         if site.state is not None and site.state.role == ACTIVE:
-            if peer.state is None and site.state.peer == str(peer):
+            if peer.state is None and may_be_standby_of(site.state, peer):
                 raise lost_role(peer)
             raise undecided(f"{peer} is not the standby of {site}, and has keys or a role of its own")
     raise undecided(f"neither {first} nor {second} is an active site")

@@ -64,6 +64,14 @@ class WriteProtection:
         with self.lock:
             return {address: self.nodes[address].role_mark for address in nodes if address in self.nodes}
 
+    def has_run_writes(self, address: Address) -> bool:
+        """Whether the statistics of a node that has answered show a write command."""
+        with self.lock:
+            calls = self.readings[address].info.calls() or {}
+            with unless_denied():
+                return any(map(calls.get, self.nodes[address].acl.table().writes))
+        return False
+
     def mark(self, nodes: Sequence[Address], mark: str) -> dict[Address, NodeProtection]:
         """Store a role mark, or remove it if this is empty. Only `problem` and `restart_warning` are meaningful."""
 

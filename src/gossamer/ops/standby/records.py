@@ -95,6 +95,7 @@ class SiteState(Stored):
     is_promoted: bool = False  # this active site has no standby yet
     has_refused: bool = False  # this standby has keys that the active site was seen to have lost
     peer_addresses: list[str] = field(default_factory=list)  # of this active site's standby
+    run_id: str = ""  # of the anchor's node when the owner began
 
     def field_name(self) -> bytes:
         return STATE_PREFIX + b"%d" % self.version

@@ -109,6 +109,8 @@ class Site:
         ] = []  # those of the anchor, which may be older than those of other shards
         self.checked_s = self.read_s = 0.0
         self.had_state = False  # at that check
+        self.run_ids: dict[Address, str | None] = {}  # of the primaries, at the last `claim`
+        self.stored_protection: set[Address] = set()  # those of them whose files had the protection
         self.protection = WriteProtection(self.target.access, self.connect_fenced)
         self.protection.accepts_mark = self.accepts_mark
         self.inspector = WriteProtection(self.target.access, self.connect_briefly, reads_config=False)
@@ -371,9 +373,13 @@ class Site:
         is_restricted = any(node.is_protected for node in nodes.values()) or any(
             each.has_traces() for each in readings
         )
-        processes = {each.info.run_id for at, each in self.protection.readings.items() if at in nodes}
-        self.set_admitted(state.role != ACTIVE or admits or is_restricted, processes)
-        state = replace(state, owner=self.token, claimed_ms=self.now_ms() if beats else 0)
+        self.run_ids = {at: each.info.run_id for at, each in self.protection.readings.items() if at in nodes}
+        self.stored_protection = {
+            at for at, node in nodes.items() if node.is_protected and not node.restart_warning
+        }
+        self.set_admitted(state.role != ACTIVE or admits or is_restricted, set(self.run_ids.values()))
+        run_id = self.run_ids.get(self.router.owners[ANCHOR]) or ""
+        state = replace(state, owner=self.token, claimed_ms=self.now_ms() if beats else 0, run_id=run_id)
         self.write(state)
         in_parallel(self.kill_others, self.live_nodes(), self.target.access)
         if self.read() is None or self.known_state.version < state.version:

@@ -84,7 +84,7 @@ class RoleWatch:
                     del self.leases[address]
 
     def renew(self, address: Address, lease: Lease, reader: WriteProtection) -> bool:
-        """Returns whether the lease goes on. A node that is down cannot be promoted, but a replica can miss that."""
+        """Returns whether the lease goes on. Only an answer extends it: a firewall can refuse connections too."""
         began_s, is_new = runtime.monotonic(), lease.until_s == -math.inf
         problem = reader.read([address]).get(address, "")
         if (mark := reader.marks([address]).get(address)) and (state := state_in(mark)).role == ACTIVE:
@@ -92,9 +92,9 @@ class RoleWatch:
             self.watch({})
             return False
         is_same_process = not problem and reader.readings[address].info.run_id == lease.run_id
-        may_restart = lease.is_primary and not is_new
+        may_restart = lease.is_primary and not is_new  # a replica may miss a promotion meanwhile
         if not (is_same_process or may_restart) or not (is_new or runtime.monotonic() < lease.until_s):
             return False
-        if not problem or "refused" in problem or problem.startswith("LOADING"):
+        if not problem or problem.startswith("LOADING"):
             lease.until_s = began_s + LEASE_S
         return True

@@ -502,7 +502,7 @@ MUTANTS = [
     ),
     Mutant(
         "standby-believes-a-snapshot",
-        edit(durability, "would_know_of_promotion", "bool(is_unchanged", "bool(True"),
+        edit(durability, "would_know_of_promotion", "if mark_in(reading)", "if True"),
         Case("standby-rejoin", ("forget:b0@b0 later#1",)),
         "overwritten",
     ),
