@@ -117,7 +117,7 @@ def restore(arguments: Arguments) -> int:
 
     source = target_of(arguments, origin.text, uses_database=True)
     with event_on("SIGTERM", "SIGINT") as stop, event_on("SIGUSR1") as switch:
-        LiveCopy(source, target, progress, report, options=options).run(stop, switch)
+        LiveCopy(source, target, progress, report, options=options).run(stop, switch, arguments.hold)
     return 0
 
 
@@ -176,6 +176,11 @@ OPTIONS: Final = (
         help="copy a live system, then keep applying its writes; SIGUSR1 (Windows: Ctrl-Break) switches over",
         not_with="--to --system --replay-server --if-backup-exists --key-file --scan",
         needs="psync role @write pfcount command publish spublish multi exec client|pause client|unpause",
+    ),
+    flag(
+        "--hold",
+        help="after the switch, keep the source paused until SIGTERM or Ctrl-C; fail if the pause had a gap",
+        only_with="--follow",
     ),
     PROGRESS,
 )

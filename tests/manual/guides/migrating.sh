@@ -5,7 +5,7 @@ gossamer cli -e -u "$OLD" SET order:1 paid
 #> ## Switch
 gossamer cli -e -u "$OLD" SET order:2 open
 #> ## If writes may stop for longer
-grep 'safe to switch' copy.log
+grep 'has stayed paused' copy.log
 expect "paid open" gossamer cli -u "$NEW" MGET order:1 order:2
 OLD=$NEW NEW=redis://:secret6381@127.0.0.1:6381
 #> ## Other ways

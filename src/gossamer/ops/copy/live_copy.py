@@ -17,7 +17,8 @@ from typing import Final
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable
-from gossamer.ops.common.quorum import QuorumStatus
+from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.copy.applier import Applier
@@ -29,6 +30,7 @@ from gossamer.ops.copy.copy_shards import DISCOVERY_PERIOD_S, ITERATION_S, Sourc
 from gossamer.ops.copy.foreign_writes import checked_differences, compare_beside
 from gossamer.ops.copy.mirror import Mirror
 from gossamer.ops.copy.source_guard import SourceGuard, SourceLostData, record_of, recorded
+from gossamer.ops.copy.source_pause import PAUSE_MS, TIMEOUT_S, HeldPause, Pause
 from gossamer.ops.data.compare import EXTRA, Comparison
 from gossamer.ops.data.dataset import MARKER, DataError, KeyTally, Name, Scope, label, loss_lines
 from gossamer.ops.data.destination import InfoSnapshot, check_databases
@@ -45,7 +47,6 @@ from gossamer.ops.topology.system_ids import ids_of_sides, system_ids, unrecogni
 from gossamer.ops.topology.tracking import tracker_of
 from gossamer.rdb.transfer.conversion import Losses
 
-PAUSE_MS: Final = 60_000
 SWITCH_ROUNDS: Final = 8
 CONFIRMATION_S: Final = 2.0  # how long the target's replicas may be silent during the pause
 
@@ -76,9 +77,10 @@ class LiveCopy(CopyJob):
 
     is_cautious = False  # a restart without --replace, until it has seen that no client wrote to the target
 
-    def run(self, stop: threading.Event, switch: threading.Event) -> None:
-        """Follow the source until a stop or a switch is requested."""
+    def run(self, stop: threading.Event, switch: threading.Event, holds: bool = False) -> None:
+        """Follow the source until a stop or a switch is requested. With `holds`, a switch lasts until the stop."""
         self.stop = stop
+        self.pauses: dict[Address, Pause] = {}  # of the source's nodes
         with ExitStack() as resources:
 
             def router(system: Target) -> SystemRouter:
@@ -108,6 +110,8 @@ class LiveCopy(CopyJob):
             with marker.held(is_restart, shards.record), closing(shards):
                 shards.start_resumed()
                 self.print_line(self.follow(switch))  # at once, because the pause is running
+            if holds and self.pauses:
+                HeldPause(self, self.pauses, self.mirror.info_snapshot.processes()).hold()
 
     # -- before the first write -----------------------------------------------------------------------------
 
@@ -309,6 +313,7 @@ class LiveCopy(CopyJob):
             for attempt in range(SWITCH_ROUNDS):
                 paused = InfoSnapshot(self.reading)  # a restart ends a pause
                 deadline_s = runtime.monotonic() + PAUSE_MS / 2000  # the clients need the other half
+                self.pauses = {at: Pause(info, runtime.monotonic()) for at, info in paused.nodes.items()}
                 self.pause_successors(self.members())
                 self.reading.on_primaries(lambda link: link.call("CLIENT", "PAUSE", PAUSE_MS, "WRITE"))
                 self.mirror.synchronize()
@@ -325,7 +330,7 @@ class LiveCopy(CopyJob):
             )
             if differences and not self.options.allows_loss:
                 raise DataError(f"not safe to switch: {differences}")
-            self.pause_replicas(paused, on_failure)
+            self.pause_replicas(on_failure)
             self.marker.remove()
             self.confirm_switch(paused, deadline_s)
             on_failure.pop_all()
@@ -389,19 +394,17 @@ class LiveCopy(CopyJob):
         repaired |= names
         self.applier.mark_stale(map(self.scope.in_source, names))
 
-    def pause_replicas(self, source: InfoSnapshot, on_failure: ExitStack) -> None:
-        """Pause the source's replicas too, so that an automatic failover does not end the pause.
+    def pause_replicas(self, on_failure: ExitStack) -> None:
+        """Pause the source's replicas too, so that a failover does not end the pause.
 
         The pause blocks the Sentinels' PUBLISH, so they consider the primary down.
         This comes last, because a paused replica no longer passes on the replication stream.
         """
-        fails_over = self.reading.is_cluster() or self.reading.failover_check.sentinels
-        if not fails_over or any(QuorumStatus(fields).state for fields in source.nodes.values()):
-            return
         replicas = [node for shard in self.reading.system.shards for node in shard.replicas]
         addresses = [node.address for node in replicas if node.is_connected and not node.is_failing()]
-        on_failure.callback(self.unpause, addresses)
-        self.pause_successors(addresses)
+        if addresses and not self.members():
+            on_failure.callback(self.unpause, addresses)
+            self.pause_successors(addresses)
 
     def members(self) -> list[Address]:
         """The followers in a self-electing group. A paused one still replicates and votes."""
@@ -409,14 +412,18 @@ class LiveCopy(CopyJob):
         return [node.address for node in system.shards[0].replicas] if system.is_self_electing else []
 
     def pause_successors(self, addresses: list[Address]) -> None:
-        for address in addresses:
+        access = self.source.access
+
+        def pause(address: Address) -> None:
             try:
-                with Connection(
-                    address, self.source.access
-                ) as connection:  # a router's timeout outlasts the pause
+                with Connection(address, access, TIMEOUT_S) as connection:
+                    begun = Pause(info_of(connection), runtime.monotonic())
                     connection.call("CLIENT", "PAUSE", PAUSE_MS, "WRITE")
+                    self.pauses[address] = begun
             except (Unreachable, Refused) as error:
                 self.print_line(f"warning: the pause ends early if this replica is promoted: {error}")
+
+        in_parallel(pause, addresses, access)
 
     def unpause(self, replicas: Sequence[Address] = ()) -> None:
         addresses = replicas or [*self.reading.addresses, *self.members()]

@@ -5,7 +5,7 @@ from unittest import mock
 
 from gossamer.ops.backup import restore
 from gossamer.ops.cluster.importing import Import as ImportJob
-from gossamer.ops.copy import live_copy
+from gossamer.ops.copy import live_copy, source_pause
 from gossamer.ops.copy.applier import Applier
 from gossamer.ops.copy.copy_shards import SourceShards
 from gossamer.ops.data import destination
@@ -311,6 +311,9 @@ class Follow(Copying):
     def is_equal(self):
         return self.last.has_ended or self.copied.values_in(self.source) == self.copied.values_in(self.target)
 
+    def switch(self, run):
+        run.signal("SIGUSR1")
+
     def operate(self):
         run = self.last = self.world.start(self.command())
         if run.wait_for_text(" follows ", 300):
@@ -319,7 +322,7 @@ class Follow(Copying):
             if not self.world.until(self.is_equal, WAIT_LIMIT_S + 5 * self.world.failure_s, 0.5):
                 self.world.violate("diverged", str(self.copied.values_in(self.target)))
             self.copied.start()
-            run.signal("SIGUSR1")
+            self.switch(run)
         run.wait()
         if self.has_delivered():  # the operator switches the clients, whatever becomes of the tool
             self.copied.stop()
@@ -327,6 +330,29 @@ class Follow(Copying):
             run.status = 0
             for server in self.source.answering():
                 server.call("CLIENT", "UNPAUSE")
+
+
+class FollowAndHold(Follow):
+    """One client is slow to switch. If the source accepts its write, the tool must fail."""
+
+    name = "follow-hold"
+    options = "--hold"
+    victims = ("s0", "s1")
+
+    def step_in(self, data):
+        return super().step_in(data) if self.has_delivered() else ""
+
+    @classmethod
+    def faults_at(cls, step):
+        return super().faults_at(step) if "PAUSE" in step else []
+
+    def switch(self, run):
+        super().switch(run)
+        if run.wait_for_text(SAFE):
+            is_accepted = self.world.until(lambda: self.source.call("SET", "slow", 1) == b"OK", 3, 0.1)
+            run.signal("SIGTERM")
+            if run.wait().status == 0 and is_accepted:
+                self.world.violate("lost", "a write after the switch")
 
 
 class FollowSentinels(Follow):
@@ -390,6 +416,29 @@ class FollowCluster(Follow):
             self.world.sleep(0.2)
         for server in (new, old):
             server.value("CLUSTER", "SETSLOT", MOVED_SLOT, "NODE", new.id)
+
+
+class FollowBetweenClusters(Follow):
+    """The slots are divided differently: `sa` has keys of both shards of the target, and `tb` of both of the source.
+
+    Each has a third primary only to vote.
+    """
+
+    name = "follow-clusters"
+    victims = ("sa0", "tb0")
+
+    @classmethod
+    def faults_at(cls, step):
+        """The other shards repeat the steps of these."""
+        return super().faults_at(step) if step.startswith(("sa", "tb")) else []
+
+    def build(self):
+        self.source = self.watch(Cluster(self.world, (8000, 8383, 1), name="s", **self.settings()))
+        self.target = self.watch(Cluster(self.world, (1000, 15383, 1), name="t", **self.settings()))
+        self.add_clients(keys_in([0, 4000, 12000], 2))
+
+    def command(self):
+        return f"restore {self.source_name} {self.target} --follow {self.options}"
 
 
 class RerunRestore(Copying):
@@ -493,6 +542,12 @@ MUTANTS = [
         "a copy is safe to switch to although a failover has ended the pause",
         without(live_copy.LiveCopy, "confirm_switch"),
         Case("follow", ("failover:s0@t0 DEL marker#1",)),
+        "lost",
+    ),
+    Mutant(
+        "a held pause ends unnoticed in a restart",
+        without(source_pause, "gap_since"),
+        Case("follow-hold", ("crash:s0@s0 after CLIENT PAUSE#1",)),
         "lost",
     ),
     Mutant(
