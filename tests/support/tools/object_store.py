@@ -70,9 +70,12 @@ def seaweedfs_server() -> Iterator[str]:
         }
         Path(directory, "s3.json").write_text(json.dumps({"identities": [identity]}))
         ports = {part: free_port() for part in ("master", "volume", "filer", "s3")}  # gRPC: 10,000 higher
+        spare_port = free_port()
         options = {
             "dir": directory, "ip": "127.0.0.1", "ip.bind": "127.0.0.1", "s3.ip.bind": "127.0.0.1",
             "master.telemetry": "false", "master.volumeSizeLimitMB": 256, "master.raftHashicorp": "true",
+            # With the default port, the master redirects its clients to itself, and may then spin for ever.
+            "master.port.grpc": spare_port + 10_000,
             "volume.max": 16, "volume.minFreeSpace": "100MiB",
             "s3": "true", "s3.config": "s3.json", "s3.port.iceberg": 0,
             "s3.localSocket": f"{directory}/s3.sock", "filer.localSocket": f"{directory}/filer.sock",
@@ -101,6 +104,6 @@ def seaweedfs_server() -> Iterator[str]:
         finally:
             process.kill()
             process.wait()
-            for port in ports.values():  # their place cannot be configured
+            for port in (*ports.values(), spare_port):  # their place cannot be configured
                 for path in Path("/tmp").glob(f"seaweedfs-*-grpc-{port + 10_000}.sock"):
                     path.unlink(missing_ok=True)
