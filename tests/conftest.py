@@ -49,6 +49,7 @@ FORKING_SERVER_TESTS = {
     "acceptor", "aof_reload", "certificate_users", "children", "cluster_bus", "handing_over", "listening", "shutdown",
     "shutdown_signals", "tls",
 }  # fmt: skip
+WITH_SHORT_FILES = {"base", "commands", "config", "conformance", "datatypes", "engine", "keyspace", "resp"}
 
 
 def peers_required() -> bool:
@@ -130,9 +131,9 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Files with long tests start first, so that no worker is left to run one alone at the end."""
+    """Files with long tests start first and short files last, so that no core is idle at the end."""
     longest = {item.path for item in items if item.get_closest_marker("long")}
-    items.sort(key=lambda item: item.path not in longest)
+    items.sort(key=lambda item: (item.path not in longest, item.path.parent.name in WITH_SHORT_FILES))
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
