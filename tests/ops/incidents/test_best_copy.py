@@ -16,7 +16,7 @@ from gossamer.ops.monitor.samples import REPLICA, SENTINEL
 from ops.monitor.made_samples import down, node, sample
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
-from support.systems.sentinels import NAME, SentinelGroup, read_from, stays_down
+from support.systems.sentinels import DOWN_AFTER_MS, NAME, SentinelGroup, read_from, stays_down
 from support.timeouts import PATIENT_MS
 from support.tools.data_path import at, do
 from support.tools.incidents import alternatives, diagnose, in_step, run_typed
@@ -142,9 +142,9 @@ def watched(stack, product, sentinels, *options):
     return *group.servers, *group.sentinels
 
 
-def findings_once_down(sentinel, down_after_ms):
-    do(sentinel, f"SENTINEL SET {NAME} down-after-milliseconds {down_after_ms} failover-timeout {PATIENT_MS}")
-    wait_until(lambda: stays_down(sentinel.state("SENTINEL", "MASTER", NAME)))
+def findings_once_down(sentinel):
+    do(sentinel, f"SENTINEL SET {NAME} down-after-milliseconds {DOWN_AFTER_MS} failover-timeout {PATIENT_MS}")
+    sentinel.wait_until_primary_is_down()
     wait_until(lambda: all(map(stays_down, sentinel.states("SENTINEL", "SENTINELS", NAME))))
     return findings_at_once(f"sentinel://{at(sentinel)}/{NAME}")
 
@@ -157,7 +157,7 @@ def test_a_primary_that_sentinels_cannot_replace_does_not_overwrite_its_replica(
 ):
     primary, replica, sentinel = watched(stack, product, 1, "--replica-priority", "0")
     kill(primary, replica)
-    findings = findings_once_down(sentinel, 1000)
+    findings = findings_once_down(sentinel)
     check_dead_primary(findings, "failover-blocked", choice, tmp_path, primary, replica)
 
 
@@ -167,7 +167,7 @@ def test_sentinels_without_a_primary_keep_their_replicas(stack, product, tmp_pat
     primary, replica, sentinel, gone = watched(stack, product, 2)
     gone.crash()
     kill(primary, replica)
-    findings = findings_once_down(sentinel, 5000)
+    findings = findings_once_down(sentinel)
     if_gone = remedy_of(findings, "down", gone).partition("gone for good")[2]
     for text in (
         if_gone,

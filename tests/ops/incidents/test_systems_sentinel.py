@@ -7,7 +7,7 @@ import pytest
 import redis
 
 from support.servers import free_port, wait_until
-from support.systems.sentinels import NAME, SentinelGroup, stays_down
+from support.systems.sentinels import DOWN_AFTER_MS, NAME, SentinelGroup
 from support.timeouts import PATIENT_MS
 from support.tools.data_path import at, do
 from support.tools.incidents import Incident, apply_remedy, check_healthy, check_incident, diagnose
@@ -58,10 +58,11 @@ def cannot_fail_over(group):
     return lambda: group.sentinels[0].value("SENTINEL", "CKQUORUM", NAME).startswith(b"-NOQUORUM")
 
 
-def kill_primary(group, down_after_ms=1000):
+def kill_primary(group):
     group.servers[0].crash()
-    configure(group, "down-after-milliseconds", down_after_ms)
-    wait_until(lambda: all(stays_down(each.state("SENTINEL", "MASTER", NAME)) for each in group.sentinels))
+    configure(group, "down-after-milliseconds", DOWN_AFTER_MS)
+    for sentinel in group.sentinels:
+        sentinel.wait_until_primary_is_down()
 
 
 @mainly_on(REDIS)
@@ -71,7 +72,7 @@ def test_the_servers_get_a_password_and_the_sentinels_do_not(stack, product, mon
     configure(group, "quorum", 5)
     for server in reversed(group.servers):
         do(server, "CONFIG SET masterauth secret requirepass secret", "CLIENT KILL TYPE normal")
-    configure(group, "down-after-milliseconds", 1000)
+    configure(group, "down-after-milliseconds", DOWN_AFTER_MS)
     monkeypatch.setenv("REDISCLI_AUTH", "secret")
     is_hurt = writing(stack, group.sentinels, password="secret")
     names = ["auth-pass", at(group.servers[0])]
@@ -111,7 +112,7 @@ def test_the_primary_dies_with_most_sentinels(stack, product):
     for _ in range(2):
         (gone := group.sentinels.pop()).crash()
         stack.callback(gone.stop)
-    kill_primary(group, 5000)  # the replica must not seem down
+    kill_primary(group)
     wait_until(cannot_fail_over(group))
     is_hurt = writing(stack, group.sentinels)
     wait_until(is_hurt)
@@ -131,7 +132,7 @@ def test_sentinels_that_are_gone_still_count(stack, product):
     wait_until(lambda: group.sentinels[0].states("SENTINEL", "REPLICAS", NAME)[0]["slave-priority"] == "0")
     for sentinel in gone:
         sentinel.crash()
-    do(group.sentinels[0], f"SENTINEL SET {NAME} down-after-milliseconds 1000")
+    do(group.sentinels[0], f"SENTINEL SET {NAME} down-after-milliseconds {DOWN_AFTER_MS}")
     check_incident(
         Incident(target(group), cannot_fail_over(group), "no-quorum", [at(gone[0]), "still count"])
     )
@@ -148,7 +149,7 @@ def test_the_quorum_exceeds_the_sentinels(stack, product):
 def test_sentinels_cannot_log_in_to_each_other(stack, product, monkeypatch):
     group = watched(stack, product, 2)
     do(group.servers[1], "CONFIG SET replica-priority 0")
-    configure(group, "down-after-milliseconds", 1000)
+    configure(group, "down-after-milliseconds", DOWN_AFTER_MS)
     for sentinel in group.sentinels:
         do(sentinel, "ACL SETUSER default resetpass >secret", "CLIENT KILL TYPE normal")
         sentinel.credentials = ("default", "secret")

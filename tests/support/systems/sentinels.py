@@ -17,6 +17,8 @@ from support.wire import Argument, Reply, WireClient
 NAME = "mymaster"
 # The defaults are seconds long, which tests need not wait for.
 QUICK_TIMINGS = ("info-period", "500", "publish-period", "300", "ping-period", "200", "ask-period", "300")
+# For a test that waits for `s_down` beside other tests. The servers that run must not get that flag in a pause.
+DOWN_AFTER_MS = 10_000
 
 
 def read_from(server: ServerProcess, *words: Argument) -> Reply:
@@ -75,6 +77,12 @@ class SentinelProcess(ServerProcess):
         """The primary's port according to this Sentinel."""
         address = self.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME).plain()
         return int(address[1])
+
+    def wait_until_primary_is_down(self) -> None:
+        """Only when it knows that a replica has lost its link, it asks for INFO often enough to promote it."""
+        wait_until(lambda: stays_down(self.state("SENTINEL", "MASTER", NAME)))
+        replicas = ("SENTINEL", "REPLICAS", NAME)
+        wait_until(lambda: all(int(each["master-link-down-time"]) for each in self.states(*replicas)))
 
     def has_logged(self, event: str) -> bool:
         """Whether its log has a line of this event."""
