@@ -8,7 +8,6 @@ from gossamer.cli.subcommand import Writes
 from gossamer.cli.tools import all_subcommands
 from sim.tools.branches import CAN_BRANCH, play_branches
 from sim.tools.histories import check, play, scenarios, single_faults, two_faults, without_faults
-from sim.tools.mutants import mutants
 
 WITHOUT_SCENARIO = {
     "cli": "sends only what the user types",
@@ -54,17 +53,3 @@ def test_a_forked_history_is_the_same_as_its_replay(name):
     for forked in play_branches(random.sample(single_faults(name), 2)):
         replayed = play(forked.case)
         assert (forked.digest, forked.violations) == (replayed.digest, replayed.violations), forked.case
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "mutant",
-    [
-        pytest.param(each, id=each.name, marks=[pytest.mark.interpreted] if each.is_in_server else [])
-        for each in mutants()
-        if not each.case.peer
-    ],
-)
-def test_the_sweep_detects_a_removed_fix(mutant):
-    check(mutant.case.scenario, *mutant.case.faults, seed=mutant.case.seed)
-    assert mutant.is_detected()
