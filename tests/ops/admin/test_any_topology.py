@@ -172,6 +172,7 @@ def test_keys_of_a_cluster_are_counted_deleted_and_expire() -> None:
         assert '[OK] 60 keys match "*".' in run_tool(["keys", "count", at, "*"])[1]
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_shard_of_a_cluster_changes_its_primary() -> None:
     with ClusterOfProcesses(["redis-server"], replicas=1, arguments=QUICK) as cluster:
         at = [f"127.0.0.1:{node.port}" for node in cluster.nodes]

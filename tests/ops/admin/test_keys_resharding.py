@@ -40,6 +40,7 @@ def before_each_scan(monkeypatch, action):
 
 
 @pytest.mark.parametrize("moment", [2, 4], ids=["while counting", "while deleting"])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_keys_that_move_are_counted_and_deleted(cluster, monkeypatch, moment):
     before_each_scan(
         monkeypatch, lambda number: number == moment and move_slot(cluster, key_slot(b"a"), NAMES)
@@ -49,6 +50,7 @@ def test_keys_that_move_are_counted_and_deleted(cluster, monkeypatch, moment):
     assert "20 keys match" in output and "20 keys deleted" in output
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_deletion_fails_if_slots_keep_moving(cluster, monkeypatch):
     before_each_scan(monkeypatch, lambda number: move_slot(cluster, 9000 + number))
     assert "Slots keep moving" in fails("keys", "delete", cluster.nodes[0], "*", "--yes")

@@ -92,6 +92,7 @@ def test_min_replicas_is_satisfied_only_while_the_store_works(server, tmp_path, 
 
 
 @pytest.mark.peers
+@pytest.mark.usefixtures("mainly_simulated")
 def test_stopping_with_unstored_writes_is_an_error(server, tmp_path, full_disk):
     with pytest.raises(BackupError, match="not archived.*No space"), following(server.port, tmp_path):
         full_disk.set()
@@ -99,6 +100,7 @@ def test_stopping_with_unstored_writes_is_an_error(server, tmp_path, full_disk):
 
 
 @pytest.mark.peers
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_last_write_before_a_crash_of_the_source_is_restorable(server, tmp_path):
     with following(server.port, tmp_path, every_s=1000):
         call(server, "SET", "precious", 1)
@@ -138,6 +140,7 @@ def keys_at(store, backup, window, at_ms):
 @pytest.mark.sample(1)
 @pytest.mark.peers
 @pytest.mark.parametrize("taker", ["existing", "slotless", "new"])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_every_restorable_time_during_a_reshard_holds_each_key_once(tmp_path, taker):
     keys = sorted(f"{HOT_TAGS[0]}{number}".encode() for number in range(60))
     with ExitStack() as stack:
@@ -191,6 +194,7 @@ def test_a_plain_restore_has_the_slots_that_moved_between_the_snapshots(kind, tm
 
 
 @pytest.mark.peers
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_slot_that_moved_there_and_back_is_noticed():
     with ClusterOfProcesses(["redis-server-7.4"], 2) as cluster:
         layout = Layout(parse_target(f"127.0.0.1:{cluster.nodes[0].port}"), Connection)

@@ -75,6 +75,7 @@ def filled() -> Iterator[ServerProcess]:
 
 
 @pytest.mark.peers
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_restore_that_wrote_nothing_leaves_nothing(tmp_path: Path) -> None:
     dump = Path(__file__).resolve().parents[2] / "data" / "rdb" / "redis-7.0.rdb"
     (tmp_path / "cut.rdb").write_bytes(dump.read_bytes()[:300])
@@ -87,6 +88,7 @@ def test_a_restore_that_wrote_nothing_leaves_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.peers
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_replica_as_the_target_is_reported(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     dump = Path(__file__).resolve().parents[2] / "data" / "rdb" / "redis-7.0.rdb"
     with ServerProcess("redis-server", AT_ONCE) as primary, ServerProcess("redis-server") as replica:
@@ -205,6 +207,7 @@ def test_keys_keep_their_remaining_ttl(tmp_path: Path) -> None:
 
 
 @pytest.mark.peers
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_killed_restore_resumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with ServerProcess("redis-server", AT_ONCE) as server, server.client() as client:
         fill(client)
@@ -291,6 +294,7 @@ class FailingUpload:
 
 
 @pytest.mark.peers
+@pytest.mark.usefixtures("mainly_simulated")
 def test_whichever_request_fails_there_is_a_complete_backup_or_none(tmp_path: Path) -> None:
     with ServerProcess("redis-server", AT_ONCE) as server:
         with server.client() as client:

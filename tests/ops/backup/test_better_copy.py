@@ -32,7 +32,8 @@ def restart(server):
 
 
 def set_clock(monkeypatch, days):
-    monkeypatch.setattr(runtime, "utc_now", lambda: datetime.now(UTC) + timedelta(days=days))
+    shift = timedelta(days=days)
+    monkeypatch.setattr(runtime, "utc_now", lambda: datetime.fromtimestamp(runtime.unix_time(), UTC) + shift)
 
 
 def test_a_collapsed_backup_is_restored_only_on_request(source, target, tmp_path, capfd):
@@ -65,6 +66,7 @@ def test_a_second_archiver_neither_hides_nor_removes_the_first(source, target, t
     assert do(target, "GET later") == b"1"
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_clock_in_the_future_does_not_remove_a_running_archive(source, tmp_path, monkeypatch):
     with following(source.port, tmp_path):
         (running,) = names(tmp_path)
@@ -76,6 +78,7 @@ def test_a_clock_in_the_future_does_not_remove_a_running_archive(source, tmp_pat
 
 
 @pytest.mark.parametrize("days", [(900, 0), (0, -900)])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_last_backup_is_restored_regardless_of_clock_changes(source, target, tmp_path, monkeypatch, days):
     for number, shift in enumerate(days):
         restart(source)  # so that no history orders them
@@ -103,6 +106,7 @@ def test_the_archiver_replaces_a_backup_that_was_deleted(source, target, tmp_pat
     assert run("restore", tmp_path, target, "--to", "latest") == 0 and do(target, "GET later") == b"1"
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_an_archive_without_its_snapshot_or_manifest_is_an_error(source, target, tmp_path):
     with pytest.raises(BackupError, match="shard-0.rdb.zst is missing"), following(source.port, tmp_path):
         next(tmp_path.glob("*/shard-0*")).unlink()
@@ -133,11 +137,12 @@ def test_keys_that_only_an_archive_has_outlive_an_empty_restart(source, target, 
     assert run("restore", full, target, "--to", "latest") == 0 and size(target) == 500
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_time_without_an_archive_and_an_empty_store_are_explained(source, target, tmp_path, capfd):
     assert run("backup", "list", tmp_path) == 3
     assert run("restore", tmp_path, target) == 1 and "holds no backup" in capfd.readouterr().err
     run("backup", source, tmp_path)
-    assert run("restore", tmp_path, target, "--to", datetime.now(UTC).isoformat()) == 1
+    assert run("restore", tmp_path, target, "--to", runtime.utc_now().isoformat()) == 1
     assert f"nearest snapshot before it is {tmp_path / names(tmp_path)[0]}" in capfd.readouterr().err
 
 
@@ -167,6 +172,7 @@ def test_a_renamed_command_is_reported_with_its_remedy(target, tmp_path, capfd):
 
 
 @pytest.mark.parametrize("fault", ["replay", "damaged", "absent"])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_snapshot_files_are_checked_against_their_manifest_however_they_are_named(target, tmp_path, fault):
     folder = tmp_path / max(path.name for path in (STORES / "cluster").iterdir())
     shutil.copytree(STORES / "cluster" / folder.name, folder)
@@ -208,6 +214,7 @@ def size_of_replica(server):
     return do(server, "DBSIZE")
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_only_full_replica_is_backed_up_and_is_neither_overwritten_nor_reset(orphans, tmp_path, capfd):
     empty, full = orphans
     assert run("backup", full, tmp_path, "--scan") == 0
@@ -343,6 +350,7 @@ def test_writes_to_other_shards_during_an_intact_restart_are_no_loss(target, tmp
 
 
 @pytest.mark.parametrize(("count", "status"), [(5, 0), (50, 3)])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_shard_that_restarts_empty_pins_its_last_backup(tmp_path, capfd, count, status):
     with ClusterOfProcesses(["redis-server"], 3, 0, AT_ONCE) as cluster:
         for node, tag in zip(cluster.nodes, "bca", strict=True):
@@ -374,6 +382,7 @@ def test_fix_promotes_no_replica_that_has_received_nothing(capfd):
         assert "has received nothing" in "".join(capfd.readouterr()) and do(replica, "ROLE")[0] == b"slave"
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_failover_without_a_cluster_promotes_the_full_replica_and_refuses_the_empty_one(
     source, tmp_path, monkeypatch, capfd
 ):
@@ -397,6 +406,7 @@ def test_a_failover_without_a_cluster_promotes_the_full_replica_and_refuses_the_
         wait_until(lambda: size(empty) == 500)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_move_does_not_reset_an_old_node_that_has_the_last_copy(monkeypatch, tmp_path, capfd):
     with (
         ClusterOfProcesses(["redis-server"], 1, 0, AT_ONCE) as old,

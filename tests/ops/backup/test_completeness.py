@@ -164,6 +164,7 @@ def test_a_newer_rdb_version_is_stored_if_its_checksum_is_right(header, tmp_path
     assert not record.is_parsed and record.snapshot_bytes == len(snapshot) and "name/shard" in store.files()
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_replica_that_lacks_keys_is_not_backed_up(tmp_path):
     with ServerProcess(REDIS, [*AT_ONCE, "--repl-ping-replica-period", "3600"]) as primary:
         do(primary, "MSET a 1 b 2")
@@ -175,6 +176,7 @@ def test_a_replica_that_lacks_keys_is_not_backed_up(tmp_path):
         assert restored(tmp_path) == data(primary)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_backup_starts_over_when_a_slot_moves(tmp_path, monkeypatch):
     with ClusterOfProcesses([REDIS], 2, 0, AT_ONCE) as cluster:
         do(cluster.nodes[0], "MSET {b}1 1 {b}2 2")

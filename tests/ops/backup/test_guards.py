@@ -136,6 +136,7 @@ def test_writes_between_the_end_of_an_archive_and_a_restart_are_no_loss(target, 
     assert run("restore", tmp_path, target, "--to", "latest") == 0 and size(target) == 19
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_allow_shrink_holds_for_every_backup_of_an_archiver(source, tmp_path):
     fill(source)
     with following(source.port, tmp_path, base_s=0.5, keep={"last": 1}, allows_shrink=True) as lines:

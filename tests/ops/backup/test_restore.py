@@ -129,6 +129,7 @@ def test_keys_of_the_target_are_not_evicted_for_a_restore(source, target):
     assert "out of memory" in succeeds("restore", source, target, "--replace", "--allow-loss")
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_key_that_vanishes_is_named(source, target, monkeypatch):
     do(source, "MSET a 1 b 2")
     after_first_batch(monkeypatch, lambda: do(target, "DEL b"))
@@ -160,6 +161,7 @@ def test_strings_go_by_restore_where_set_is_denied(source, target):
     assert int(target.info("commandstats")["cmdstat_set"].split("rejected_calls=")[1].split(",")[0]) <= 501
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_shards_are_written_side_by_side_and_an_interrupted_restore_resumes(monkeypatch, tmp_path):
     with ClusterOfProcesses([REDIS], 2, 0, AT_ONCE) as cluster:
         for node, tag in zip(cluster.nodes, ("{b}", "{a}"), strict=True):
@@ -212,6 +214,7 @@ def test_a_cluster_with_databases_gets_its_keys_while_a_slot_moves(source, monke
         assert len(data(*cluster.nodes)) == 701
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_database_in_an_address_is_obeyed(source, target):
     do(source, "SET k old", library(result=1))
     do(target, "SET k production", library(result=2))
@@ -227,6 +230,7 @@ def test_the_database_in_an_address_is_obeyed(source, target):
     assert succeeds("rdb", "-c", "justkeys", f"redis://{at(source)}/0") == "k\n"
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_guards_hold_for_selective_and_dry_runs(source, target, tmp_path):
     do(source, "MSET a 1 b 2")
     do(target, "SET a mine")
@@ -243,6 +247,7 @@ def test_guards_hold_for_selective_and_dry_runs(source, target, tmp_path):
     assert data(target) == {(0, b"a"): (b"mine", False)}
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_an_interrupted_selective_restore_resumes(source, target, monkeypatch):
     def interrupt():
         raise KeyboardInterrupt
@@ -300,6 +305,7 @@ def test_module_values_and_arrays_reach_a_server_that_has_them(target, tmp_path)
     assert ": vectors" in output and ": array" in output and do(target, "KEYS *") == [b"plain"]
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_import_deletes_nothing_until_the_cluster_has_everything(source):
     do(
         source,
@@ -332,6 +338,7 @@ def test_a_full_disk_is_blamed_on_the_file(tmp_path):
 
 
 @pytest.mark.parametrize("options", [[], ["--db", 0], ["--into-db", 0]])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_if_empty_does_not_mistake_a_partial_older_restore_for_data(
     source, target, monkeypatch, tmp_path, options
 ):
@@ -349,6 +356,7 @@ def test_if_empty_does_not_mistake_a_partial_older_restore_for_data(
     assert data(target) == data(source)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_database_in_the_address_never_merges_databases(source, target, tmp_path, monkeypatch):
     do(source, "SET order:1 a", "SELECT 3", "SET cart:1 b")
     succeeds("backup", source, tmp_path / "store")
@@ -428,6 +436,7 @@ def test_fields_that_expired_since_the_backup_are_named_and_can_be_recovered(kin
     assert do(target, "HGET h a") == b"1" and do(target, "HTTL h FIELDS 1 a") == [-1]
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_selective_copy_by_scan_reads_only_the_selected_keys(source, target):
     do(source, "MSET app:1 a other:1 b", "ACL SETUSER app on >secret ~app:* +@all -psync")
     succeeds("restore", f"app:secret@{at(source)}", target, "--keys", "app:*")

@@ -110,6 +110,7 @@ def test_a_damaged_backup_displaces_no_intact_one(store):
 
 @pytest.mark.peers
 @pytest.mark.parametrize("accepted_by", ["backup", "prune"])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_backup_before_a_flush_is_pinned_until_the_flush_is_accepted(server, store, capfd, accepted_by):
     assert back_up(server, store) == 0
     server.value("FLUSHALL")
@@ -152,6 +153,7 @@ def test_a_dry_run_names_what_would_be_removed(server, store, capfd):
 @pytest.mark.parametrize(
     ("relation", "systems"), [("stranger", 2), ("clone", 2), ("replica", 1), ("successor", 1), ("named", 1)]
 )
+@pytest.mark.usefixtures("mainly_simulated")
 def test_backups_are_grouped_by_system(server, store, relation, systems):
     options = ["--keep", "last=1"] + ["--system", "orders"] * (relation == "named")
     with ServerProcess("redis-server", AT_ONCE) as other:
@@ -227,6 +229,7 @@ def test_a_manifest_that_describes_no_backup_is_damage(tmp_path, capfd, change):
 
 
 @pytest.mark.peers
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_backup_set_aside_by_name_outlives_the_nightly_retention(server, store):
     for options in ([], ["--system", "before-upgrade"], ["--keep", "last=1"]):
         assert back_up(server, store, *options) == 0

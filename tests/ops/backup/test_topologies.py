@@ -112,6 +112,7 @@ def test_a_year_with_maintenance_and_disasters_on_random_days(operator, name):
 
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("name", [name for name in NAMES if name != "single"])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_queue_that_drains_around_failovers_or_an_upgrade_only_warns(operator, name):
     system = TOPOLOGIES[name](operator.stack)
     system.flush()  # long ago, but every process still counts it
@@ -128,6 +129,7 @@ def test_a_queue_that_drains_around_failovers_or_an_upgrade_only_warns(operator,
         assert operator.restored(full) == wanted
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_group_that_restarts_from_its_logs_shows_no_flush_and_no_restart(operator):
     system = Grouped(operator.stack)
     system.flush()
@@ -139,6 +141,7 @@ def test_a_group_that_restarts_from_its_logs_shows_no_flush_and_no_restart(opera
     operator.check_healthy(system)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_flush_that_left_no_trace_keeps_its_pin_without_a_lasting_warning(operator):
     system = Replicated(operator.stack, size=1)
     system.hold("user", 200)
@@ -151,6 +154,7 @@ def test_a_flush_that_left_no_trace_keeps_its_pin_without_a_lasting_warning(oper
     assert "warning" not in succeeds("backup", "list", operator.store)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_queue_that_drains_before_the_primary_crashes_only_warns(operator):
     system = Replicated(operator.stack, size=2)
     system.hold("job", 500)
@@ -163,6 +167,7 @@ def test_a_queue_that_drains_before_the_primary_crashes_only_warns(operator):
 
 
 @pytest.mark.parametrize("failovers", [0, 1])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_detached_replica_is_another_system(operator, failovers):
     system = Replicated(operator.stack)
     system.hold("user", 50)
@@ -198,6 +203,7 @@ def test_a_flushed_shard_is_noticed_and_then_released_however_slots_move(operato
         cluster.move([cluster.owners.index(2)], 1)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_new_shard_is_no_restart_and_an_evacuated_one_no_loss(operator, cluster):
     cluster.hold("user", 60)
     cluster.hold("job", 2000)
@@ -212,6 +218,7 @@ def test_a_new_shard_is_no_restart_and_an_evacuated_one_no_loss(operator, cluste
     operator.check_healthy(cluster)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_clusters_queue_that_drains_every_other_hour_pins_little(operator, cluster):
     cluster.hold("user", 30)
     for hour in range(10):
@@ -231,6 +238,7 @@ def test_keys_that_move_to_another_shard_during_an_archive_are_no_drop(tmp_path,
     assert bool(census_at(store, [snapshot_state(backup), end], end).drops) == is_drop
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_the_loss_of_a_shard_that_no_backup_has_seen_is_pinned(operator, cluster):
     wanted, full = cluster.content(), operator.back_up(cluster)
     cluster.add_shard()
@@ -241,6 +249,7 @@ def test_the_loss_of_a_shard_that_no_backup_has_seen_is_pinned(operator, cluster
     assert "warning: the key count of slots" in operator.output and operator.restored(full) == wanted
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_store_that_0_4_0_blocked_after_a_refill_and_a_moved_slot_works_again(operator):
     shutil.copytree(STORES / "resharded", operator.store, dirs_exist_ok=True)
     succeeds("backup", "list", operator.store)

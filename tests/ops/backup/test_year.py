@@ -152,6 +152,7 @@ def test_an_accident_is_reported_and_stays_recoverable_while_retention_goes_on(s
 
 
 @pytest.mark.parametrize(("name", "count"), [("flush", 400), ("flush", 900), ("empty restart", 503)])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_new_keys_do_not_hide_an_accident(site, capfd, name, count):
     keep = ["--keep", "last=1"]
     site.hold("user", 503)
@@ -167,6 +168,7 @@ def test_new_keys_do_not_hide_an_accident(site, capfd, name, count):
 
 
 @pytest.mark.parametrize("count", [60, 400])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_an_emptied_database_does_not_hide_the_flush_of_a_refilled_one(site, capfd, count):
     site.hold("user", 503)
     site.hold("order", 50, db=2)
@@ -191,6 +193,7 @@ def test_a_clean_restart_with_several_databases_pins_nothing(site):
 
 
 @pytest.mark.parametrize(("per_day", "pins"), [(1, 7), (4, 17)])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_cache_that_is_flushed_and_refilled_has_few_pins(site, per_day, pins):
     for number in range(10 * per_day):
         site.day = number / per_day
@@ -200,6 +203,7 @@ def test_a_cache_that_is_flushed_and_refilled_has_few_pins(site, per_day, pins):
     assert site.is_healthy()
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_regular_flushes_do_not_displace_the_pin_of_a_deletion(site):
     newest = []
     for hour, users in enumerate([100, 100, 100, 30, 30, 30, 30]):
@@ -211,6 +215,7 @@ def test_regular_flushes_do_not_displace_the_pin_of_a_deletion(site):
     assert newest[2] in names(site.store)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_one_busy_day_stops_neither_retention_nor_restores(site):
     site.hold("user", 30)
     for day in range(12):
@@ -220,6 +225,7 @@ def test_one_busy_day_stops_neither_retention_nor_restores(site):
 
 
 @pytest.mark.parametrize("jobs", [1, 500])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_queue_that_drains_every_other_hour_blocks_nothing_and_pins_little(site, jobs):
     for hour in range(10):
         site.day = hour / 24
@@ -258,6 +264,7 @@ def test_a_flush_of_keys_with_ttls_stays_recoverable_however_late_it_is_noticed(
     assert site.restored(site.store / names(site.store)[0]) == wanted
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_empty_backups_never_replace_the_last_one_before_a_deletion(site):
     site.hold("user", 50)
     site.night()
@@ -282,6 +289,7 @@ def test_a_restart_from_an_older_snapshot_pins_the_backup_with_the_lost_writes(s
     assert site.restored(site.store / names(site.store)[0]) == wanted
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_flushed_database_blocks_only_its_own_restore(site):
     site.hold("user", 50)
     site.hold("order", 50, db=1)
@@ -292,6 +300,7 @@ def test_a_flushed_database_blocks_only_its_own_restore(site):
 
 
 @pytest.mark.parametrize("text", ["{", "[]", '{"at_ms": 1, "keys": {"the source": "x"}, "drops": []}'])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_damaged_census_loses_no_pin(site, capfd, text):
     site.hold("user", 50)
     site.night()
@@ -304,6 +313,7 @@ def test_a_damaged_census_loses_no_pin(site, capfd, text):
 
 
 @pytest.mark.parametrize("days", [30, -30])
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_wrong_clock_on_the_host_does_not_end_a_pin(site, monkeypatch, days):
     keep = ["--keep", "last=1"]
     site.hold("user", 100)

@@ -134,6 +134,7 @@ def test_a_repair_ends_at_the_optimum_and_moves_no_replica_there(machines, count
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("mainly_simulated")
 def test_added_nodes_get_the_best_shards_that_the_others_leave():
     rng = random.Random(1)
     for _ in range(300):

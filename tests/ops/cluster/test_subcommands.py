@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 import socket
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from gossamer.ops.common import runtime
 from support.servers import ServerProcess, free_port, program_of, start_peer, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.tools.manager import run
@@ -37,15 +37,16 @@ def places(cluster: ClusterOfProcesses) -> list[str]:
     return [f"127.0.0.1:{node.port}" for node in cluster.nodes]
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_create_names_the_nodes_that_cannot_reach_each_other(nodes: ClusterOfProcesses) -> None:
     hidden = nodes.nodes[1]
     hidden.stop()
     wrong_bus = ["--cluster-announce-bus-port", str(free_port())]
     with ServerProcess("redis-server", [*hidden.arguments, *wrong_bus]) as again:
         words = [places(nodes)[0], f"127.0.0.1:{again.port}", places(nodes)[2]]
-        started_s = time.monotonic()
+        started_s = runtime.monotonic()
         status, output, _ = run(["create", *words, "--yes", "--wait", "4"])
-        assert status == 1 and time.monotonic() - started_s < 60, "the default of --wait"
+        assert status == 1 and runtime.monotonic() - started_s < 60, "the default of --wait"
         assert f"cannot reach 127.0.0.1:{again.port} on its bus port {wrong_bus[1]}" in output
         lines = [line for line in output.splitlines() if "cannot reach" in line]
         assert len(lines) == len(set(lines)), "a node with two handshakes is named once"

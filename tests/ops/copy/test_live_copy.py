@@ -86,6 +86,7 @@ def pair():
 
 
 @pytest.mark.peers
+@pytest.mark.usefixtures("mainly_simulated")
 def test_writes_that_a_cluster_cannot_execute_arrive_as_values():
     with ServerProcess("redis-server-8.8", AT_ONCE) as source, ClusterOfProcesses([REDIS], 2) as cluster:
         with copying(source.port, cluster.nodes[0].port) as running:

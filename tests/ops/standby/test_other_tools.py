@@ -94,6 +94,7 @@ def test_jobs_read_the_record_of_slot_0():
 
 
 @pytest.mark.processes
+@pytest.mark.usefixtures("mainly_simulated")
 def test_stat_and_doctor_repeat_the_status(stage):
     a, b = stage.primary, stage.empty
     with Run(a, b) as run:

@@ -193,6 +193,7 @@ def test_an_old_copy_cannot_connect_to_a_promoted_site_that_was_flushed(paired):
             copy.pair.standby.connect_writer(copy.writing.addresses[0], copy.target.access)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_an_old_site_that_has_lost_its_role_but_got_new_keys_becomes_read_only(paired):
     a, b = paired
     do(a, "FLUSHALL", "SET new 1")
@@ -378,6 +379,7 @@ def test_a_standby_that_loses_its_last_writes_gets_them_again_without_a_new_copy
         assert full_syncs(a) == 1 and not accepts_writes(b)
 
 
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_cluster_and_a_group_follow_each_other_through_resharding_and_a_failover(all_cases):
     slots = 4000 if all_cases else 40
     tag = f"{{{tag_of(slots - 1)}}}"
