@@ -183,7 +183,7 @@ def reshard(round_: Round) -> None:
         if not round_.disturbed(words).succeeds():
             repair = ["cluster", "fix", system.address(), "--yes", *round_.login()]
             run = round_.start_tool(*repair)
-            has_only_reported = not run.succeeds() and "were hidden from clients" in run.output()
+            has_only_reported = not run.succeeds() and "moves no further slot" in run.output()
             round_.require(round_.start_tool(*repair) if has_only_reported else run)
     else:
         round_.tool(*words, side="source")

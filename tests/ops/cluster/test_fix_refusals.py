@@ -63,7 +63,8 @@ def test_key_counts_from_before_a_failover_are_not_used(monkeypatch):
         assert status == 1 and "has failed over meanwhile" in output, output
         assert (keys_of(successor), keys_of(holder)) == ([KEY.encode()], [STRAY.encode()])
         status, output = fix(holder)
-        assert status == 0 and successor.execute("MGET", KEY, STRAY) == [b"kept", b"moved"], output
+        assert status == 1 and "has replaced the source" in output, output
+        assert successor.execute("MGET", KEY, STRAY) == [b"kept", b"moved"]
 
 
 def write_stray(holder, owner, key, value):

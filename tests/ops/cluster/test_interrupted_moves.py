@@ -43,6 +43,12 @@ def fix(cluster):
     return run(["fix", at(cluster), "--yes"])
 
 
+def fix_after_writes(words):
+    """Key counts cannot show that the target's successor has every moved key."""
+    result = run(words)
+    return run(words) if "may have lost keys" in result[2] else result
+
+
 def join(cluster):
     ports = [node.port for node in cluster.nodes]
     with (
@@ -286,13 +292,13 @@ def test_a_move_stays_open_until_the_replaced_valkey_target_has_returned(kind, r
         assert moving in cluster.call(SOURCE, "CLUSTER", "NODES")
         if repair == "fix as advised":
             advised = output.partition("`gossamer cluster forget ")[2].partition("`")[0].split()
-            for command in (["forget", *advised, "--yes"], words["fix"]):
-                assert (result := run(command))[0] == 0, result
+            assert (result := run(["forget", *advised, "--yes"]))[0] == 0, result
+            assert (result := fix_after_writes(words["fix"]))[0] == 0, result
             assert heir.value("EXISTS", *KEYS) == len(KEYS)
         else:
             old.start()
             wait_until(cluster.agrees, 60, "the old target as a replica")
-            assert_whole(cluster, fix(cluster))
+            assert_whole(cluster, fix_after_writes(["fix", at(cluster), "--yes"]))
         assert heir.value("GET", "a") == b"after the failover"
 
 

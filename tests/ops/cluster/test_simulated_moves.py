@@ -1,13 +1,15 @@
 """Slot moves on simulated time: the cases and messages that the tools' sweep does not check."""
 
 import json
+from unittest import mock
 
 import pytest
 
 from gossamer.ops.cluster.slot_mover import Mover
+from gossamer.ops.cluster.view import Member
 from sim.tools.histories import check
 from sim.tools.kit import KitWorld
-from sim.tools.scenarios.members import JoinWithoutReplicas
+from sim.tools.scenarios.members import JoinWithoutReplicas, list_in_dns
 from sim.tools.systems import Cluster, keys_in, own_row
 from sim.tools.world import HOST
 
@@ -31,7 +33,16 @@ class TwoShards(Cluster):
         return self.world.run(f"cluster reshard {self.target} {ends} --yes --no-atomic {options}")
 
     def fix(self, options=""):
-        return self.world.run(f"cluster fix {self.target} --yes {options}")
+        return self.world.run(f"cluster fix {self} --yes {options}")
+
+    def fix_elsewhere(self):
+        return self.fix("--journal elsewhere")
+
+    def join(self):
+        list_in_dns(self.world, self.servers)
+        layout = f"--shards 2 --replicas {self.replicas}"
+        with mock.patch("gossamer.ops.cluster.joining.OPEN_FOR_S", 0):
+            return self.world.run(f"cluster join --dns nodes {layout} --once --journal none")
 
     def interrupt_reshard(self):
         """Leave the slot open, with a key on each side, and the run's journal."""
@@ -270,3 +281,154 @@ def test_a_quorum_member_that_has_synchronized_during_a_move_keeps_no_slot_open(
 
 def test_a_drained_source_that_died_before_the_handover_brings_no_old_key_back():
     check("rebalance-drain-keys", "kill:a0@c0 CLUSTER SETSLOT NODE#1")
+
+
+@pytest.mark.parametrize("repair", [TwoShards.fix_elsewhere, TwoShards.join])
+@pytest.mark.parametrize("crashed", ["source", "target", None])
+def test_a_restart_during_a_move_is_reported_without_its_journal(crashed, repair):
+    with KitWorld() as world:
+        cluster = TwoShards(world)
+        cluster.save()
+        cluster.crash(cluster.target)  # before the move, so it does not count
+        cluster.interrupt_reshard()
+        assert cluster.call("SET", MOVED, "new") == b"OK"
+        if crashed:
+            cluster.crash(getattr(cluster, crashed))
+            run = repair(cluster)
+            assert cluster.call("GET", MOVED) != b"new"
+            assert run.status == 1 and "has restarted from a snapshot" in run.text
+        assert repair(cluster).status == 0 and not cluster.settle()
+
+
+@pytest.mark.parametrize("repair", [TwoShards.fix, TwoShards.fix_elsewhere])
+def test_fix_reports_the_keys_that_the_successor_of_a_target_never_got(repair):
+    with KitWorld() as world:
+        cluster = TwoShards(world, replicas=1)
+        replica = cluster.shards[1][1]
+        assert cluster.call("SET", *keys_in([9000]), 1) == b"OK"
+        world.sleep(0.1)
+        replica.value("CONFIG", "SET", "masteruser", "nobody", "masterauth", "wrong")
+        replica.value("CLIENT", "KILL", "TYPE", "master")
+        cluster.interrupt_reshard()
+        cluster.target.kill()
+        run = repair(cluster)
+        assert cluster.call("GET", MOVED) is None
+        assert run.status == 1 and "has replaced the target" in run.text
+        assert repair(cluster).status == 0
+
+
+@pytest.mark.parametrize("end", ["source", "target"])
+def test_fix_reports_no_loss_after_a_planned_failover(end):
+    with KitWorld() as world:
+        cluster = TwoShards(world, replicas=1)
+        cluster.interrupt_reshard()
+        cluster.fill()
+        assert cluster.fail_over(getattr(cluster, end))
+        world.sleep(2)
+        cluster.shards[0][1].value("CONFIG", "RESETSTAT")  # MIGRATE has reached it as a deletion
+        cluster.assert_whole(cluster.fix_elsewhere())
+
+
+@pytest.mark.parametrize("repair", [TwoShards.reshard, TwoShards.fix_elsewhere])
+def test_a_successor_of_the_source_with_an_old_snapshot_is_reported(repair):
+    with KitWorld() as world:
+        cluster = TwoShards(world, replicas=1)
+        world.sleep(0.1)
+        cluster.save()
+        cluster.interrupt_reshard()
+        assert cluster.call("SET", MOVED, "new") == b"OK"
+        cluster.source.kill()
+        cluster.crash(cluster.shards[0][1])
+        cluster.shards[0][1].value("CLUSTER", "FAILOVER", "TAKEOVER")
+        world.sleep(3)
+        run = repair(cluster)
+        assert cluster.call("GET", MOVED) != b"new"
+        assert run.status == 1 and "has replaced the source" in run.text
+        assert repair(cluster).status == 0
+
+
+@pytest.mark.parametrize("repair", [TwoShards.fix, TwoShards.fix_elsewhere])
+def test_fix_does_not_silently_restore_the_old_snapshot_of_a_source_shard(repair):
+    with KitWorld() as world:
+        cluster = TwoShards(world, replicas=1)
+        world.sleep(0.1)
+        cluster.save()
+        assert cluster.call("DEL", MOVED) == 1
+        world.before_request.append(lambda sock, data: b"BGSAVE" in data and sock.process.kill())
+        assert cluster.reshard().status == 137
+        world.before_request.pop()
+        for action in ("kill", "start"):
+            for server in cluster.shards[0]:
+                getattr(server, action)()
+        world.sleep(4)
+        run = repair(cluster)
+        if repair is TwoShards.fix:
+            assert cluster.call("GET", MOVED) is None and run.status == 0
+        else:
+            assert run.status == 1 and "has restarted from a snapshot" in run.text
+        assert not cluster.settle() and cluster.call("GET", WAITING)
+
+
+def test_the_agent_moves_no_key_that_a_replica_of_the_target_would_miss():
+    with KitWorld() as world:
+        cluster = Cluster(world, (2, 16382), appendonly="yes")
+        (source, _), (target, replica) = cluster.shards
+        assert cluster.call("SET", MOVED, 1) == b"OK"
+        list_in_dns(world, cluster.servers)
+        replica.kill()
+        world.sleep(4)
+        line = "cluster join --dns nodes --shards 1 --replicas 1 --scale-in --once --journal none"
+        assert world.run(f"{line} --wait 1").status == 1 and source.value("DBSIZE") == 1
+        world.succeed(f"{line} --grace 1")
+        assert target.value("GET", MOVED) == b"1"
+
+
+def test_the_agent_leaves_it_to_gossip_to_introduce_a_node_that_can_leave():
+    check("join-departure", "departure:a2@n1 CLUSTER MEET#1")
+
+
+@pytest.mark.parametrize(
+    "options, advice", [("", "same command again"), ("--journal none", "cluster fix 127")]
+)
+def test_ctrl_c_says_how_to_continue(options, advice):
+    with KitWorld() as world:
+        cluster = TwoShards(world)
+        world.before_request.append(lambda sock, data: b"\nMIGRATE\r" in data and sock.process.interrupt())
+        run = cluster.reshard(f"--slots 1 {options}")
+        world.before_request.pop()
+        assert run.status == 130 and advice in run.text
+        cluster.assert_whole(cluster.fix() if options else cluster.reshard())
+
+
+def test_a_redis_target_that_dies_while_it_takes_slots_is_reported(monkeypatch):
+    monkeypatch.setattr(Member, "is_gossamer", lambda _: False)
+    with KitWorld() as world:
+        cluster = TwoShards(world, replicas=1)
+        world.before_request.append(lambda _, data: b"\nNODE\r" in data and cluster.target.kill())
+        run = cluster.reshard()
+        assert run.status == 1 and "win its slots back" in run.text
+
+
+def test_a_crash_during_a_reset_is_reported():
+    with KitWorld() as world:
+        cluster = TwoShards(world, replicas=1, appendonly="yes")
+        replica = cluster.shards[0][1]
+        world.before_request.append(lambda _, data: b"BGREWRITEAOF" in data and replica.kill())
+        run = world.run(f"cluster del-node {cluster.source} {replica.id}")
+        assert run.status == 1 and "delete its snapshot and AOF" in run.text
+
+
+def test_a_redis_replica_has_no_validity_factor_of_0_before_its_sync_in_a_new_shard(monkeypatch):
+    def state():
+        factor = replica.value("CONFIG", "GET", "cluster-replica-validity-factor")[1]
+        return factor, replica.info().get("master_link_status")
+
+    monkeypatch.setattr(Member, "is_gossamer", lambda _: False)
+    with KitWorld() as world:
+        cluster, states = Cluster(world, (16384, 0), cluster_replica_validity_factor=0), []
+        empty, replica = cluster.shards[1]
+        world.before_request.append(
+            lambda _, data: (b"REPLICATE" in data or b"\nSET\r" in data) and states.append(state())
+        )
+        world.succeed(f"cluster del-node {cluster} {empty.id}")
+        assert [*states, state()] == [(b"0", None), (b"10", None), (b"10", "up"), (b"0", "up")]

@@ -21,7 +21,7 @@ from itertools import chain
 from typing import Final, TypeVar
 
 from gossamer.ops.cluster.bans import is_banned, renew_id
-from gossamer.ops.cluster.create import is_empty, unreachable_pairs
+from gossamer.ops.cluster.create import GOSSIP_FIRST_S, is_empty, unreachable_pairs
 from gossamer.ops.cluster.dns_lookup import Lookup, NoAnswer
 from gossamer.ops.cluster.drained_shards import change_primary
 from gossamer.ops.cluster.joining import absent_nodes, assumes_nat, families, next_step
@@ -105,6 +105,7 @@ class Agent:
         self.roles: object = None
         self.roles_s = 0.0  # when they last changed, or the agent last ran a step
         self.has_acted = False  # since they last changed
+        self.meeting_s = 0.0  # for how long the next step has been Meet
         self.last_report = ""
         self.has_warned = False  # whether it has warned that nodes cannot reach each other
         self.problems: dict[Address, str] = {}  # why an address did not answer its last request
@@ -291,7 +292,8 @@ class Agent:
             if step.is_new_cluster:
                 self.number(members)
             for one, other in step.pairs:
-                by_id[one].cluster("MEET", *by_id[other].bus())
+                if not self.leaves_to_gossip(by_id[one], by_id[other]):
+                    by_id[one].cluster("MEET", *by_id[other].bus())
         elif isinstance(step, Assign):
             for node_id, slots in step.slots.items():
                 warn_before_assigning(
@@ -320,6 +322,11 @@ class Agent:
         elif isinstance(step, Forget):
             forget_everywhere(view, step.node_id)
 
+    def leaves_to_gossip(self, one: Member, other: Member) -> bool:
+        if one.me.slots or other.me.slots or any(node.node_id == other.node_id for node in one.known):
+            return False
+        return self.meeting_s < GOSSIP_FIRST_S and bool(serving(self.state.members))
+
     def migrate(self, view: ClusterView, moves: Sequence[Move]) -> None:
         from gossamer.ops.cluster.move_job import MoveJob  # most agents never need its memory
         from gossamer.ops.cluster.slot_mover import Mover
@@ -340,7 +347,9 @@ class Agent:
         inside = {node.node_id for owner in serving(members) for node in owner.known}
         cluster = [member for member in members if member.node_id in inside] or members
         outside = [m for m in members if m.node_id not in inside and m.node_id not in self.state.with_keys]
-        banned = [member for member in outside if is_banned(member, cluster)]
+        # A node that joins brings its own bans along.
+        asked = [*cluster, *(m for m in outside if len(m.known) == 1 and m not in cluster)]
+        banned = [member for member in outside if is_banned(member, asked)]
         for member in banned:
             if not is_empty(member):
                 raise Stop(f"{member} was forgotten less than a minute ago, and cannot join yet")
@@ -394,8 +403,10 @@ class Agent:
         self.read_state()
         step = next_step(self.state, self.joining.wanted)
         self.state.is_balancing = isinstance(step, Migrate)
-        meeting_s = self.lasting("meeting", ["nodes"] if isinstance(step, Meet) else []).get("nodes", 0.0)
-        self.state.is_translated = assumes_nat(self.state, meeting_s)
+        self.meeting_s = self.lasting("meeting", ["nodes"] if isinstance(step, Meet) else []).get(
+            "nodes", 0.0
+        )
+        self.state.is_translated = assumes_nat(self.state, self.meeting_s)
         linking = ["links"] if isinstance(step, Wait) and step.is_for_links else []
         linking_s = self.lasting("linking", linking).get("links", 0.0)
         if step is None:

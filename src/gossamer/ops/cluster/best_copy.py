@@ -41,7 +41,7 @@ def refuse_last_copy(view: ClusterView, replica: Member, leaving: Iterable[Membe
     if not status.is_linked and all(why_worse_than(each, [replica]) for each in staying):
         raise Stop(
             f"[ERR] {replica} has {status.copy.keys:,} keys that no other reachable node has. Promote it "
-            "(gossamer cluster fix), or stop it to give them up."
+            f"with `gossamer cluster fix {replica}`, or stop it to give them up."
         )
 
 

@@ -167,7 +167,7 @@ def report_strays(session: Session, view: ClusterView, findings: Findings) -> No
         if counts:
             findings.warn(
                 f"{member} has {sum(counts.values())} keys in slots that it does not own: {ranges_text(counts)}. "
-                "Unless a migration is running, `gossamer cluster fix` returns them to their owners."
+                f"Unless a migration is running, `gossamer cluster fix {member}` returns them to their owners."
             )
 
 

@@ -19,7 +19,7 @@ from gossamer.ops.cluster.check import check, listing
 from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_members
 from gossamer.ops.cluster.spread import distribute, interleave
-from gossamer.ops.cluster.view import ClusterView, Member, join_named
+from gossamer.ops.cluster.view import ClusterView, Member, join_named, serving
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.session import Session, Stop, stop_on
@@ -28,6 +28,9 @@ from gossamer.ops.common.waiting import retry_refused, wait_for
 from gossamer.ops.topology.identity import ids_in
 
 PRIMARIES_MIN: Final = 3
+# CLUSTER MEET names only an address, and merges two clusters if that node has just left for another. A node with slots
+# cannot leave at once. So new nodes meet those, and gossip gets this long to introduce the rest.
+GOSSIP_FIRST_S: Final = 3
 MEETS_AT_ONCE: Final = 100
 NOT_EMPTY: Final = (
     "is not empty. Either the node already knows other nodes (check with CLUSTER NODES) or contains some "
@@ -255,12 +258,15 @@ def wait_to_join(
 ) -> None:
     """Wait until all nodes know each other; if `is_shown`, with a dot each second. Raises Stop on timeout."""
 
-    view = ClusterView(all_nodes)
+    view, seconds = ClusterView(all_nodes), 0
 
     def each_second() -> None:
+        nonlocal seconds
+        seconds += 1
         if is_shown:
             session.put(".")
-        meet_all(newcomers, view.members)
+        is_early = seconds <= GOSSIP_FIRST_S
+        meet_all(newcomers, [m for m in view.members if not is_early or m.me.slots or m in newcomers])
 
     def all_know_all() -> bool:
         view.reread()
@@ -275,6 +281,10 @@ def wait_to_join(
         )
     if is_shown:
         session.print_line()
+
+
+def meet_cluster(new: Member, members: Sequence[Member]) -> None:
+    new.cluster("MEET", *(serving(members) or members)[0].bus())
 
 
 def meet_all(newcomers: Sequence[Member], all_nodes: Sequence[Member]) -> None:

@@ -17,11 +17,17 @@ from gossamer.ops.cluster.known_owners import GOSSIP_S, listed_slots
 from gossamer.ops.cluster.resetting import reset_softly
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.console import print_error
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session
 from gossamer.ops.common.waiting import retry_refused, wait_for
+from gossamer.ops.monitor.alert import cli_command
 from gossamer.ops.topology.promotion import promote_in_cluster
 
 MIGRATION: Final = "cluster-allow-replica-migration"
+VALIDITY: Final = "cluster-replica-validity-factor"
+DEFAULT_VALIDITY: Final = 10
+SYNC_S: Final = 60.0
 
 
 @contextmanager
@@ -84,11 +90,34 @@ def change_primary(view: ClusterView, member: Member, primary_id: str) -> None:
         if not replica.is_gossamer() and has_drained_primary(replica):
             promote_in_cluster(replica, "TAKEOVER")
             if replica is not member:
-                replica.cluster("REPLICATE", primary_id)
+                attach(replica, primary_id)
         elif replica is member and not member.is_gossamer():
             leave_live_shard(view, member, primary_id)
-    request = partial(member.cluster, "REPLICATE", primary_id)
-    retry_refused(request, lambda error: "nknown node" in error.text, GOSSIP_S)
+    attach(member, primary_id)
+
+
+def attach(member: Member, primary_id: str) -> None:
+    """With a validity factor of 0, even a former primary is a candidate at once. So that is raised until its sync."""
+    is_raised = False
+    if not member.is_gossamer() and status_of(member).is_primary:
+        try:
+            if member.settings(VALIDITY).get(VALIDITY) == "0":
+                member.call("CONFIG", "SET", VALIDITY, DEFAULT_VALIDITY)
+                is_raised = True
+        except Refused as error:
+            print_error(f"*** If its {VALIDITY} is 0, {member} can be elected before its sync ({error}).")
+    try:
+        request = partial(member.cluster, "REPLICATE", primary_id)
+        retry_refused(request, lambda error: "nknown node" in error.text, GOSSIP_S)
+        if is_raised and wait_for(lambda: status_of(member, "replication").is_linked, SYNC_S):
+            member.call("CONFIG", "SET", VALIDITY, 0)
+            is_raised = False
+    finally:
+        if is_raised:
+            command = cli_command(str(member), "CONFIG", "SET", VALIDITY, 0)
+            print_error(
+                f"*** {member} keeps `{VALIDITY} {DEFAULT_VALIDITY}`. Once it is in sync, run {command}."
+            )
 
 
 def leave_live_shard(view: ClusterView, replica: Member, primary_id: str) -> None:
@@ -98,7 +127,7 @@ def leave_live_shard(view: ClusterView, replica: Member, primary_id: str) -> Non
         return
     if any(node.node_id == replica.me.primary and node.slots for node in replica.known):
         refuse_last_copy(view, replica)
-    reset_softly(replica, view.members)
+    reset_softly(replica, [m for m in view.members if m.me.slots or m.node_id == primary_id])
 
 
 def has_drained_primary(replica: Member) -> bool:

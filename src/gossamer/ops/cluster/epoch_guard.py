@@ -6,7 +6,8 @@ all its slots back with old data. Gossamer nodes prevent that among themselves.
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from gossamer.ops.cluster.move_checks import product_of
@@ -59,7 +60,26 @@ def require_epoch_known(view: ClusterView, primary: Member) -> None:
     epoch = primary.figure("cluster_my_epoch")
     if not wait_for(lambda: is_seen(view, primary, epoch), CONTACT_TIMEOUT_S):
         raise Stop(
-            f"\n[ERR] {primary} took config epoch {epoch}, but not all primaries have heard of it. If a replica "
-            f"has replaced it, stop {primary} before the connection returns and add it again as a new node; "
-            "otherwise it can win its slots back with old data. Then run `gossamer cluster fix`."
+            f"\n[ERR] {primary} took config epoch {epoch}, but not all primaries have heard of it. "
+            f"{return_advice(view, primary)}"
         )
+
+
+def return_advice(view: ClusterView, primary: Member) -> str:
+    seed = next(member for member in view.members if member is not primary)
+    return (
+        f"If a replica replaces it, stop {primary} before it reconnects, and add it again as a new node; otherwise it "
+        f"can win its slots back with old data. Then run `gossamer cluster fix {seed}`, and the same command again."
+    )
+
+
+@contextmanager
+def claiming(view: ClusterView, primary: Member) -> Iterator[None]:
+    """Around SETSLOT NODE. A Redis or Valkey node that fails in it may return with an epoch that nobody has heard."""
+    is_exposed = bool(view.replicas_of(primary.node_id)) and not primary.is_gossamer()
+    try:
+        yield
+    except Unreachable as error:
+        if not is_exposed or error.address != primary.address:
+            raise
+        raise Stop(f"\n[ERR] {error}, while it was taking slots. {return_advice(view, primary)}") from None

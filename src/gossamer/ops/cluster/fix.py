@@ -8,7 +8,7 @@ values for a key, the owner's value stays in the cluster, and the other one is w
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 
 from gossamer.ops.cluster.check import check, find_multiple_owners, report_keys
@@ -19,6 +19,7 @@ from gossamer.ops.cluster.known_owners import close_on_replicas, tell_owner, unk
 from gossamer.ops.cluster.members import dead_nodes, is_empty_shard
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.move_job import MoveJob
+from gossamer.ops.cluster.open_slot_risks import restarts, source_failovers, target_failovers
 from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move
 from gossamer.ops.cluster.replaced_targets import reason_after_promotion, reason_to_stay_open
 from gossamer.ops.cluster.search_warnings import warn_before_moves
@@ -62,7 +63,7 @@ def run_fix(
                     "[ERR] A slot handover is in progress. Bring its nodes back, or CLUSTER FORGET those that are gone."
                 )
             fixer.end_ties()
-            fixer.job.handle_old_snapshots()
+            fixer.report_restarts()
             fixer.job.report_replaced_sources()
             fixer.replace_lost_targets()
             # A primary that does not answer may have the keys of its open slots, so those are closed after cover().
@@ -111,6 +112,7 @@ class Fixer:
         self.primaries = view.primaries()
         self.mover = Mover(session, migration, view, "lines")
         self.job = MoveJob(self.mover, journal)
+        self.interrupted = MoveJob(Mover(session, migration, view), journal.of_other_move(view))  # only read
 
     def act(self, text: str, reason: str) -> bool:
         """Print a decision. Returns whether to carry it out: not in a dry run."""
@@ -129,6 +131,8 @@ class Fixer:
     def finish(self) -> None:
         """Check and save the keys that this run, or an interrupted one, has moved."""
         job, mover = self.job, self.mover
+        if self.kept_open:
+            mover.has_damage = False  # the run fails anyway, and must end with the advice for those slots
         if job.baseline.shards or mover.receivers or mover.has_damage:
             slots = job.slots().difference(self.kept_open)
             for member in self.view.primaries():
@@ -144,10 +148,8 @@ class Fixer:
         Redis 8 hides the keys of a slot that it neither owns nor imports. Such a slot is therefore set to importing,
         and is left in that state if it has keys.
         """
-        product, version, _ = product_of(member)
         others = [other for other in self.view.primaries() if other is not member]
-        hides_keys = product == "redis" and int(version.partition(".")[0]) >= 8
-        if not hides_keys or self.session.options.dry_run or not others:
+        if not hides_keys(member) or self.session.options.dry_run or not others:
             return member.counts(slots)
         hidden = sorted(set(slots) - member.slots() - set(member.me.importing))
         owners = self.view.owners()
@@ -192,6 +194,43 @@ class Fixer:
         return True
 
     # -- open slots -----------------------------------------------------------------------------------------
+
+    def outdated_copies(self) -> Iterator[tuple[Member, Member, list[int]]]:
+        """The journal may be old. If the owner was replaced since, the keys could be those of a later move back."""
+        baseline = self.interrupted.baseline
+        for source, owner, slots in self.interrupted.outdated_copies():
+            if owner.node_id in baseline.shards and baseline.is_same_process(owner):
+                yield source, owner, slots
+
+    def report_restarts(self) -> None:
+        outdated = {slot for _, _, slots in self.outdated_copies() for slot in slots}
+        self.mover.report_damage(*restarts(self.view, set(self.view.open_slots()) - outdated))
+        if not self.mover.has_damage:
+            self.job.handle_old_snapshots()
+
+    def drop_outdated(self) -> set[int]:
+        """Returns the slots that this closes."""
+        closed: set[int] = set()
+        for source, owner, slots in self.outdated_copies():
+            reason = f"they are from a snapshot of before their move to {owner}"
+            if self.act(f"Removing the keys of slots {ranges_text(slots)} from {source}", reason):
+                self.job.drop_copies(source, owner, slots)
+                self.mover.record_transfer(source, owner)
+            closed.update(slots)
+        return closed
+
+    def report_failovers(self, slots: set[int], counts: Sequence[dict[int, int]]) -> None:
+        """The counts of the interrupted move can rule out that a target's successor lacks keys."""
+        baseline = self.interrupted.baseline
+        whole: set[int] = set()
+        if baseline.keys and not baseline.may_have_new_keys(self.view):
+            is_uncounted = self.session.options.dry_run and any(map(hides_keys, self.view.primaries()))
+            for slot in slots & self.interrupted.slots():
+                if is_uncounted or sum(found.get(slot, 0) for found in counts) >= baseline.keys.get(slot, 0):
+                    whole.add(slot)
+        self.mover.report_damage(
+            *source_failovers(self.view, slots), *target_failovers(self.view, slots - whole)
+        )
 
     def replace_lost_targets(self) -> None:
         """A move's target that had no slot yet is replaced by no election, although its replicas have moved keys."""
@@ -263,10 +302,13 @@ class Fixer:
             if reason := reason_to_stay_open(self.view, target):
                 self.keep_open(self.view.slots_moving_to(target.node_id), reason)
         slots = slots - self.kept_open.keys()
+        if slots:
+            slots -= self.drop_outdated()
         if not slots:
             return
         counts = [(member, self.count(member, sorted(slots))) for member in self.view.primaries()]
         self.check_roles()
+        self.report_failovers(slots, [found for _, found in counts])
         if any(found for _, found in counts):
             self.job.record(
                 [
@@ -527,6 +569,11 @@ class Fixer:
             if not self.session.options.dry_run:
                 strays = [member for member in owners if member is not owner and keys[member.node_id]]
                 self.move_keys_to_owner(slot, owner, strays)
+
+
+def hides_keys(member: Member) -> bool:
+    product, version, _ = product_of(member)
+    return product == "redis" and int(version.partition(".")[0]) >= 8
 
 
 def takes_part(member: Member, slot: int) -> bool:

@@ -298,6 +298,10 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
     moves = [move for batch in by_slots(shares) for move in batch]
     if not moves:
         return None
+    targets = {move.target for move in moves}
+    for node in absent_nodes(members).values():
+        if node.primary in targets:  # it could return without the moved keys, and be elected
+            return long_dead(state, members, wanted)
     return Migrate(f"{len(moves)} slots, for {count} equal shards", tuple(moves[:MOVES_AT_ONCE]))
 
 

@@ -14,7 +14,7 @@ from typing import Final
 from gossamer.ops.cluster.bans import BAN_S, is_banned, renew_id
 from gossamer.ops.cluster.best_copy import refuse_last_copy
 from gossamer.ops.cluster.check import check, listing
-from gossamer.ops.cluster.create import NOT_EMPTY, is_empty, knows_all, replicate, wait_to_join
+from gossamer.ops.cluster.create import NOT_EMPTY, is_empty, knows_all, meet_cluster, replicate, wait_to_join
 from gossamer.ops.cluster.drained_shards import change_primary
 from gossamer.ops.cluster.move_checks import copy_functions
 from gossamer.ops.cluster.plan import RESUME, Journal
@@ -154,7 +154,7 @@ def admit_node(session: Session, others: list[Member], new: Member, primary: Mem
         copy_functions_to_new_primary(session, others[0], new)
     session.print_line(f">>> Send CLUSTER MEET to node {new} to make it join the cluster.")
     if not knows_all(new, others):
-        new.cluster("MEET", *others[0].bus())
+        meet_cluster(new, others)
     wait_to_join(session, [new], [*others, new], is_shown=primary is not None)
     if primary is not None:
         session.print_line(f">>> Configure node as replica of {primary}.")
@@ -218,7 +218,7 @@ def run_del_node(session: Session, node_id: str) -> int:
             refuse_move_target(view, absent)
         if member is not None and member.is_primary and member.databases():
             raise Stop(
-                f"[ERR] Node {member} has no slots but still has keys: run gossamer cluster fix first."
+                f"[ERR] Node {member} has no slots but still has keys: run `gossamer cluster fix {member}` first."
             )
         if member is not None:
             refuse_last_copy(view, member)

@@ -9,12 +9,20 @@ split shard has two primaries. The job then moves its slots on to the successor,
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import partial
 
 from gossamer.ops.cluster.key_mover import RETRY_FOR_S, RETRY_S, KeyMover, is_transient
 from gossamer.ops.cluster.move_checks import may_have_deleted, product_of
 from gossamer.ops.cluster.moved_keys import Baseline, baseline_from_journal, position_of, report_losses
+from gossamer.ops.cluster.open_slot_risks import (
+    inherits_open_slots,
+    restart_text,
+    restarts,
+    source_failover_text,
+    source_failovers,
+    target_failovers,
+)
 from gossamer.ops.cluster.plan import RESUME, Journal, Move, moves_from_journal
 from gossamer.ops.cluster.replaced_targets import replacement_text
 from gossamer.ops.cluster.slot_mover import Mover, resumable
@@ -22,11 +30,6 @@ from gossamer.ops.cluster.view import Member, ranges_text, serving
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.waiting import retry_refused
-
-
-def inherits_open_slots(replica: Member) -> bool:
-    product, version, _ = product_of(replica)
-    return (product == "valkey" and not version.startswith("7.")) or bool(status_of(replica).quorum.state)
 
 
 class MoveJob:
@@ -74,6 +77,8 @@ class MoveJob:
         self.content, self.moves, self.baseline = {}, list(moves), Baseline()
         ends = {node_id for move in moves for node_id in (move.source, move.target)}
         with resumable():
+            for risks in (restarts, source_failovers, target_failovers):
+                self.mover.report_damage(*risks(self.view, self.view.open_slots()))
             counts = [
                 (member, member.counts([move.slot for move in moves if move.source == member.node_id]))
                 for member in self.view.primaries()
@@ -209,10 +214,7 @@ class MoveJob:
             slots = source.counts(sorted(source.me.migrating))
             targets = map(view.current_primary, sorted({source.me.migrating[slot] for slot in slots}))
             if any(target and may_have_deleted(target) for target in targets):
-                self.mover.report_damage(
-                    f"{source} has replaced the source while slots {ranges_text(slots)} were moving. It may have "
-                    "copies of keys that clients have deleted at the target, and those come back."
-                )
+                self.mover.report_damage(source_failover_text(source, slots))
 
     def report_late_assignment(self) -> None:
         """A source's successor serves the open slots itself, and drops those writes when the target claims them.
@@ -238,9 +240,9 @@ class MoveJob:
                 "writes or deletions for the slots that were moving then, those are undone."
             )
 
-    def handle_old_snapshots(self) -> None:
-        """A source that has loaded an old snapshot has the moved keys again. They must not count as current."""
-        view, baseline, slots = self.view, self.baseline, self.slots()
+    def outdated_copies(self) -> Iterator[tuple[Member, Member, list[int]]]:
+        """Each source that has loaded an old snapshot, with a target and the moved slots of which it has keys again."""
+        view, baseline = self.view, self.baseline
         for source in [member for member in view.primaries() if baseline.has_reverted(view, member)]:
             given = {
                 move.slot for move in self.moves if move.source == baseline.first_primary(source.node_id)
@@ -248,12 +250,17 @@ class MoveJob:
             for owner in view.primaries():
                 if owner is not source and not baseline.has_reverted(view, owner):
                     complete = owner.slots().intersection(given).difference(owner.me.migrating)
-                    self.drop_copies(source, owner, source.counts(sorted(complete)))
-            if served := slots.intersection(source.me.migrating):
-                self.mover.report_damage(
-                    f"{source} has restarted from a snapshot while slots {ranges_text(served)} were moving. Their "
-                    "keys may have old values, and deleted ones may be back."
-                )
+                    if slots := sorted(source.counts(sorted(complete))):
+                        yield source, owner, slots
+
+    def handle_old_snapshots(self) -> None:
+        for outdated in self.outdated_copies():
+            self.drop_copies(*outdated)
+        slots = self.slots()
+        for source in self.view.primaries():
+            served = slots.intersection(source.me.migrating)
+            if served and self.baseline.has_reverted(self.view, source):
+                self.mover.report_damage(restart_text(source, served))
 
     # -- runs -----------------------------------------------------------------------------------------------
 
@@ -292,6 +299,7 @@ class MoveJob:
             mover.is_resuming = self.is_by_key
             self.handle_old_snapshots()
             self.report_replaced_sources()
+            mover.report_damage(*source_failovers(view, self.slots()))
             split = {each.node_id for each in serving(view.members)}.intersection(self.successors())
             mover.move([move for move in self.remaining() if move.source not in split])
         session.document["moved"] = len(left)

@@ -207,7 +207,17 @@ class Journal:
                 )
                 self.end()
             self.cluster = {"seeds": seeds, "nodes": nodes}
-            yield view
+            try:
+                yield view
+            except KeyboardInterrupt:
+                if self.unwritten:
+                    print_error(
+                        f"\nInterrupted, and there is no journal. `gossamer cluster fix {view.members[0]}` closes "
+                        "any open slots."
+                    )
+                elif self.read():
+                    print_error(f"\nInterrupted{RESUME}.")
+                raise
 
     def earlier_run(self, seeds: list[str]) -> EarlierRun | None:
         content = self.read()
@@ -227,6 +237,16 @@ class Journal:
                 return content
         self.path = own
         return {}
+
+    def of_other_move(self, view: ClusterView) -> Journal:
+        """The journal of this cluster's interrupted move. It is empty unless the directory has exactly one."""
+        found = []
+        for path in sorted(self.path.parent.glob("*-*.json")) if self.path else ():
+            other = Journal("", [], "none")
+            other.path = path
+            if any(view.entry_of(move.source) for move in moves_from_journal(other.read().get("moves"))):
+                found.append(other)
+        return found[0] if len(found) == 1 else Journal("", [], "none")
 
     def read(self) -> dict[str, object]:
         """The content that the previous run left; empty if that run was completed. `begun` is when it was written."""

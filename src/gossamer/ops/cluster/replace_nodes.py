@@ -21,7 +21,14 @@ from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.cluster.bans import wait_out_bans
 from gossamer.ops.cluster.best_copy import refuse_last_copy
 from gossamer.ops.cluster.check import check
-from gossamer.ops.cluster.create import NOT_EMPTY, choose_roles, is_empty, replicate, wait_to_join
+from gossamer.ops.cluster.create import (
+    NOT_EMPTY,
+    choose_roles,
+    is_empty,
+    meet_cluster,
+    replicate,
+    wait_to_join,
+)
 from gossamer.ops.cluster.earlier_run import EarlierRun, resumed_view
 from gossamer.ops.cluster.members import (
     confirm_forgotten,
@@ -285,7 +292,7 @@ def carry_out(session: Session, view: ClusterView, new: Sequence[Member], shards
     wait_out_bans(session, [member for member in new if member.node_id not in joined], view.members)
     for member in new:
         if member.node_id not in joined:
-            member.cluster("MEET", *view.members[0].bus())
+            meet_cluster(member, view.members)
             view.members.append(member)
     session.print_line(">>> The new nodes join")
     wait_to_join(session, new, view.members)

@@ -12,11 +12,11 @@ from functools import partial
 from typing import Final
 
 from gossamer.ops.cluster.view import Member
-from gossamer.ops.common.client import Refused, Word
+from gossamer.ops.common.client import Refused, Unreachable, Word
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.saving import await_rewrite, has_aof, is_saving
-from gossamer.ops.common.session import Stop
+from gossamer.ops.common.session import Stop, stop_on
 from gossamer.ops.common.waiting import retry_refused, wait_for
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -35,6 +35,15 @@ def reset_softly(member: Member, others: Iterable[Member] = ()) -> None:
     save = "BGREWRITEAOF" if has_aof(member) else "SAVE"
     meets: list[list[Word]] = [["CLUSTER", "MEET", *other.bus()] for other in others if other is not member]
     member.check_again()
+    risk = (
+        ". It may restart with its former shard's keys, claim their slots, and replace newer data. If it has crashed "
+        "and that shard works, delete its snapshot and AOF before it restarts. Then run the same command again."
+    )
+    with stop_on(Unreachable, suffix=risk):
+        reset_and_save(member, save, meets)
+
+
+def reset_and_save(member: Member, save: str, meets: list[list[Word]]) -> None:
     reset, saved, *met = member.connection.call_each([["CLUSTER", "RESET", "SOFT"], [save], *meets])
     for reply in (reset, *met):
         if isinstance(reply, ErrorReply):

@@ -18,7 +18,12 @@ from typing import Final
 
 from gossamer.ops.cluster.atomic_mover import has_migrateslots, move_atomically, uses_atomic, wait_until_idle
 from gossamer.ops.cluster.drained_shards import detach, kept_in_shard
-from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact, require_epoch_known
+from gossamer.ops.cluster.epoch_guard import (
+    claiming,
+    could_undo_failover,
+    require_contact,
+    require_epoch_known,
+)
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.known_owners import (
     close_on_replicas,
@@ -185,10 +190,11 @@ class Mover:
             f"gone for good, run `gossamer cluster forget {seed} {node_id}`. Then run the same command again."
         )
 
-    def report_damage(self, text: str) -> None:
+    def report_damage(self, *texts: str) -> None:
         """The move continues, since open slots would add to the damage. The job fails at its end."""
-        self.session.print_error(f"[ERR] {text}")
-        self.has_damage = True
+        for text in texts:
+            self.session.print_error(f"[ERR] {text}")
+            self.has_damage = True
 
     def report_hidden(self, counts: Mapping[int, int], owner: Member) -> None:
         """For keys on a node to which their owner sent no client, as after a failover of a move's source."""
@@ -382,20 +388,23 @@ class Mover:
         is_guarded = bool(slots) and could_undo_failover(self.view, target)
         if is_guarded:
             require_contact(self.view, target)
-        self.set_slots(target, slots, "NODE", target)
-        if slots and not is_guarded and self.view.replicas_of(target.node_id):
-            require_claim_heard(source, target, slots)
-        others = [member for member in self.view.primaries() if member is not source and member is not target]
-        for member in [source, *others]:
-            # A node that loses its last slot becomes a replica at once, and answers "only with masters".
-            try:
-                self.set_slots(member, slots, "NODE", target, but="only with")
-            except Refused as error:
-                # Valkey waits in vain for replicas that have left for the target. The claim has arrived anyway.
-                if error.code() != "NOREPLICAS" or not has_given_up(member, target, slots):
-                    raise
-        if is_guarded:
-            require_epoch_known(self.view, target)
+        with claiming(self.view, target):
+            self.set_slots(target, slots, "NODE", target)
+            if slots and not is_guarded and self.view.replicas_of(target.node_id):
+                require_claim_heard(source, target, slots)
+            others = [
+                member for member in self.view.primaries() if member is not source and member is not target
+            ]
+            for member in [source, *others]:
+                # A node that loses its last slot becomes a replica at once, and answers "only with masters".
+                try:
+                    self.set_slots(member, slots, "NODE", target, but="only with")
+                except Refused as error:
+                    # Valkey waits in vain for replicas that have left for the target. The claim has arrived anyway.
+                    if error.code() != "NOREPLICAS" or not has_given_up(member, target, slots):
+                        raise
+            if is_guarded:
+                require_epoch_known(self.view, target)
 
     # -- progress -------------------------------------------------------------------------------------------
 

@@ -16,7 +16,7 @@ from gossamer.ops.common.targets import Address
 from gossamer.ops.topology.tracking import CHECK_VALID_S
 from sim.simulation import edit
 from sim.tools.cluster_scenario import ClusterScenario
-from sim.tools.faults import SERVER_FAULTS
+from sim.tools.faults import SERVER_FAULTS, Fault, is_request
 from sim.tools.histories import Case
 from sim.tools.mutants import Mutant
 from sim.tools.scenarios.slots import UNSAVED
@@ -359,6 +359,32 @@ class JoinWithoutReplicas(JoinIn):
         return False
 
 
+class JoinAsPod(JoinIn):
+    """The chart's settings. The agent's journal ends with its process, which may share a machine with a server."""
+
+    name = "join-pod"
+    settings = JoinIn.settings | {"appendonly": "yes"}
+    options = "--scale-in --journal none"
+    runs_on_peers = False
+
+    @classmethod
+    def faults_at(cls, step):
+        names = dict.fromkeys([step.split()[0], *(cls.victims if is_request(step) else ())])
+        return [Fault(f"{kind}-with-tool", name, step) for name in names for kind in ("crash", "kill")]
+
+    def end_tool(self):
+        if not self.world.runs[-1].has_ended:
+            self.world.runs[-1].kill()
+
+    def fault_crash_with_tool(self, server):
+        self.injector.fault_crash(server)
+        self.end_tool()
+
+    def fault_kill_with_tool(self, server):
+        self.injector.fault_kill(server)
+        self.end_tool()
+
+
 class Call(Job):
     name = "call"
     subcommands = ("cluster call",)
@@ -394,8 +420,8 @@ class Departure:
 
     @classmethod
     def faults_at(cls, step):
-        """No tool can check a request that is on its way to that node, or that names only its address."""
-        return [] if step.startswith("a2") or "MEET" in step else super().faults_at(step)
+        """No tool can check a request that is on its way to that node."""
+        return [] if step.startswith("a2") else super().faults_at(step)
 
     def build(self):
         super().build()
@@ -470,6 +496,12 @@ class JoinWithDeparture(Departure, JoinOut):
 
 
 MUTANTS = [
+    Mutant(
+        "new-node-meets-a-node-that-can-leave",
+        edit(members, "meet_cluster", "serving(members) or ", ""),
+        Case("add-replica-departure", ("departure:a2@n0 CLUSTER MEET#1",)),
+        "dead end",
+    ),
     Mutant(
         "new-shard-without-a-replica",
         edit(joining, "new_shards", "found_groups(state, members, recipients, wanted)", "None"),

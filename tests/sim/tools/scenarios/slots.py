@@ -27,6 +27,7 @@ UNSAVED = [
     ("stale", r"\[ERR\] .* may be the newer ones"),
     ("returned", r"\[ERR\] .* may have copies"),
     *((kind, r"\[ERR\] .* has restarted from a snapshot") for kind in ("returned", "stale")),
+    *((kind, r"\[ERR\] .* has replaced the source") for kind in ("returned", "stale")),
     *((kind, r"\[ERR\] .* has held an election") for kind in ("lost", "returned", "stale")),
 ]
 

@@ -1,0 +1,111 @@
+"""Finds the restarts and failovers that may have damaged open slots, from the nodes' state alone.
+
+The journal of the move may be on another machine, or gone with a pod. Each function yields one message for each event.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+from gossamer.ops.cluster.move_checks import product_of, write_calls
+from gossamer.ops.cluster.moved_keys import ADDS_NO_KEYS
+from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
+from gossamer.ops.common.replication import status_of
+from gossamer.ops.common.saving import has_aof
+from gossamer.ops.topology.identity import was_replica
+
+
+def has_never_run(member: Member, command: str) -> bool:
+    """Since its start. False if it does not tell; Redis 6 counts no subcommands."""
+    calls = member.info("commandstats").calls()
+    return calls is not None and "cluster|nodes" in calls and not calls.get(command)
+
+
+def has_missed_opening(member: Member) -> bool:
+    return has_never_run(member, "cluster|setslot")
+
+
+def may_lack_writes(view: ClusterView, primary: Member) -> bool:
+    """Whether it has been promoted, with neither a quorum nor a planned failover that shows a complete copy."""
+    status = status_of(primary)
+    if not status.promoted_from or status.quorum.state:
+        return False
+    return not primary.message_count("cluster_stats_messages_mfstart_sent") or not any(
+        status_of(replica, "replication").promoted_from == status.promoted_from
+        and replica.message_count("cluster_stats_messages_mfstart_received")
+        for replica in view.replicas_of(primary.node_id)
+    )
+
+
+def by_peer(opened: Mapping[int, str], slots: Collection[int]) -> dict[str, list[int]]:
+    groups: dict[str, list[int]] = {}
+    for slot in sorted(opened.keys() & slots):
+        groups.setdefault(opened[slot], []).append(slot)
+    return groups
+
+
+def restarts(view: ClusterView, slots: Collection[int]) -> Iterator[str]:
+    """A process that has run no SETSLOT has its open slots from its files. So call this before sending one."""
+    for member in view.primaries() if slots else ():
+        taken = member.slots().intersection(view.slots_moving_to(member.node_id))
+        opened = taken.union(member.me.migrating, member.me.importing).intersection(slots)
+        if opened and has_missed_opening(member) and not has_aof(member):
+            yield restart_text(member, opened)
+
+
+def restart_text(member: Member, slots: Collection[int]) -> str:
+    return (
+        f"{member} has restarted from a snapshot while slots {ranges_text(slots)} were moving. They may have lost "
+        "keys or have old values, and deleted keys may be back."
+    )
+
+
+def source_failovers(view: ClusterView, slots: Collection[int]) -> Iterator[str]:
+    """A successor that knows of no move serves its own copies, also of keys that clients have changed at the target."""
+    for target in view.primaries():
+        imported = target.me.importing.keys() & slots
+        for owner in view.primaries() if imported else ():
+            closed = sorted((imported & owner.slots()).difference(owner.me.migrating))
+            if not closed or not may_lack_writes(view, owner) or not owner.counts(closed):
+                continue
+            has_begun = target.counts(closed) or has_missed_opening(owner)
+            if has_begun and write_calls(target, ADDS_NO_KEYS - {"del", "unlink"}) != 0:
+                yield source_failover_text(owner, closed)
+
+
+def source_failover_text(successor: Member, slots: Collection[int]) -> str:
+    return (
+        f"{successor} has replaced the source while slots {ranges_text(slots)} were moving. It may have "
+        "copies of keys that clients have changed or deleted at the target, and those come back."
+    )
+
+
+def target_failovers(view: ClusterView, slots: Collection[int]) -> Iterator[str]:
+    """MIGRATE deletes a key at the source before the target's replicas have it."""
+    for source in view.primaries():
+        for target_id, moving in by_peer(source.me.migrating, slots).items():
+            if has_never_run(source, "migrate") and not has_missed_opening(source):
+                continue
+            holders = (m.node_id for m in view.primaries() if m is not source and m.counts(moving))
+            heir = view.current_primary(target_id, holders)
+            if heir is None or not may_lack_writes(view, heir):
+                continue
+            is_expected = heir.node_id == target_id and heir.slots().union(heir.me.importing) >= set(moving)
+            if not is_expected or may_have_inherited(view, heir):
+                yield (
+                    f"{heir} has replaced the target during the move, and slots {ranges_text(moving)} may have lost "
+                    "keys that had not reached it."
+                )
+
+
+def inherits_open_slots(replica: Member) -> bool:
+    product, version, _ = product_of(replica)
+    return (product == "valkey" and not version.startswith("7.")) or bool(status_of(replica).quorum.state)
+
+
+def may_have_inherited(view: ClusterView, heir: Member) -> bool:
+    """Valkey's move continues at a successor. Only the former primary shows that, by its absence or restart."""
+    if not inherits_open_slots(heir) or not was_replica(heir.info("stats")):
+        return False
+    replicas = view.replicas_of(heir.node_id)
+    return not replicas or any(map(has_missed_opening, replicas))
