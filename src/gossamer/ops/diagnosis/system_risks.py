@@ -16,7 +16,7 @@ from gossamer.ops.diagnosis.host_findings import crowded_primaries, shared_hosts
 from gossamer.ops.diagnosis.powerful_users import powerful_users
 from gossamer.ops.diagnosis.quorum_findings import quorum_findings
 from gossamer.ops.diagnosis.server_risks import at_least
-from gossamer.ops.monitor.alert import NOTICE, WARNING, size
+from gossamer.ops.monitor.alert import NOTICE, WARNING, size, typed
 from gossamer.ops.monitor.readings import total, version_of
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample
 from gossamer.ops.monitor.symptoms.best_copy import RESTART_RISK
@@ -33,7 +33,7 @@ def open_slots(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
         yield Finding(
             WARNING, "open-slots", node.address, f"Open slots: {ranges_text(slots)}",
             "A slot migration is running or was interrupted; multi-key commands on these slots may fail.",
-            "Wait for the reshard to finish, or run `gossamer cluster fix`.",
+            f"Wait for the reshard to finish, or run {typed('cluster', 'fix', node.address)}.",
         )  # fmt: skip
 
 
