@@ -253,6 +253,11 @@ class FixDeadPrimary(FixOpenSlot):
     victims, followers, twins = ("b1",), ("a1",), ("c1",)
     hides_keys = False
 
+    @property
+    def admits(self):
+        """The replica has received and saved the moved keys, so a report that no count supports excuses no loss."""
+        return [(kind, said.replace("lost keys", r"lost keys\. Clients")) for kind, said in super().admits]
+
     def play(self):
         self.injector.fault_kill(self.primaries[1])
         self.world.sleep(1.5 * self.world.failure_s)
@@ -330,7 +335,8 @@ MUTANTS = [
     ),
     Mutant(
         "slots-replaced-source-keeps-its-keys",
-        returning(replacement, "applies", False),
+        # The run after that report would change the order of gossip.
+        returning(replacement, "applies", False) + returning(move_job, "source_failovers", ()),
         Case("reshard-keys", ("kill:a0@a0 MIGRATE#1",), seed=3),  # the order of gossip decides
         "unhealthy",
         is_in_server=True,
