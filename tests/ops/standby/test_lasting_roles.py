@@ -12,6 +12,7 @@ from gossamer.ops.common.targets import parse_target
 from gossamer.ops.standby.pair import open_site
 from gossamer.ops.standby.records import ANCHOR, record_key
 from gossamer.ops.standby.site import Superseded
+from gossamer.ops.standby.switchover import Switchover
 from support.servers import ServerProcess, wait_until
 from support.systems.replicas import attach
 from support.tools.data_path import AT_ONCE, at, do, succeeds
@@ -257,3 +258,11 @@ def test_a_pair_of_release_0_6_0_continues_without_a_new_copy(tmp_path):
         assert do(a, "GET count") == b"3" and full_syncs(b) == 0 and "comparing" not in str(run.lines)
         flush(b)
         assert (status(b)["role"], status(b)["generation"]) == ("active", 2)
+
+
+def test_a_late_heartbeat_leaves_no_user_on_the_opened_site(tmp_path, monkeypatch):
+    """Redis closes the heartbeat's connection when the switchover deletes its user."""
+    monkeypatch.setattr(Switchover, "move_clients", lambda switchover: switchover.copy.threads[0].join(5))
+    with paired(REDIS, tmp_path) as (a, b):
+        done("switchover", a, b)
+        assert do(b, "ACL USERS") == [b"default", b"gossamer-standby-role"]

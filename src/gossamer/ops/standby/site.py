@@ -333,6 +333,8 @@ class Site:
 
     def connect_writer(self, address: Address, access: Access) -> Connection:
         """A fenced connection that may write while applications may not."""
+        if (state := self.state) and state.role == ACTIVE:  # it would bring back the user that `open` deletes
+            raise Superseded(self)
         connection = self.connect_fenced(address, access)
         with cleanup_on_error(connection.close):
             if not self.had_state:  # it may also have been promoted, and then flushed
