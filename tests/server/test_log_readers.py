@@ -46,8 +46,9 @@ class Stream:
         os.set_blocking(self.reader, False)
 
         def has_arrived():
-            while select.select([self.reader], [], [], 0.05)[0] and (data := os.read(self.reader, 1 << 16)):
-                self.text += data
+            with contextlib.suppress(BlockingIOError):  # the server has closed the FIFO, and opened it again
+                while select.select([self.reader], [], [], 0.05)[0] and (data := os.read(self.reader, 65536)):
+                    self.text += data
             return wanted.encode() in self.text
 
         wait_until(has_arrived, what=wanted)
