@@ -432,3 +432,7 @@ def test_a_redis_replica_has_no_validity_factor_of_0_before_its_sync_in_a_new_sh
         )
         world.succeed(f"cluster del-node {cluster} {empty.id}")
         assert [*states, state()] == [(b"0", None), (b"10", None), (b"10", "up"), (b"0", "up")]
+
+
+def test_a_move_that_ends_without_its_replaced_source_warns_of_its_files():
+    check("join-in", "kill:b0@b0 after BGSAVE#1", "kill:a0@iteration#2", seed=20033)

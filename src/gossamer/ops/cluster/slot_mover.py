@@ -148,6 +148,13 @@ class Mover:
 
     def save_senders(self, shards: Mapping[str, Sequence[str]]) -> None:
         """After `settle`. A Gossamer node with slots and a replica needs no snapshot: it does not go back to one."""
+        for node_id in sorted(self.senders):
+            node = self.view.entry_of(node_id)
+            if node and node.role == "primary" and self.view.find(node_id) is None:
+                self.session.print_error(
+                    f"*** {node.address} does not answer, and its files may be from before the move. If it returns "
+                    "with keys of the moved slots, those are old copies."
+                )
         exposed = [
             source
             for source in self.primaries_of(self.senders - self.receivers, shards)

@@ -328,7 +328,9 @@ MUTANTS = [
     Mutant(
         "slots-successor-yields-to-the-failed-primary",
         edit(ClusterNode, "shard_peers", " and not is_suspect(node)", "")
-        + returning(SystemClusterBackend, "confirm_data", True),
+        + returning(SystemClusterBackend, "confirm_data", True)
+        # The run after a report would delay the primary's return.
+        + returning(Mover, "report_damage", None),
         Case("fix-dead", ("crash:b1@b1 logs FAIL message received from about#1",), seed=10377),
         "lost",
         is_in_server=True,
