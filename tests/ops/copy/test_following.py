@@ -150,3 +150,16 @@ def test_a_snapshot_by_an_outdated_router_still_shows_the_next_failover(world):
         assert not InfoSnapshot(router).has_failed_over_since(before)
         fail_over()
         assert InfoSnapshot(router).has_failed_over_since(before)
+
+
+def test_a_copy_does_not_wait_for_writes_that_a_failover_has_lost(world):
+    primary, replica = Replicated(world, hz=2, repl_diskless_sync_delay=0).servers
+    run = world.start(f"restore {primary} {Replicated(world, 0, 't', hz=2)} --follow")
+    assert run.wait_for_text(" follows ")
+    replica.isolate()
+    primary.value("SET", "lost", "x" * 10_000)
+    world.sleep(1.5)
+    primary.kill()
+    replica.value("REPLICAOF", "NO", "ONE")
+    run.signal("SIGUSR1")
+    assert run.wait(20).status == 0

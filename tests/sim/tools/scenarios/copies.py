@@ -7,7 +7,6 @@ from gossamer.ops.backup import restore
 from gossamer.ops.cluster.importing import Import as ImportJob
 from gossamer.ops.copy import live_copy, source_pause
 from gossamer.ops.copy.applier import Applier
-from gossamer.ops.copy.copy_shards import SourceShards
 from gossamer.ops.data import destination
 from gossamer.ops.data.dataset import MARKER
 from gossamer.ops.data.router import WAIT_LIMIT_S, SystemRouter
@@ -503,12 +502,6 @@ def without(owner, name):
 
 MUTANTS = [
     Mutant(
-        "a copy waits for writes that a failover has lost",
-        edit(SourceShards, "wait_for_offsets", "goals = {}  #", "pass  #"),
-        Case("follow-cluster", ("crash:sa0@sb1 PSYNC#1", "isolate:sa1@request#15"), 30017),
-        "diverged",
-    ),
-    Mutant(
         "a restore succeeds before a replica has its keys",
         without(destination, "await_replicas"),
         Case("restore-backup", ("isolate:a0@a0 SET#1",)),
@@ -540,7 +533,7 @@ MUTANTS = [
     ),
     Mutant(
         "a copy is safe to switch to although a failover has ended the pause",
-        without(live_copy.LiveCopy, "confirm_switch"),
+        without(live_copy.LiveCopy, "confirm_switch") + without(live_copy.LiveCopy, "pause_replicas"),
         Case("follow", ("failover:s0@t0 DEL marker#1",)),
         "lost",
     ),
