@@ -41,6 +41,7 @@ from gossamer.ops.data.router import WAIT_LIMIT_S, RouterLink
 from gossamer.ops.data.server_info import has_had_expiring_elements, may_have_expiring_sets
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.data.write_stream import WriteStream, first_database
+from gossamer.ops.topology.tracking import OtherSystem
 from gossamer.rdb.transfer.entry_batches import split_by_slots
 from gossamer.resp.write_stream import Unit
 
@@ -514,6 +515,8 @@ class SourceShards:
         if problem is not None:
             if not isinstance(problem, Gap | Unreachable | SnapshotRefused) or is_forbidden(problem):
                 raise problem
+            if isinstance(problem, OtherSystem) and problem.address in self.job.writing.addresses:
+                raise problem  # a new snapshot of the source cannot help
             self.job.print_line(f"{problem}; copying this shard again")
             runtime.sleep(DISCOVERY_PERIOD_S)
 
