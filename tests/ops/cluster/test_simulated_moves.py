@@ -436,3 +436,16 @@ def test_a_redis_replica_has_no_validity_factor_of_0_before_its_sync_in_a_new_sh
 
 def test_a_move_that_ends_without_its_replaced_source_warns_of_its_files():
     check("join-in", "kill:b0@b0 after BGSAVE#1", "kill:a0@iteration#2", seed=20033)
+
+
+def test_fix_through_a_new_node_gives_no_slot_of_a_dead_primary_away():
+    with KitWorld() as world:
+        cluster = Cluster(world, (16384,))
+        primary, replica = cluster.servers
+        assert primary.call_each([["SET", MOVED, 1], ["WAIT", 1, 1000]])[1] == 1
+        primary.kill()
+        new = cluster.add_spare("n0")
+        new.value("CLUSTER", "MEET", HOST, replica.port)
+        world.sleep(3)
+        world.succeed(f"cluster fix {new} --yes")
+        assert own_row(replica).slot_count == 16384 and replica.value("DBSIZE") == 1

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from itertools import chain
 
 from gossamer.ops.cluster.check import check, find_multiple_owners, report_keys
 from gossamer.ops.cluster.create import replicate
@@ -582,10 +583,15 @@ def takes_part(member: Member, slot: int) -> bool:
 
 
 def lost_primaries(view: ClusterView) -> list[DiscoveredNode]:
-    """Primaries that do not answer, and whose slots no other node serves now."""
-    owners = view.owners()
-    return [
-        node
-        for node in view.absent
-        if node.role == "primary" and any(slot not in owners for slot in slots_of(node))
-    ]
+    """Primaries that do not answer, and whose slots no other node serves now.
+
+    The named node may be new, and never have heard their claims. Other members then tell who had those slots.
+    """
+    unexplained, answering = set(view.uncovered()), {member.node_id for member in view.members}
+    lost: dict[str, DiscoveredNode] = {}
+    for node in chain(view.absent, *(member.known for member in view.members)) if unexplained else ():
+        if node.role == "primary" and node.node_id not in answering:
+            if not unexplained.isdisjoint(slots := slots_of(node)):
+                lost.setdefault(node.node_id, node)
+                unexplained.difference_update(slots)
+    return list(lost.values())
