@@ -103,6 +103,7 @@ def test_an_outdated_replica_does_not_replace_the_only_copy_on_one_that_refuses_
         primary.start()
         world.sleep(3)
         assert f"run CLUSTER FAILOVER TAKEOVER on {marked}." in primary.log()
+        assert primary.call("PING") == b"PONG"  # or a Redis replica would stop asking, and count as gone
         command = f"failover {marked} --to {marked} --force"
         findings = world.run(f"doctor {primary}").text
         assert f"`gossamer {command}`" in findings and "[cluster-bus]" not in findings

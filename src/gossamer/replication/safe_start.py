@@ -5,7 +5,7 @@ A server is "guarded" if it has `safe-start-guard` on. Its "copy" is a summary o
 replication history (base/copies.py). The primary is in one of four states:
 
     waiting   after the start: no writes and no syncs, while the replicas report what they hold
-    outdated  a replica has more, and nothing was written here: PING fails too, so that Sentinels promote it
+    outdated  a replica has more, and nothing was written here: outside a cluster, PING fails too, for the Sentinels
     conflict  a replica has more, but writes were acknowledged here: both keep their data until an operator decides
     serving   otherwise
 
@@ -119,7 +119,8 @@ class SafeStart:
         self.waiting = waiting
         self.holding = holding
         self.engine.server_flags.set(SERVER_GUARDED, waiting or holding)
-        self.engine.server_flags.set(SERVER_OUTDATED, holding)
+        # After a failed PING, Redis and Valkey send no PSYNC, so a cluster node would take such a replica for gone.
+        self.engine.server_flags.set(SERVER_OUTDATED, holding and self.engine.backends.cluster is None)
         self.engine.pausing.release_writes(BY_SAFE_START)
 
     # -- replicas -----------------------------------------------------------------------------------------
