@@ -21,7 +21,7 @@ from itertools import chain
 from typing import Final, TypeVar
 
 from gossamer.ops.cluster.bans import is_banned, renew_id
-from gossamer.ops.cluster.create import GOSSIP_FIRST_S, is_empty, unreachable_pairs
+from gossamer.ops.cluster.create import is_empty, unreachable_pairs
 from gossamer.ops.cluster.dns_lookup import Lookup, NoAnswer
 from gossamer.ops.cluster.drained_shards import change_primary
 from gossamer.ops.cluster.joining import absent_nodes, assumes_nat, families, next_step
@@ -105,7 +105,6 @@ class Agent:
         self.roles: object = None
         self.roles_s = 0.0  # when they last changed, or the agent last ran a step
         self.has_acted = False  # since they last changed
-        self.meeting_s = 0.0  # for how long the next step has been Meet
         self.last_report = ""
         self.has_warned = False  # whether it has warned that nodes cannot reach each other
         self.problems: dict[Address, str] = {}  # why an address did not answer its last request
@@ -292,8 +291,7 @@ class Agent:
             if step.is_new_cluster:
                 self.number(members)
             for one, other in step.pairs:
-                if not self.leaves_to_gossip(by_id[one], by_id[other]):
-                    by_id[one].cluster("MEET", *by_id[other].bus())
+                introduce(by_id[one], by_id[other])
         elif isinstance(step, Assign):
             for node_id, slots in step.slots.items():
                 warn_before_assigning(
@@ -321,11 +319,6 @@ class Agent:
                 raise_epoch(view, replica)
         elif isinstance(step, Forget):
             forget_everywhere(view, step.node_id)
-
-    def leaves_to_gossip(self, one: Member, other: Member) -> bool:
-        if one.me.slots or other.me.slots or any(node.node_id == other.node_id for node in one.known):
-            return False
-        return self.meeting_s < GOSSIP_FIRST_S and bool(serving(self.state.members))
 
     def migrate(self, view: ClusterView, moves: Sequence[Move]) -> None:
         from gossamer.ops.cluster.move_job import MoveJob  # most agents never need its memory
@@ -403,10 +396,8 @@ class Agent:
         self.read_state()
         step = next_step(self.state, self.joining.wanted)
         self.state.is_balancing = isinstance(step, Migrate)
-        self.meeting_s = self.lasting("meeting", ["nodes"] if isinstance(step, Meet) else []).get(
-            "nodes", 0.0
-        )
-        self.state.is_translated = assumes_nat(self.state, self.meeting_s)
+        meeting_s = self.lasting("meeting", ["nodes"] if isinstance(step, Meet) else []).get("nodes", 0.0)
+        self.state.is_translated = assumes_nat(self.state, meeting_s)
         linking = ["links"] if isinstance(step, Wait) and step.is_for_links else []
         linking_s = self.lasting("linking", linking).get("links", 0.0)
         if step is None:
@@ -438,6 +429,14 @@ class Agent:
             finally:
                 self.release_lock()
         return False
+
+
+def introduce(one: Member, other: Member) -> None:
+    """As in `create.meet_all`, a member without slots meets a new node, and is not met by it."""
+    is_new = len(one.known) < len(other.known) and all(node.node_id != other.node_id for node in one.known)
+    if is_new and not (one.me.slots or other.me.slots):
+        one, other = other, one
+    one.cluster("MEET", *other.bus())
 
 
 def has_address(node: DiscoveredNode) -> bool:

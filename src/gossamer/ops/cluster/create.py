@@ -19,7 +19,7 @@ from gossamer.ops.cluster.check import check, listing
 from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_members
 from gossamer.ops.cluster.spread import distribute, interleave
-from gossamer.ops.cluster.view import ClusterView, Member, join_named, serving
+from gossamer.ops.cluster.view import ClusterView, Member, ip_of, join_named, serving
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.session import Session, Stop, stop_on
@@ -28,9 +28,6 @@ from gossamer.ops.common.waiting import retry_refused, wait_for
 from gossamer.ops.topology.identity import ids_in
 
 PRIMARIES_MIN: Final = 3
-# CLUSTER MEET names only an address, and merges two clusters if that node has just left for another. A node with slots
-# cannot leave at once. So new nodes meet those, and gossip gets this long to introduce the rest.
-GOSSIP_FIRST_S: Final = 3
 MEETS_AT_ONCE: Final = 100
 NOT_EMPTY: Final = (
     "is not empty. Either the node already knows other nodes (check with CLUSTER NODES) or contains some "
@@ -258,15 +255,12 @@ def wait_to_join(
 ) -> None:
     """Wait until all nodes know each other; if `is_shown`, with a dot each second. Raises Stop on timeout."""
 
-    view, seconds = ClusterView(all_nodes), 0
+    view = ClusterView(all_nodes)
 
     def each_second() -> None:
-        nonlocal seconds
-        seconds += 1
         if is_shown:
             session.put(".")
-        is_early = seconds <= GOSSIP_FIRST_S
-        meet_all(newcomers, [m for m in view.members if not is_early or m.me.slots or m in newcomers])
+        meet_all(newcomers, view.members)
 
     def all_know_all() -> bool:
         view.reread()
@@ -288,17 +282,25 @@ def meet_cluster(new: Member, members: Sequence[Member]) -> None:
 
 
 def meet_all(newcomers: Sequence[Member], all_nodes: Sequence[Member]) -> None:
-    """Repeat CLUSTER MEET: a handshake times out, and CLUSTER FORGET bans a node for a minute."""
+    """Repeat CLUSTER MEET: a handshake times out, and CLUSTER FORGET bans a node for a minute.
+
+    MEET names only an address, and merges two clusters if that leads to another by now. A member without slots can
+    leave at any time, so it is not met. It meets the new node, at the address by which a slot's owner reaches that.
+    """
+    reached = {node.node_id: node for each in serving(all_nodes) for node in each.known if node.is_connected}
     linked = {member.node_id: linked_ids(member) for member in [*newcomers, *all_nodes]}
     pairs = (
         (new, member)
         for new in newcomers
-        for member in all_nodes
+        for member in sorted(all_nodes, key=lambda each: not each.me.slots)
         if new is not member
         and not (member.node_id in linked[new.node_id] and new.node_id in linked[member.node_id])
     )
     for new, member in islice(pairs, MEETS_AT_ONCE):
-        new.cluster("MEET", *member.bus())
+        if member.me.slots or member in newcomers or not reached:
+            new.cluster("MEET", *member.bus())
+        elif node := reached.get(new.node_id):
+            member.cluster("MEET", ip_of(node.address), node.address.port, node.bus_port)
 
 
 def linked_ids(member: Member) -> set[str]:
