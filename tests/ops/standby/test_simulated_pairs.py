@@ -260,3 +260,9 @@ def test_a_failover_of_the_standby_needs_a_decision_only_if_run_has_missed_it(is
         run.is_frozen = False
         assert world.until(lambda: keys_of(b) or "may have been promoted" in run.text)
         assert bool(keys_of(b)) == is_watched
+
+
+@pytest.mark.slow
+def test_keys_that_were_written_to_the_standby_during_a_failed_switchover_are_saved():
+    faults = "forget:bb0@bb0 switched#1", "fill:ba0@iteration#23"
+    histories.check("standby-clusters", *faults, seed=50006)

@@ -11,7 +11,7 @@ from typing import Final
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.copy.copy_job import CopyJob
 from gossamer.ops.copy.foreign_writes import checked_differences, compare_beside
-from gossamer.ops.data.compare import MISSING
+from gossamer.ops.data.compare import EXTRA, MISSING
 from gossamer.ops.data.dataset import Name, PrintLine, label, loss_lines
 from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.removed_keys import save_removed, write_live_keys
@@ -56,7 +56,7 @@ def audit(copy: StandbyCopy) -> tuple[int, str]:
 
 def audit_once(copy: StandbyCopy, job: CopyJob) -> tuple[int, str] | None:
     """None if the copy was repaired meanwhile, which explains any difference."""
-    repairs, found = copy.mirror.repairs, Losses()
+    repairs, found, has_extra_keys = copy.mirror.repairs, Losses(), False
     with (
         closing(compare_beside(job, copy.applier)) as comparison,
         closing(KeyLog()) as foreign,
@@ -67,14 +67,14 @@ def audit_once(copy: StandbyCopy, job: CopyJob) -> tuple[int, str] | None:
             log_names(foreign, [name for name, what, is_foreign in batch if is_foreign and what != MISSING])
             for name, what, is_foreign in batch:
                 if is_foreign:
+                    has_extra_keys |= what == EXTRA
                     found.add(
                         what.replace("source", "active site").replace("target", "standby"), label(*name)
                     )
         if copy.mirror.repairs != repairs:
             return None
-        if foreign.count and (
-            copy.is_switching or copy.findings.needs_audit
-        ):  # otherwise the copy has lost them
+        # A write that the copy has lost explains an old value, but no key that only the standby has.
+        if foreign.count and (has_extra_keys or copy.is_switching or copy.findings.needs_audit):
             reason = f"{foreign.count:,} keys of {copy.target} will be replaced or deleted"
             write = partial(write_live_keys, job.writing, foreign, copy.print_line)
             save_removed(copy.options.removed_directory, reason, write, copy.print_line)

@@ -245,6 +245,8 @@ def end_switchover(pair: Pair, print_line: PrintLine) -> None:
     is_undone = pair.active.known_state.is_closing
     check_change(f"{'undo' if is_undone else 'finish'} an interrupted switchover, and open {pair.active}")
     pair.standby.claim(pair.standby.known_state)
+    if is_undone:
+        pair.standby.record_if_writable()
     nodes = pair.standby.protection.protect(pair.standby.live_nodes())
     if not is_undone:
         pair.standby.require(nodes, True, "still accepts writes")

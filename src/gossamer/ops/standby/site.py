@@ -26,7 +26,7 @@ from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import Request, SystemRouter
 from gossamer.ops.monitor.client_list import STANDBY_CLIENT, client_fields
 from gossamer.ops.standby.acl_protection import Reading
-from gossamer.ops.standby.full_memory import write_records
+from gossamer.ops.standby.full_memory import write_record, write_records
 from gossamer.ops.standby.logins import SET_AT_RUN_TIME, rewrite_warnings
 from gossamer.ops.standby.marks import (
     combined,
@@ -493,6 +493,14 @@ class Site:
         """Whether any primary refuses applications' writes."""
         self.follow_owner()
         return any(node.is_protected for node in self.protection.inspect(self.router.addresses).values())
+
+    def record_if_writable(self) -> None:
+        """Before a standby is protected again: the next copy must save what applications may have written."""
+        nodes = self.protection.inspect(self.router.addresses)
+        if any(node.is_protected is False for node in nodes.values()):
+            report = replace(self.anchor().report(), needs_audit=True)
+            with self.lock:
+                write_record(self.router, record_key(ANCHOR), "report", report.encode())
 
     def open(self, nodes: Sequence[Address]) -> None:
         """Let applications write. Raises DataError unless every primary is seen to allow it."""
