@@ -107,6 +107,7 @@ def test_an_outdated_replica_does_not_replace_the_only_copy_on_one_that_refuses_
         command = f"failover {marked} --to {marked} --force"
         findings = world.run(f"doctor {primary}").text
         assert f"`gossamer {command}`" in findings and "[cluster-bus]" not in findings
+        assert "gossamer restore" not in findings  # after the failover, it would revive deleted keys
         wrong = f"failover {outdated} --to {outdated}"
         assert f"`gossamer doctor {primary}`" in world.run(f"failover {primary} --to {outdated} --yes").text
         assert f"{marked} has writes that {outdated} lacks" in world.run(f"{wrong} --force --dry-run").text

@@ -210,13 +210,14 @@ class Journal:
             try:
                 yield view
             except KeyboardInterrupt:
+                print_error("")  # ends the line of progress
                 if self.unwritten:
                     print_error(
-                        f"\nInterrupted, and there is no journal. `gossamer cluster fix {view.members[0]}` closes "
+                        f"Interrupted, and there is no journal. `gossamer cluster fix {view.members[0]}` closes "
                         "any open slots."
                     )
                 elif self.read():
-                    print_error(f"\nInterrupted{RESUME}.")
+                    print_error(f"Interrupted{RESUME}.")
                 raise
 
     def earlier_run(self, seeds: list[str]) -> EarlierRun | None:

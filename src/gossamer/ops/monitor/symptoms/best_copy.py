@@ -120,7 +120,7 @@ def rescue(holder: NodeSample, source: NodeSample, is_fetching: bool = False) ->
         f"First save the data of {with_keys(holder)}, which loses whatever {with_keys(source)} lacks once it "
         f"replicates that server: {saving(holder)}."
     )
-    if source.role == PRIMARY:
+    if source.role == PRIMARY and source.status.guard != "outdated":  # otherwise a replica takes over
         # With --keys, a restore overwrites nothing, but leaves out the search indexes and the functions.
         only_missing = ("--keys", "*") if may_have_keys(source) else ()
         restore = typed("restore", "FILE", source.address, "--ttl", "keep", *only_missing)
