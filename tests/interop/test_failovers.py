@@ -129,3 +129,26 @@ def test_an_election_skips_a_diverged_replica_that_has_restarted(no_modules):
         (replica.directory / "dump.rdb.diverged").unlink()
         replica.start()
         wait_until(lambda: replica.call("ROLE").plain()[0] == b"master", 60, pause_s=0.2)
+
+
+@pytest.mark.timing
+def test_an_outdated_primary_stays_closed_while_redis_reuses_its_last_election():
+    arguments = ["--cluster-node-timeout", "60000"]
+    with ClusterOfProcesses(["gossamer", "redis-server-8.8"], 1, 1, arguments) as cluster:
+        primary, replica = cluster.nodes
+        for new, old in ((replica, primary), (primary, replica)):
+            new.value("CLUSTER", "FAILOVER")
+            wait_until(lambda old=old: b"master_link_status:up" in old.call("INFO").raw)
+            wait_until(cluster.agrees)
+        primary.value("SAVE")
+        with primary.client() as client:
+            wait_until(lambda: client.call("SET", "key", "new").value == b"OK")
+            catch_up(client)
+        primary.crash()
+        primary.start()
+        wait_until(lambda: replica.log.read_text().count("Failover election won") > 1)
+        wait_until(lambda: b"role:slave" in replica.call("INFO").raw)
+        assert "going on without it" not in primary.log.read_text()
+        wait_until(lambda: replica.call("CLUSTER", "FAILOVER", "TAKEOVER").value == b"OK")
+        wait_until(lambda: b"role:slave" in primary.call("INFO").raw)
+        wait_until(lambda: replica.call("GET", "key").value == b"new")

@@ -370,8 +370,14 @@ class Core:
         return message
 
     def lacks_claim(self, node: Node | None) -> bool:
-        """Whether `node` replicates this one but has not heard of all its slots, so would not take them over."""
+        """Whether `node` replicates this one but has not heard of all its slots, so would not take them over.
+
+        Also a successor whose own claim has not won. Redis reuses the votes and the epoch of a recent election, and
+        becomes a replica again only at a heartbeat of this node.
+        """
         myself = self.state.myself
+        if node is not None and node.node_id == self.successor_id and node.is_primary():
+            return myself.slot_count > 0 and node.slot_count == 0
         if node is None or node.primary is not myself or node.offset_ms == 0:
             return False
         return without(self.state.without_unverified(myself.slots), node.listed_slots) != NO_SLOTS

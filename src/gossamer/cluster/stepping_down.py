@@ -79,6 +79,9 @@ def check_for_lost_data(core: Core) -> None:
         core.state_check_due = True
         if lacks:
             core.log(LOG_WARNING, b"My replicas may have more data than I: one of them should take over.")
+    claimant = replacement.successor(core) if lacks else None
+    if claimant is not None and claimant.link is not None and core.lacks_claim(claimant):
+        gossip.send_heartbeat(core, claimant.link, PONG)
     retry_timeout_ms: i64 = core.state.settings.manual_failover_ms + MARGIN_MS
     if lacks and (core.asked_ms == 0 or core.now_ms - core.asked_ms > retry_timeout_ms) and ask(core, True):
         core.asked_ms = core.now_ms
