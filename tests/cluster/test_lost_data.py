@@ -36,9 +36,12 @@ def test_a_primary_that_is_reset_no_longer_waits_for_its_former_replica() -> Non
             assert client.call("WAIT", 1, 50_000).raw == b":1\r\n"
         cluster.nodes[0].crash()
         cluster.nodes[0].start()
-        wait_until(lambda: cluster.call(0, "PING") != b"+PONG\r\n", 60, "a primary that waits")
+        wait_until(
+            lambda: b"safe_start_state:outdated" in cluster.call(0, "INFO"), 60, "a primary that waits"
+        )
         assert cluster.call(0, "CLUSTER", "RESET", "HARD") == b"+OK\r\n"
-        assert cluster.call(0, "PING") == b"+PONG\r\n"
+        assert b"safe_start_state" not in cluster.call(0, "INFO")
+        assert cluster.call(0, "FLUSHALL") == b"+OK\r\n"
 
 
 def test_a_replica_does_not_copy_another_node_that_has_its_primarys_address() -> None:
