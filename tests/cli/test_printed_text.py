@@ -13,7 +13,8 @@ from gossamer.cli import values
 from gossamer.ops.backup.archive import moment_text
 from gossamer.ops.cluster.view import format_address
 from gossamer.ops.common import console, runtime
-from gossamer.ops.common.progress import duration_text, size_text
+from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.targets import Address, TargetError, parse_target, without_passwords
 from gossamer.ops.files import check_rdb, rdb_report
 from gossamer.ops.monitor import alerts

@@ -6,7 +6,7 @@ import argparse
 from typing import Final
 
 from gossamer.cli.connection import DISCOVERY, READ_SNAPSHOT, TARGET_HELP, target_of
-from gossamer.cli.options import PROGRESS, Arguments, Option, UsageError, flag
+from gossamer.cli.options import PROGRESS, Arguments, Means, Option, UsageError, flag
 from gossamer.cli.signals import event_on
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import duration_s, not_empty
@@ -133,9 +133,10 @@ def verify(arguments: Arguments) -> int:
     return restore_jobs.run_verify(arguments.store, choice, arguments.progress)
 
 
-SOURCE: Final = Option("source", help=f"any server of the system: {TARGET_HELP}")
+SOURCE: Final = Option("source", means=Means.SERVER, help=f"any server of the system: {TARGET_HELP}")
 STORE: Final = Option(
     "store",
+    means=Means.STORE,
     type=store_name,
     help="a directory, s3://BUCKET/PATH, gs://..., az://ACCOUNT/CONTAINER/..., or sftp://USER@HOST/PATH",
 )
@@ -274,7 +275,9 @@ SUBCOMMANDS: Final = (
         "restore a backup into a temporary server, compare the data, and replay its archive",
         verify,
         [
-            Option("store", metavar="STORE[/NAME]", help="the newest backup, or the named one"),
+            Option(
+                "store", means=Means.STORE, metavar="STORE[/NAME]", help="the newest backup, or the named one"
+            ),
             SYSTEM,
             REPLAY_SERVER,
             KEY_FILE,

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from gossamer.cli import backup
 from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, FIND_SENTINELS, SYMPTOMS, access_of, target_of
-from gossamer.cli.options import Arguments, Option, UsageError, flag
+from gossamer.cli.options import Arguments, Means, Option, UsageError, flag
 from gossamer.cli.restore import WRITE_COMMANDS, point_in_time
 from gossamer.cli.signals import event_on
 from gossamer.cli.stat import port
@@ -159,6 +159,7 @@ def failures() -> tuple[type[Exception], ...]:
 OPTIONS: Final = (
     Option(
         "source",
+        means=Means.DATA,
         nargs="?",
         default=DEFAULT_TARGET,
         help="a server, Sentinel or cluster node; an RDB file; a backup store; or an embedded directory "
@@ -171,6 +172,7 @@ OPTIONS: Final = (
     ),
     Option(
         "--backup",
+        means=Means.STORE,
         type=not_empty,
         default="",
         metavar="STORE",

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from gossamer.cli.options import Option, flag
+from gossamer.cli.options import Means, Option, flag
 from gossamer.cli.values import duration_ms, duration_s, number, positive
 
 
@@ -239,7 +239,13 @@ ALLOW_LOSS: Final = flag(
     help="also restart primaries that have neither a replica nor persistence",
 )
 NEW_NODES: Final = Option(
-    "--to", dest="new_nodes", action="append", required=True, metavar="NEW:PORT...", help="the new nodes"
+    "--to",
+    dest="new_nodes",
+    means=Means.SERVER,
+    action="append",
+    required=True,
+    metavar="NEW:PORT...",
+    help="the new nodes",
 )
 CALL: Final = (
     Option(
@@ -253,7 +259,7 @@ CALL: Final = (
     Option("--only-replicas", dest="only", action="store_const", const="replicas", help="skip primaries"),
 )
 IMPORT: Final = (
-    Option("--from", dest="source", metavar="HOST:PORT", help="the source server"),
+    Option("--from", dest="source", means=Means.SERVER, metavar="HOST:PORT", help="the source server"),
     Option("--from-user", default="", metavar="NAME", help="its ACL user", harmless=True, overridable=True),
     Option(
         "--from-pass", default="", metavar="PASSWORD", help="its password", harmless=True, overridable=True

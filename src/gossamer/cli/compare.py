@@ -7,7 +7,7 @@ from typing import Final
 
 from gossamer.cli.backup import SCAN_COMMANDS, SNAPSHOT_COMMANDS, failures
 from gossamer.cli.connection import access_of
-from gossamer.cli.options import PROGRESS, Arguments, Option, flag
+from gossamer.cli.options import PROGRESS, Arguments, Means, Option, flag
 from gossamer.cli.restore import DATA_SET_OPTIONS, SOURCE_HELP, options_of
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import number
@@ -32,8 +32,8 @@ SUBCOMMANDS: Final = (
         "compare the data of two servers, clusters, RDB files or backups",
         compare,
         [
-            Option("source", help=SOURCE_HELP),
-            Option("target", help="the other side; any of the same"),
+            Option("source", means=Means.DATA, help=SOURCE_HELP),
+            Option("target", means=Means.DATA, help="the other side; any of the same"),
             *DATA_SET_OPTIONS,
             Option(
                 "--ttl",

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
-from gossamer.cli.options import YES, Arguments, Option, UsageError, flag
+from gossamer.cli.options import YES, Arguments, Means, Option, UsageError, flag
 from gossamer.cli.session import JSON, WAIT, options_of, run_session
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import size_bytes
@@ -60,7 +60,7 @@ def config_apply(arguments: Arguments) -> int:
     )
 
 
-TARGET: Final = Option("target", help=TARGET_HELP)
+TARGET: Final = Option("target", means=Means.SERVER, help=TARGET_HELP)
 ALLOW_EVICTION: Final = flag(
     "--allow-eviction",
     dest="allows_eviction",
@@ -132,7 +132,7 @@ SUBCOMMANDS: Final = (
         "show where servers differ from each other, and a group from its members' files",
         config_diff,
         [
-            Option("targets", metavar="TARGET", nargs="+", help=TARGET_HELP),
+            Option("targets", means=Means.SERVER, metavar="TARGET", nargs="+", help=TARGET_HELP),
             flag("--all", help="include per-server directives: ports, files, addresses"),
             JSON,
         ],

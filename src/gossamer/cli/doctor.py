@@ -14,7 +14,7 @@ from gossamer.cli.connection import (
     target_of,
 )
 from gossamer.cli.key_encoding import KEY_ENCODING
-from gossamer.cli.options import Arguments, Option, flag
+from gossamer.cli.options import Arguments, Means, Option, flag
 from gossamer.cli.session import JSON, options_of, run_session
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.ops.common.session import Session
@@ -44,7 +44,13 @@ SUBCOMMANDS: Final = (
         "find problems and risky settings, and suggest fixes",
         doctor,
         [
-            Option("targets", metavar="TARGET", nargs="*", help=f"{TARGET_HELP} (default: {DEFAULT_TARGET})"),
+            Option(
+                "targets",
+                means=Means.SERVER,
+                metavar="TARGET",
+                nargs="*",
+                help=f"{TARGET_HELP} (default: {DEFAULT_TARGET})",
+            ),
             Option(
                 "--ignore",
                 action="append",

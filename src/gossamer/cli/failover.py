@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
-from gossamer.cli.options import YES, Arguments, Option, UsageError, flag
+from gossamer.cli.options import YES, Arguments, Means, Option, UsageError, flag
 from gossamer.cli.session import JSON, WAIT, options_of, run_session
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.ops.admin.failover import COMMANDS, FailoverRequest, run_failover
@@ -31,9 +31,12 @@ SUBCOMMANDS: Final = (
         "promote a replica without losing writes",
         failover,
         [
-            Option("target", help=TARGET_HELP),
+            Option("target", means=Means.SERVER, help=TARGET_HELP),
             Option(
-                "--to", metavar="HOST:PORT", help="the replica to promote (default: the most up-to-date one)"
+                "--to",
+                means=Means.SERVER,
+                metavar="HOST:PORT",
+                help="the replica to promote (default: the most up-to-date one)",
             ),
             flag(
                 "--step-down",

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final
 
 from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, FIND_SENTINELS, TARGET_HELP, target_of
-from gossamer.cli.options import YES, Arguments, Option, UsageError, flag
+from gossamer.cli.options import YES, Arguments, Means, Option, UsageError, flag
 from gossamer.cli.session import JSON, WAIT, options_of, run_session
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import duration_s, number
@@ -61,6 +61,7 @@ def keys(action: str, arguments: Arguments) -> int:
 OPTIONS: Final = (
     Option(
         "operands",
+        means=Means.SERVER,
         metavar="[TARGET] PATTERN",
         nargs="+",
         help=f"{TARGET_HELP} (default: {DEFAULT_TARGET}); then a glob such as 'user:*'",

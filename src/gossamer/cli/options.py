@@ -18,6 +18,14 @@ if TYPE_CHECKING:
 COLLECTING_ACTIONS: Final = {"store": "append", "store_const": "append_const"}
 
 
+class Means:
+    """What the value of an option stands for. Not an `enum.Enum`, which is slow to import."""
+
+    SERVER: Final = "server"  # a target, in any spelling
+    DATA: Final = "data"  # a target, a file, a directory or a backup store
+    STORE: Final = "store"  # a backup store, and never a target
+
+
 class UsageError(Exception):
     """The command line is not valid."""
 
@@ -54,6 +62,8 @@ class Option:
 
     `combine` joins the values of a repeated option, and may raise UsageError. `overridable` lets the last value win:
     it is for options that select neither data nor what happens to it, such as a timeout.
+
+    `means` is one of `Means`. If a positional argument has words of several kinds, it describes the first.
     """
 
     def __init__(
@@ -66,6 +76,7 @@ class Option:
         needs: str = "",
         combine: Callable[[Any, Any], object] | None = None,
         overridable: bool = False,
+        means: str = "",
         **settings: Any,
     ) -> None:
         self.flags = flags
@@ -75,6 +86,7 @@ class Option:
         self.not_with = not_with.split()
         self.harmless = harmless
         self.needs = needs
+        self.means = means
         self.combine = combine
         self.overridable = overridable
         self.settings = {**settings, "help": help}

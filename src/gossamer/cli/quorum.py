@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
-from gossamer.cli.options import YES, Arguments, Option, flag
+from gossamer.cli.options import YES, Arguments, Means, Option, flag
 from gossamer.cli.session import JSON, WAIT, options_of, run_session
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.ops.admin.quorum import run_add, run_force, run_remove, run_status
@@ -41,7 +41,7 @@ def clone(arguments: Arguments) -> int:
     )
 
 
-TARGET: Final = Option("target", help=TARGET_HELP)
+TARGET: Final = Option("target", means=Means.SERVER, help=TARGET_HELP)
 SUBCOMMANDS: Final = (
     Subcommand(
         "quorum status",
@@ -57,7 +57,13 @@ SUBCOMMANDS: Final = (
         "quorum add",
         "add a running, empty server to a group with group-members",
         add,
-        [TARGET, Option("member", help="its HOST:PORT, as the other members reach it"), WAIT, YES, JSON],
+        [
+            TARGET,
+            Option("member", means=Means.SERVER, help="its HOST:PORT, as the other members reach it"),
+            WAIT,
+            YES,
+            JSON,
+        ],
         Writes.SERVERS,
         ["gossamer quorum add @orders 10.0.0.4:6379"],
         needs=f"{DISCOVERY} config|get config|set config|rewrite",
@@ -69,7 +75,7 @@ SUBCOMMANDS: Final = (
         remove,
         [
             TARGET,
-            Option("member", help="its HOST:PORT or ID, as `quorum status` shows them"),
+            Option("member", means=Means.SERVER, help="its HOST:PORT or ID, as `quorum status` shows them"),
             WAIT,
             YES,
             JSON,

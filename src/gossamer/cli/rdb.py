@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from gossamer.cli.backup import SNAPSHOT_COMMANDS
 from gossamer.cli.connection import access_of
 from gossamer.cli.key_encoding import KEY_ENCODING
-from gossamer.cli.options import PROGRESS, Arguments, Option, UsageError, flag
+from gossamer.cli.options import PROGRESS, Arguments, Means, Option, UsageError, flag
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import number, size_bytes
 
@@ -233,7 +233,7 @@ def report_option(*flags: str, help: str, **settings: Any) -> Option:
     return Option(*flags, help=help, not_with="--command", harmless=True, **settings)
 
 
-SOURCES: Final = Option("sources", nargs="+", metavar="SOURCE", help=SOURCE_HELP)
+SOURCES: Final = Option("sources", means=Means.DATA, nargs="+", metavar="SOURCE", help=SOURCE_HELP)
 SELECTION: Final = (
     Option("-n", "--db", type=number, action="append", help="only this database; repeatable"),
     Option(
@@ -371,8 +371,8 @@ SUBCOMMANDS: Final = (
         "show what changed between two snapshots, by prefix and by key",
         diff,
         [
-            Option("old", help=SOURCE_HELP),
-            Option("new", help="the later snapshot"),
+            Option("old", means=Means.DATA, help=SOURCE_HELP),
+            Option("new", means=Means.DATA, help="the later snapshot"),
             *SELECTION,
             *GROUPING,
             KEY_ENCODING,
@@ -390,7 +390,7 @@ SUBCOMMANDS: Final = (
         "convert a snapshot for another server, and report what that cannot hold",
         convert,
         [
-            Option("source", help=SOURCE_HELP),
+            Option("source", means=Means.DATA, help=SOURCE_HELP),
             Option("output", help="the new file; - for standard output"),
             Option("--to", required=True, metavar="SERVER", help=TO_HELP, overridable=True),
             flag("--keep-modules", help="keep module values and aux data; the server must have the modules"),
@@ -451,7 +451,13 @@ SUBCOMMANDS: Final = (
                 help="the slots of one file; repeatable",
                 not_with="--like",
             ),
-            Option("--like", default="", metavar="SERVER", help="one file for each shard of this cluster"),
+            Option(
+                "--like",
+                means=Means.SERVER,
+                default="",
+                metavar="SERVER",
+                help="one file for each shard of this cluster",
+            ),
             TO,
             FORCE,
             ALLOW_LOSS,

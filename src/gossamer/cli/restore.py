@@ -16,7 +16,7 @@ from gossamer.cli.backup import (
     key_of,
 )
 from gossamer.cli.connection import FIND_SENTINELS, access_of, target_of
-from gossamer.cli.options import PROGRESS, Arguments, Option, UsageError, flag
+from gossamer.cli.options import PROGRESS, Arguments, Means, Option, UsageError, flag
 from gossamer.cli.signals import event_on
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import moment_ms, not_empty, number, positive
@@ -139,8 +139,8 @@ DATA_SET_OPTIONS: Final = (
     REPLAY_SERVER,
 )
 OPTIONS: Final = (
-    Option("backup", help=SOURCE_HELP),
-    Option("target", help="a server, any node of a cluster, or FILE.rdb"),
+    Option("backup", means=Means.DATA, help=SOURCE_HELP),
+    Option("target", means=Means.DATA, help="a server, any node of a cluster, or FILE.rdb"),
     *DATA_SET_OPTIONS,
     Option(
         "--ttl",

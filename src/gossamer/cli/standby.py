@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from gossamer.cli.backup import SCAN_COMMANDS, SNAPSHOT_COMMANDS
 from gossamer.cli.connection import DISCOVERY, FIND_SENTINELS, STANDBY_STATUS, target_of
-from gossamer.cli.options import Arguments, Option, UsageError, flag
+from gossamer.cli.options import Arguments, Means, Option, UsageError, flag
 from gossamer.cli.session import JSON
 from gossamer.cli.signals import event_on
 from gossamer.cli.subcommand import Subcommand, Writes
@@ -166,8 +166,8 @@ def rejoin(arguments: Arguments) -> int:
 
 SITE_HELP: Final = "a server, a Sentinel deployment, a group or any node of a cluster"
 BOTH_SITES: Final = (
-    Option("first", metavar="A", help=f"a site: {SITE_HELP}"),
-    Option("second", metavar="B", help="the other site"),
+    Option("first", means=Means.SERVER, metavar="A", help=f"a site: {SITE_HELP}"),
+    Option("second", means=Means.SERVER, metavar="B", help="the other site"),
 )
 ALLOW_LOSS: Final = flag("--allow-loss", help="accept that the standby evicts keys or cannot hold everything")
 SAVE_REMOVED: Final = Option(
@@ -203,7 +203,7 @@ SUBCOMMANDS: Final = (
         "show the roles, the lag, and the time up to which the standby is complete",
         status,
         [
-            Option("site", help=f"either site: {SITE_HELP}"),
+            Option("site", means=Means.SERVER, help=f"either site: {SITE_HELP}"),
             Option(
                 "--max-lag",
                 type=duration_s,
@@ -245,7 +245,7 @@ SUBCOMMANDS: Final = (
         "open the standby after the active site is lost",
         promote,
         [
-            Option("site", help=f"the standby: {SITE_HELP}"),
+            Option("site", means=Means.SERVER, help=f"the standby: {SITE_HELP}"),
             flag(
                 "--allow-loss",
                 help="open a site whose first copy is unfinished, or that was replaced or has lost its role",
@@ -263,8 +263,8 @@ SUBCOMMANDS: Final = (
         "make the old site the standby after a promotion",
         rejoin,
         [
-            Option("old", help="the site that becomes the standby"),
-            Option("active", help="the promoted site"),
+            Option("old", means=Means.SERVER, help="the site that becomes the standby"),
+            Option("active", means=Means.SERVER, help="the promoted site"),
             SAVE_REMOVED,
             JSON,
         ],

@@ -21,7 +21,7 @@ from gossamer.cli.connection import (
     target_of,
 )
 from gossamer.cli.key_encoding import KEY_ENCODING
-from gossamer.cli.options import Arguments, Option, UsageError, flag
+from gossamer.cli.options import Arguments, Means, Option, UsageError, flag
 from gossamer.cli.runner import run
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import DECIMAL, DURATION_PART, duration_s, number
@@ -155,6 +155,7 @@ def options_of(arguments: Arguments) -> StatOptions:
 OPTIONS: Final = (
     Option(
         "words",
+        means=Means.SERVER,
         metavar="TARGET",
         nargs="*",
         help=f"{TARGET_HELP} (default: {DEFAULT_TARGET}); then the interval (default: 2s) and the number of samples",
@@ -199,6 +200,7 @@ OPTIONS: Final = (
     KEY_ENCODING,
     Option(
         "--backups",
+        means=Means.STORE,
         default="",
         metavar="STORE",
         help="show the age of the backups in this store on the page",

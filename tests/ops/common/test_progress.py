@@ -4,7 +4,8 @@ import io
 
 import pytest
 
-from gossamer.ops.common.progress import Progress, duration_text, size_text
+from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.progress import Progress, duration_text
 
 
 class Terminal(io.StringIO):

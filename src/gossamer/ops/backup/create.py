@@ -33,10 +33,11 @@ from gossamer.ops.backup.slot_counts import SlotCounts
 from gossamer.ops.backup.states import State, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode, Shard, System
 from gossamer.ops.common.inquiries import counted_info_of, info_of
-from gossamer.ops.common.progress import Progress, size_text
+from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Target

@@ -20,8 +20,9 @@ from gossamer.ops.backup.flushes import Recovery, Request
 from gossamer.ops.backup.records import Manifest, authenticated, read_catalog
 from gossamer.ops.backup.states import states_of
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.console import print_error, print_line
-from gossamer.ops.common.progress import duration_text, size_text
+from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.targets import without_passwords
 from gossamer.ops.stores.stores import Store
 

@@ -18,11 +18,11 @@ from gossamer.ops.browse.elements import BLOCKING_BYTES, EXACT_MAX_ELEMENTS, as_
 from gossamer.ops.browse.source import DataSource, Key, SourceRouter
 from gossamer.ops.browse.text import BrowseError, Document, NeedsConfirmation, encoded, escape, size_of
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import Refused, Reply, Unreachable, pairs, unless_denied
 from gossamer.ops.common.command_records import command_of, records
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.inquiries import databases_of
-from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.read_commands import command_name, is_read
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.indexes import has_shared_definitions

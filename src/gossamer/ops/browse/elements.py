@@ -16,7 +16,7 @@ from gossamer.ops.browse.scans.name_search import NameSearch
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.text import BrowseError, Clipped, NeedsConfirmation, clipped, size_of
 from gossamer.ops.common import runtime
-from gossamer.ops.common.progress import size_text
+from gossamer.ops.common.amounts import size_text
 
 PAGE_ELEMENTS: Final = 100
 PAGE_BYTES: Final = 256 << 10

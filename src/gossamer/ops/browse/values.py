@@ -38,7 +38,7 @@ from gossamer.ops.browse.text import (
     escape,
     plain_text,
 )
-from gossamer.ops.common.progress import size_text
+from gossamer.ops.common.amounts import size_text
 
 STRING_PAGE_BYTES: Final = 32 << 10
 CHUNK_BYTES: Final = 256 << 10

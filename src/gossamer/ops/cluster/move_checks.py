@@ -8,8 +8,8 @@ from typing import Final
 from gossamer.ops.cluster.key_mover import call_on_local_key
 from gossamer.ops.cluster.plan import MigrationOptions, Move, cost_of
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import Refused, text_of
-from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.data.dataset import library_name
 from gossamer.ops.data.server_info import libraries_of

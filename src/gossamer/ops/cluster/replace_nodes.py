@@ -63,9 +63,9 @@ from gossamer.ops.cluster.view import (
     serving,
 )
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.inquiries import info_of
-from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.targets import Address

@@ -22,8 +22,9 @@ from gossamer.ops.cluster.plan import (
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.discovery import SLOTS
-from gossamer.ops.common.progress import duration_text, size_text
+from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.session import Session, Stop
 
 TRIES: Final = 10  # how often a question is repeated after an invalid answer

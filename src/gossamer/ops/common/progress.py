@@ -11,21 +11,12 @@ from contextlib import contextmanager
 from typing import Final, TextIO
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.console import display_width, padded
 
 QUIET_S: Final = 0.7  # shorter work shows no bar
 REDRAW_S: Final = 0.1
 BAR_CHARACTERS: Final = 30
-UNITS: Final = ("bytes", "KiB", "MiB", "GiB", "TiB")
-
-
-def size_text(size_bytes: float) -> str:
-    """A readable size: `783 bytes`, `1.2 GiB`."""
-    unit = 0
-    while size_bytes >= 1024 and unit < len(UNITS) - 1:
-        size_bytes /= 1024
-        unit += 1
-    return f"{size_bytes:.0f} {UNITS[unit]}" if unit == 0 else f"{size_bytes:.1f} {UNITS[unit]}"
 
 
 def duration_text(seconds: float) -> str:

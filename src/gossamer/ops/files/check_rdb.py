@@ -12,9 +12,10 @@ from datetime import UTC, datetime
 from typing import BinaryIO, Final
 
 from gossamer.base.errors import CorruptError
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.guard import check_change
-from gossamer.ops.common.progress import Progress, size_text
+from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.whole_file import sync_directory
 from gossamer.ops.data.dataset import now_ms
 from gossamer.ops.files.rdb_findings import FORMS, RdbFindings, content_from, scan_rdb, shown
@@ -50,11 +51,6 @@ def time_text(seconds: int) -> str:
         return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
     except (OverflowError, ValueError, OSError):
         return "no time"
-
-
-def number_of(count: int, one: str, many: str = "") -> str:
-    """`1 key`, `2 keys`."""
-    return f"{count:,} {one if count == 1 else many or one + 's'}"
 
 
 # -- output -------------------------------------------------------------------------------------------------

@@ -13,9 +13,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.console import print_line, table
 from gossamer.ops.common.key_encoding import decoded_key
-from gossamer.ops.common.progress import Progress, size_text
+from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.digest import Digest
 from gossamer.ops.data.digest_table import DigestTable
 from gossamer.ops.data.key_table import KeyTable

@@ -12,10 +12,10 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, Final, cast
 
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.console import printable, table
 from gossamer.ops.common.key_encoding import decoded_key, has_key_encoding, key_text
 from gossamer.ops.common.key_names import name_text, pattern_text
-from gossamer.ops.common.progress import size_text
 from gossamer.rdb.analysis.escapes import spelled_key
 from gossamer.rdb.analysis.measure import ENCODINGS
 from gossamer.rdb.analysis.memory import table_slots

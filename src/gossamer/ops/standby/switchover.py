@@ -19,12 +19,12 @@ from typing import Final
 from gossamer.ops.backup.follow import FAILURES
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.parallel import GrowingPool, in_parallel
-from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Address

@@ -6,8 +6,9 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import Refused, Unreachable, unless_denied
-from gossamer.ops.common.progress import duration_text, size_text
+from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address

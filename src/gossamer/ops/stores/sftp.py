@@ -20,8 +20,8 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import IO, Final, TypeVar
 
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.console import print_error
-from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.suppress import SuppressIf, cleanup_on_error
 from gossamer.ops.common.whole_file import INCOMPLETE
 from gossamer.ops.stores.retries import Retries, TemporaryFailure

@@ -22,8 +22,9 @@ from gossamer.ops.browse.source import DataSource, SourceRouter
 from gossamer.ops.browse.text import BrowseError, Document
 from gossamer.ops.browse.transfer.problems import page_lines, problem_lines
 from gossamer.ops.browse.transfer.spool import Spool, SpoolReader
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import unless_denied
-from gossamer.ops.common.progress import Progress, size_text
+from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.conflicts import absent_keys
 from gossamer.ops.data.dataset import KeyTally, Part, Scope
 from gossamer.ops.data.digest import WITH_FIELD_EXPIRY
