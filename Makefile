@@ -182,7 +182,7 @@ format: $(STAMPS)/test-tools ## format the Python, the C and the JavaScript, and
 	$(call biome,check --write)
 
 docs: $(STAMPS)/test-tools ## build the manual as a searchable site in build/site
-	$(BIN)/mkdocs build --strict
+	$(BIN)/zensical build --clean --strict
 
 peers: $(STAMPS)/venv ## install the Redis and Valkey releases, two S3 servers, nginx and Helm for the tests; needs micromamba
 	@tools/install-peers

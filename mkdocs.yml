@@ -1,11 +1,17 @@
+# Read by Zensical: `make docs`. The pages load nothing from other hosts.
 site_name: Gossamer
 site_dir: build/site
-theme: readthedocs
-plugins: [search]
-validation:
-  omitted_files: warn
-  unrecognized_links: warn
-  anchors: warn
+use_directory_urls: false  # the links also work without a web server
+theme:
+  font: false
+  features: [navigation.sections, navigation.footer, content.code.copy, search.highlight]
+extra_css: [manual.css]
+extra_javascript: [manual.js]
+markdown_extensions:  # only what GitHub renders too; the defaults give ~, ^, $ and :name: a meaning
+  - sane_lists
+  - toc: {permalink: true}
+  - pymdownx.highlight: {pygments_lang_class: true}
+  - pymdownx.superfences
 nav:
   - Home: index.md
   - Start:

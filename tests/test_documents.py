@@ -165,6 +165,11 @@ def test_the_readme_links_to_every_guide_and_to_the_recovery_from_a_flush() -> N
     assert guides and guides | {"docs/recovery.md#keys-were-flushed-or-deleted"} <= links
 
 
+def test_the_navigation_of_the_site_lists_every_page() -> None:
+    listed = re.findall(r"(?m): (\S+\.md)$", (ROOT / "mkdocs.yml").read_text(encoding="utf-8"))
+    assert {ROOT / "docs" / page for page in listed} == set(ROOT.glob("docs/**/*.md"))
+
+
 def figures_in(text: str) -> set[str]:
     return set(re.findall(r"\d+(?:[.,]\d+)*", text))
 
