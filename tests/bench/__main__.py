@@ -9,6 +9,7 @@ from bench import (
     chart,
     durability,
     etcd,
+    evictions,
     footprint,
     group,
     memory,
@@ -29,10 +30,13 @@ from bench.bursts import sustained
 from bench.commands import part as command_part
 from bench.loads import FURTHER_LOADS, LOADS
 from bench.machine import SUBJECT, chosen_commands
+from bench.misses import part as miss_part
 
 USUAL_PARTS = (
     "production",
     "footprint",
+    "misses",
+    "evictions",
     "saves",
     "pauses",
     "restarts",
@@ -94,6 +98,7 @@ def arguments() -> argparse.Namespace:
     )
     command_part.add_arguments(parser, words)
     burst_part.add_arguments(parser)
+    miss_part.add_arguments(parser)
     pauses.add_arguments(parser, words)
     recovery.add_arguments(parser, words)
     chosen = parser.parse_args()
@@ -107,12 +112,14 @@ def arguments() -> argparse.Namespace:
         *LOADS,
         *FURTHER_LOADS,
         *footprint.SHAPES,
+        *evictions.CASES,
         *restarts.DATA_SETS,
         *command_part.CASES,
         *burst_part.BURSTS,
         *sustained.BURSTS,
     )
-    unknown += [word for word in chosen.rows if not named([word], rows)]
+    if chosen.only != ["misses"]:  # whose rows depend on the traces
+        unknown += [word for word in chosen.rows if not named([word], rows)]
     if unknown:
         parser.error(f"unknown: {', '.join(unknown)}")
     return chosen
@@ -128,7 +135,7 @@ def main() -> None:
     narrowed = narrowed or chosen.pipeline != ["1", "16"] or chosen.gigabytes != pauses.SIZES or chosen.alone
     output = OUTPUT if chosen.write or not narrowed else None
     missed: list[str] = []
-    if set(chosen.only) & {*USUAL_PARTS, "commands", "further"} and (
+    if set(chosen.only) & ({*USUAL_PARTS, "commands", "further"} - {"misses"}) and (
         SUBJECT not in commands or len(commands) < 2
     ):
         raise SystemExit("This compares Gossamer with Redis or Valkey: see tools/install-peers.")
@@ -138,6 +145,11 @@ def main() -> None:
         missed += run_production(chosen, commands, output)
     if "footprint" in chosen.only:
         missed += run_footprint(chosen, commands, output)
+    if "misses" in chosen.only:
+        missed += miss_part.run(chosen, commands, output)
+    if "evictions" in chosen.only:
+        turns = 1 if chosen.quick else chosen.load_pairs
+        missed += evictions.run(named(chosen.rows, evictions.CASES), commands, turns, output)
     if "saves" in chosen.only and not chosen.rows:
         saves.run(commands, output)
     if "pauses" in chosen.only and not chosen.rows:

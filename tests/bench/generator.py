@@ -35,15 +35,16 @@ def text(size: int) -> str:
 
 @functools.cache
 def program() -> Path:
-    source = Path(__file__).with_suffix(".c")
-    target = source.parents[2] / "build" / "load-generator"
+    return compiled(Path(__file__).with_suffix(".c"), "load-generator", "-lssl", "-lm")
+
+
+def compiled(source: Path, name: str, *flags: str) -> Path:
+    target = Path(__file__).resolve().parents[2] / "build" / name
     if not target.exists() or target.stat().st_mtime < source.stat().st_mtime:
         target.parent.mkdir(exist_ok=True)
         built = target.with_suffix(f".{os.getpid()}")  # another run may be using the target
-        if subprocess.run(["cc", "-O2", source, "-o", built, "-lssl", "-lm"], check=False).returncode:
-            raise SystemExit(
-                "The load generator needs Linux, a C compiler and OpenSSL's headers (libssl-dev)."
-            )
+        if subprocess.run(["cc", "-O2", source, "-o", built, *flags], check=False).returncode:
+            raise SystemExit("The benchmarks need Linux, a C compiler and OpenSSL's headers (libssl-dev).")
         built.replace(target)
     return target
 

@@ -1,0 +1,112 @@
+"""Compares the results of replays: ratios, goals and tables."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from itertools import groupby
+from statistics import geometric_mean
+
+from bench import report
+from bench.machine import SUBJECT
+from bench.misses.replay import Result
+
+OURS = (SUBJECT, "weighted")
+MOST_IN_A_ROW = 1.03
+MOST_MEAN = {("equal", 10): 0.90, ("mixed", 10): 0.77}  # by sizes and percent
+
+
+@dataclass(frozen=True)
+class Row:
+    workload: str
+    sizes: str  # empty for a special case
+    percent: int  # of a trace's data, that the cache has room for
+    room_bytes: int
+    reads: int
+    results: dict[tuple[str, str], Result] = field(default_factory=dict)  # by server and policy
+
+    @property
+    def name(self) -> str:
+        return name_of(self.workload, self.sizes, self.percent)
+
+    def best_peer(self, figure: str = "misses") -> tuple[str, str]:
+        peers = (each for each in self.results if each != OURS)
+        return min(peers, key=lambda each: getattr(self.results[each], figure))
+
+    def ratio(self, figure: str = "misses") -> float:
+        return getattr(self.results[OURS], figure) / getattr(self.results[self.best_peer(figure)], figure)
+
+    def missed_percent(self, policy: str) -> float:
+        """On the server that does best with the policy."""
+        return (
+            100 * min(each.misses for (_, used), each in self.results.items() if used == policy) / self.reads
+        )
+
+
+def name_of(workload: str, sizes: str, percent: int) -> str:
+    return f"{workload} {sizes} {percent}%" if sizes else workload
+
+
+def mean(rows: Sequence[Row], sizes: str, percent: int, figure: str = "misses") -> float:
+    """0 without such rows."""
+    ratios = [row.ratio(figure) for row in rows if (row.sizes, row.percent) == (sizes, percent)]
+    return geometric_mean(ratios) if ratios else 0
+
+
+def missed_goals(rows: Sequence[Row], checks_means: bool) -> list[str]:
+    figures = [(f"misses, {row.name}", row.ratio(), MOST_IN_A_ROW) for row in rows]
+    figures += [
+        (f"missed bytes, {row.name}", row.ratio("missed_bytes"), MOST_IN_A_ROW)
+        for row in rows
+        if row.sizes == "mixed"
+    ]
+    if checks_means:
+        for column, most in MOST_MEAN.items():
+            figures.append((f"misses, {name_of('geometric mean', *column)}", mean(rows, *column), most))
+    return [f"{name}: {ratio:.3f} > {most}" for name, ratio, most in figures if ratio > most]
+
+
+def trace_table(rows: Sequence[Row]) -> list[str]:
+    columns = sorted({(row.sizes, row.percent) for row in rows})
+
+    def cell(some: Sequence[Row], sizes: str, percent: int) -> str:
+        misses, missed_bytes = mean(some, sizes, percent), mean(some, sizes, percent, "missed_bytes")
+        if not misses:
+            return ""
+        return f"{misses:.2f} ({missed_bytes:.2f})" if sizes == "mixed" else f"{misses:.2f}"
+
+    groups = [(name, list(some)) for name, some in groupby(rows, lambda row: row.workload)]
+    return report.table(
+        ["ratio of misses (of bytes)", *(f"{sizes}, {percent}%" for sizes, percent in columns)],
+        [
+            [name, *(cell(some, *column) for column in columns)]
+            for name, some in [*groups, ("**geometric mean**", rows)]
+        ],
+    )
+
+
+def case_table(rows: Sequence[Row]) -> list[str]:
+    cells = []
+    for row in rows:
+        _, best = row.best_peer()
+        percents = (f"{row.missed_percent(policy):.1f}%" for policy in (OURS[1], best))
+        cells.append([row.name, f"{row.ratio():.2f}", *percents, f"allkeys-{best}"])
+    return report.table(["case", "ratio", "Gossamer misses", "the best peer misses", "with"], cells)
+
+
+def memory_use(rows: Sequence[Row]) -> str:
+    shares: dict[str, list[float]] = {}
+    for row in rows:
+        for result in row.results.values():
+            shares.setdefault(result.server.split()[0], []).append(result.used_bytes / row.room_bytes)
+    ranges = (f"{server} {min(each):.0%} to {max(each):.0%}" for server, each in shares.items())
+    return f"Share of the room in use, by `used_memory`: {', '.join(ranges)}."
+
+
+def tables(rows: Sequence[Row]) -> list[str]:
+    lines = []
+    if traces := [row for row in rows if row.sizes]:
+        lines += [*trace_table(traces), ""]
+    if cases := [row for row in rows if not row.sizes]:
+        lines += [*case_table(cases), ""]
+    return [*lines, memory_use(rows)]
