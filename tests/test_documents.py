@@ -159,10 +159,19 @@ def test_an_earlier_release_is_told_from_other_numbers():
     assert earlier_releases("docs/reference/a.md", sections) == ["0.4.0", "0.3.0"]
 
 
-def test_the_readme_links_to_every_guide_and_to_the_recovery_from_a_flush() -> None:
-    links = set(re.findall(r"\]\(([^)]+)\)", (ROOT / "README.md").read_text(encoding="utf-8")))
-    guides = {path.relative_to(ROOT).as_posix() for path in ROOT.glob("docs/guides/*.md")}
-    assert guides and guides | {"docs/recovery.md#keys-were-flushed-or-deleted"} <= links
+def links_in(page: str) -> set[str]:
+    return set(re.findall(r"\]\(([^)]+)\)", (ROOT / page).read_text(encoding="utf-8")))
+
+
+def test_the_readme_leads_to_recovery_and_to_the_manual() -> None:
+    files = {link.partition("#")[0] for link in links_in("README.md")}
+    assert {"docs/recovery.md", "docs/index.md"} <= files
+    assert [file for file in files if not (ROOT / file).exists()] == []
+
+
+def test_the_first_page_of_the_manual_links_to_every_guide_and_to_the_recovery_from_a_flush() -> None:
+    guides = {f"guides/{path.name}" for path in ROOT.glob("docs/guides/*.md")}
+    assert guides and guides | {"recovery.md#keys-were-flushed-or-deleted"} <= links_in("docs/index.md")
 
 
 def test_the_navigation_of_the_site_lists_every_page() -> None:

@@ -25,6 +25,6 @@ def test_a_release_has_the_tag_of_its_version_and_only_absolute_links(tmp_path):
     prepare(tmp_path, URL, tag := f"v{__version__}")
     links = re.findall(r"\]\(([^)]+)\)", (tmp_path / "README.md").read_text(encoding="utf-8"))
     assert [link for link in links if not link.startswith(("https:", "http:", "#"))] == []
-    assert {f"{URL}/blob/{tag}/LICENSE", f"{URL}/raw/{tag}/docs/images/browse-keys.png"} <= set(links)
+    assert {f"{URL}/blob/{tag}/LICENSE", f"{URL}/raw/{tag}/docs/images/monitor-terminal.png"} <= set(links)
     project = tomllib.loads((tmp_path / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     assert project["urls"]["Source"] == URL

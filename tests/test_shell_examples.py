@@ -122,19 +122,6 @@ def test_every_command_of_a_page_succeeds(run_examples, page, tmp_path):
     assert done.returncode == 0, done.stdout[-5000:]
 
 
-def test_the_tests_that_the_readme_shows_pass(tmp_path):
-    (shown,) = re.findall(r"^```python\n(.*?)^```$", (ROOT / "README.md").read_text("utf-8"), re.M | re.S)
-    (tmp_path / "test_shown.py").write_text(shown)
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-p", "gossamer.testing.plugin", "-p", "no:cacheprovider"], cwd=tmp_path,
-        env={**os.environ, "PYTHONPATH": str(PACKAGE_ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
-        capture_output=True, text=True,
-    )  # fmt: skip
-    assert done.returncode == 0 and f"{shown.count('def test_')} passed" in done.stdout, (
-        done.stdout + done.stderr
-    )
-
-
 def test_every_script_belongs_to_a_page_with_examples():
     assert set(SCRIPTS.rglob("*.sh")) - set(map(script_beside, PAGES)) == {SCRIPTS / "common.sh"}
 

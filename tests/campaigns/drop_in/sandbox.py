@@ -72,7 +72,8 @@ def prepare(wheel: str | None, is_compiled: bool) -> None:
         subprocess.run(["cp", "-a", peers_directory() / peer, inputs / "peers" / image], check=True)
     if wheel:
         use_wheel(Path(wheel), inputs)
-    (command,) = re.findall(r"(?m)^docker build .*drop-in.*$", (PROJECT / "README.md").read_text())
+    manual = (PROJECT / "docs/reference/deployment.md").read_text()
+    (command,) = re.findall(r"(?m)^docker build .*drop-in.*$", manual)
     arguments = [str(int(is_compiled and not wheel)), command, *[each.name for each in COMPATS]]
     print(f"building the images; the log is {CACHE}/build.log", flush=True)
     with (CACHE / "build.log").open("w") as log:

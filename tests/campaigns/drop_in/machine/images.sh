@@ -1,6 +1,6 @@
 #!/bin/bash
 # images.sh COMPILE BUILD RELEASE..., in the sandbox: builds the default image, a drop-in image for each release, and
-# stand-ins for the official images. BUILD is the README's command for redis:8.8. Leaves the wheels in /wheels.
+# stand-ins for the official images. BUILD is the manual's command for redis:8.8. Leaves the wheels in /wheels.
 set -eux
 export BUILDAH_ISOLATION=chroot
 compile=$1
