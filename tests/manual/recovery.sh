@@ -68,7 +68,17 @@ await_children
 expect OK cli SET order:8 accepted
 cli <<< $'CONFIG SET maxmemory 1\nSET order:9 refused' | grep 'OOM command not allowed'
 LIMIT=100mb
+#> ## The server has too many clients
+exec 3<> /dev/tcp/127.0.0.1/6379
+cli -e CONFIG SET maxclients 1
+grep -m 1 'max number of clients reached' < /dev/tcp/127.0.0.1/6379
+#> Restart the client that holds the most
+printf 'CONFIG SET maxclients 20\r\n' >&3    # as if a client had closed 19 connections
+read -r <&3
+exec 3>&-
+CLIENTS=200
 #> ## A group has lost its majority
+expect "maxclients 200" cli CONFIG GET maxclients
 expect "OK paid" cli <<< $'SET order:9 accepted\nGET order:1'
 #> ## A cluster is down
 gossamer cluster up --shards 3 --replicas 0

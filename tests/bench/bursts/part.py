@@ -116,7 +116,5 @@ def run(
     failures = [line for result in results for line in result.failures()]
     if output is not None:
         lines = [provenance, "", *report.table(header, [row for each in results for row in each.rows()])]
-        if failures:
-            lines += ["", "These trials failed:", "", *[f"- {line}" for line in failures]]
         report.replace_section(output, part, lines)
     return [line for result in results for line in result.missed_bounds()] + failures
