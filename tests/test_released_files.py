@@ -96,7 +96,7 @@ def test_an_interrupted_copy_continues_and_keeps_what_is_the_targets_own(interru
 
 def test_an_interrupted_copy_remembers_its_filter(interrupted_copy):
     with copying(*(each.port for each in interrupted_copy), replaces=True) as running:
-        assert "holds 1 keys that the interrupted copy did not select" in str(running.problem)
+        assert "holds 1 key that the interrupted copy did not select" in str(running.problem)
 
 
 def test_an_interrupted_copy_remembers_the_history_of_its_source(interrupted_copy):

@@ -196,7 +196,7 @@ def differences(before: Content, after: Content, account: str) -> Iterator[str]:
             for one, other in common_fields(before.streams[name], after.streams[name]):
                 if one != other:
                     yield f"{name}: {one} became {other}"
-    lost = re.search(r"lost: \d+ hashes whose fields no longer expire: (.*)", account)
+    lost = re.search(r"lost: (?:[\d,]+ )?hashes whose fields no longer expire: (.*)", account)
     named = set(lost[1].split(", ")) if lost else set()
     wanted = {backslashed(key[:60]).decode() for key in before.expiring - after.expiring}
     if named != wanted:

@@ -35,7 +35,7 @@ GUARDED = [
     "cli {cli} --stat -r 1",
 ]
 # What a tool says about the data. Monitors may show less, but never something else.
-FACTS = re.compile(r"[\d,]+ (?:keys|slots|servers|problems)\b|NOT EQUAL|^names .*", re.MULTILINE)
+FACTS = re.compile(r"[\d,]+ (?:key|slot|server|problem)s?\b|NOT EQUAL|^names .*", re.MULTILINE)
 
 FINDINGS = re.compile(r"^(?:warning|critical): .*\[(?!down|no-password)(.*)\]$", re.MULTILINE)
 

@@ -60,7 +60,7 @@ def test_a_printed_name_selects_that_key_alone(server, other, name, tmp_path):
     succeeds("restore", server, other, "--keys", printed, "--scan")
     assert other.execute("KEYS", "*") == [name]
     succeeds("restore", server, tmp_path / "all.rdb", "--scan")
-    assert succeeds("rdb", tmp_path / "all.rdb", "-k", printed + "$").startswith("1 keys")
+    assert succeeds("rdb", tmp_path / "all.rdb", "-k", printed + "$").startswith("1 key")
     assert f"\n{printed} " in succeeds("rdb", tmp_path / "all.rdb", "--by", "largest")
     succeeds("keys", "delete", server, printed, "--yes")
     assert sorted(server.execute("KEYS", "*")) == sorted(DECOYS)
@@ -71,7 +71,7 @@ def test_a_printed_name_selects_that_key_alone(server, other, name, tmp_path):
 )
 def test_the_escapes_of_quoted_names_are_accepted(server, pattern, name):
     server.execute("SET", name, 1)
-    assert "1 keys match" in succeeds("keys", "count", server, pattern)
+    assert "1 key matches" in succeeds("keys", "count", server, pattern)
 
 
 @pytest.mark.parametrize(

@@ -186,7 +186,7 @@ def test_the_command_for_a_closed_embedded_store_opens_it(tmp_path, monkeypatch)
     wait_until(lambda: tool("keys", "count", store, "*")[0], 60, "the end of its server")
     [command] = re.findall("`gossamer (.*)`", fails("keys", "count", store, "*"))
     with running(shlex.split(command), monkeypatch) as process:
-        wait_until(lambda: process.poll() is not None or "1 keys" in tool("keys", "count", store, "*")[1], 60)
+        wait_until(lambda: process.poll() is not None or "1 key" in tool("keys", "count", store, "*")[1], 60)
 
 
 @pytest.mark.processes

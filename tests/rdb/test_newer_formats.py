@@ -239,7 +239,7 @@ def test_set_members_keep_their_times_or_the_loss_is_named(name, target, tmp_pat
 def test_protection_from_eviction_is_kept_or_named(target, tmp_path):
     data, loss = file(17, b"\xf1", PLAIN, key(0, b"other", text(b"x"))), "no longer protected from eviction"
     path = written(tmp_path, data)
-    assert f"1 keys that are {loss}: plain" in succeeds("restore", path, target)
+    assert f"keys that are {loss}: plain" in succeeds("restore", path, target)
     assert loss in succeeds("rdb", "-c", "protocol", path)
     assert loss in succeeds("rdb", "convert", "--to", "redis-8.8", path, tmp_path / "old.rdb")
     succeeds("rdb", "convert", "--to", "redis-8.12", path, tmp_path / "same.rdb")

@@ -22,7 +22,9 @@ def config_get(arguments: Arguments) -> int:
 def plain_value(name: str, value: str) -> str:
     """Servers do not read a size as the tools print it, such as `1.2 GiB`. Their own forms are left to them."""
     is_size = re.search(r"(memory|memory-clients|-size|-limit|-len|-bytes)$", name.lower())
-    is_printed = re.fullmatch(r"[0-9]+(\.[0-9]+)?( ?[KMGT]iB| [KMGT]B| bytes)|[0-9]+\.[0-9]+[KMGT]", value)
+    is_printed = re.fullmatch(
+        r"[0-9]+(,[0-9]{3})*(\.[0-9]+)?( ?[KMGT]iB| [KMGT]B| bytes?)|[0-9]+\.[0-9]+[KMGT]", value
+    )
     return str(size_bytes(value)) if is_size and is_printed else value
 
 

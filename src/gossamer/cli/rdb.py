@@ -15,6 +15,7 @@ from gossamer.cli.key_encoding import KEY_ENCODING
 from gossamer.cli.options import PROGRESS, Arguments, Means, Option, UsageError, flag
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import number, size_bytes
+from gossamer.ops.common.amounts import number_of
 
 if TYPE_CHECKING:
     from gossamer.ops.data.sources import Source
@@ -193,7 +194,7 @@ def convert(arguments: Arguments) -> None:
     sources = find(arguments, [arguments.source])
     if len(sources) != 1:
         raise ToolError(
-            f"found {len(sources)} snapshots; convert takes one, gossamer rdb merge takes several"
+            f"found {number_of(len(sources), 'snapshot')}; convert takes one, gossamer rdb merge takes several"
         )
     options = write_options(arguments, arguments.strict)
     print_all(rdb_files.convert(sources[0], arguments.output, arguments.keep_modules, options))

@@ -6,7 +6,7 @@ from typing import Final
 
 UNITS_MS: Final = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 DECIMAL: Final = r"[0-9]{1,12}(?:\.[0-9]*)?|\.[0-9]+"
-SIZE_UNITS: Final = {"": 0, "b": 0, "bytes": 0} | {
+SIZE_UNITS: Final = {"": 0, "b": 0, "byte": 0, "bytes": 0} | {
     prefix + suffix: power for power, prefix in enumerate("kmgt", 1) for suffix in ("", "b", "ib")
 }
 DURATION_PART: Final = rf"({DECIMAL})(ms|[smhdw])"
@@ -67,4 +67,4 @@ def number(text: str) -> int:
 def positive(text: str) -> int:
     if number(text) == 0:
         raise ArgumentTypeError("must be at least 1")
-    return int(text)
+    return number(text)

@@ -72,7 +72,7 @@ def test_a_backlog_is_measured_in_seconds() -> None:
     pair = node("a:1", PRIMARY), node("b:1", REPLICA)
     assert "short-backlog" not in findings(*pair, written_bytes=1 * MB)
     found = findings(*pair, written_bytes=8 * MB)["short-backlog"]
-    assert found.text == "The backlog lasts 8 s" and "maxmemory (100 MB) has no room" in found.remedy
+    assert found.text == "The backlog lasts 8 s" and "maxmemory (100.0 MiB) has no room" in found.remedy
     for limit, advice in ((0, "2400mb` lasts 5 min"), (4000 * MB, "1000mb` lasts 2 min")):
         roomy = node("a:1", PRIMARY, maxmemory=limit)
         assert advice in findings(roomy, pair[1], written_bytes=8 * MB)["short-backlog"].remedy

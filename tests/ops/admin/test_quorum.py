@@ -170,7 +170,7 @@ def test_failover_completes_a_promotion_that_the_others_do_not_know_of(servers):
     succeeds("failover", first, "--to", first, "--yes")
     assert first.value("GET", "kept") == b"1"
     restart(old)  # as a primary without replicas: the tools find the elected one
-    assert "1 keys match" in succeeds("keys", "count", old, "*")
+    assert "1 key matches" in succeeds("keys", "count", old, "*")
     assert "two-primaries" not in [alert.kind for alert in reading_of(old).alerts]
 
 

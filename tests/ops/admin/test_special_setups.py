@@ -65,7 +65,7 @@ def test_a_certificate_and_its_key_are_replaced_together(tmp_path):
 def test_an_archiver_is_no_replica(stage):
     with stage.primary.client() as archiver:
         archiver.call("PSYNC", "?", -1)
-        assert "[OK] 1 servers" in succeed(f"config set {stage.primary} hz 11 --yes")
+        assert "[OK] 1 server" in succeed(f"config set {stage.primary} hz 11 --yes")
         found = findings(stage.primary)
         assert "down" not in found and found["persistence-off"]["severity"] == "warning"
         assert b",port=0," in stage.primary.value("INFO")

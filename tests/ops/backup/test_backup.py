@@ -172,7 +172,7 @@ def test_only_some_keys_go_into_a_live_server(filled: ServerProcess, tmp_path: P
     save(filled, tmp_path)
     with ServerProcess("redis-server") as other, other.client() as client:
         client.call("SET", "string:1", "mine")
-        with pytest.raises(DataError, match="holds 1 keys"):
+        with pytest.raises(DataError, match="holds 1 key"):
             bring(tmp_path, other)
         assert bring(tmp_path, other, if_empty=True) is None
         result = bring(tmp_path, other, keys=(b"string:1", b"string:4", b"list:*"), db=0)

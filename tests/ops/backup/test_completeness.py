@@ -128,7 +128,7 @@ def test_an_archive_is_mentioned_replayed_and_verified(tmp_path):
         wait_until(lambda: do(source, "HGET gone a") is None)
         assert "--to latest" in succeeds("restore", tmp_path, target)
         assert restored(tmp_path, "--to", "latest") == data(source)
-    assert "segments replayed" in succeeds("backup", "verify", tmp_path)
+    assert " replayed to " in succeeds("backup", "verify", tmp_path)
     for segment in tmp_path.glob("*/stream/0/*.zst"):
         segment.write_bytes(segment.read_bytes()[: segment.stat().st_size // 2])
     assert "stream/0/" in fails("backup", "verify", tmp_path, status=3)

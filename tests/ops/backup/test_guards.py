@@ -82,7 +82,10 @@ def test_a_live_copy_waits_for_a_source_that_loads_slowly(target):
             source.terminate()
             source.start()
             running.switch_over()
-        assert data(target) == data(source) and sum("keys copied" in line for line in running.lines) == 1
+        assert (
+            data(target) == data(source)
+            and sum(line.rstrip().endswith(" copied") for line in running.lines) == 1
+        )
 
 
 @pytest.mark.parametrize(

@@ -54,7 +54,7 @@ def test_values_are_converted_and_only_a_real_loss_is_reported(origin, kind):
         assert data(target).keys() == data(source).keys()
         if kind in ("redis-server-7.2", "valkey-server"):
             assert status == 1 and "no longer expire: session" in output
-            assert "1 keys with a different value: session\nNOT" in fails(
+            assert "keys with a different value: session\nNOT" in fails(
                 "compare", source, target, "--rechecks", 0, status=3
             )
         else:
@@ -235,7 +235,7 @@ def test_guards_hold_for_selective_and_dry_runs(source, target, tmp_path):
     do(source, "MSET a 1 b 2")
     do(target, "SET a mine")
     assert "nothing to do" in succeeds("restore", source, target, "--if-empty", "--db", 0)
-    assert "holds 1 keys; --keys '*' adds" in fails("restore", source, target, "--dry-run")
+    assert "holds 1 key; --keys '*' adds" in fails("restore", source, target, "--dry-run")
     assert "overwrites it): a" in fails("restore", source, target, "--dry-run", "--db", 0)
     assert "2 keys would be written" in succeeds("restore", source, target, "--dry-run", "--replace")
     assert "nothing to do" in succeeds("restore", tmp_path / "none", target, "--if-backup-exists")
@@ -263,7 +263,7 @@ def test_an_interrupted_selective_restore_resumes(source, target, monkeypatch):
 def test_libraries_are_carried_without_keys_or_reported_as_omitted(source, target):
     do(source, library())
     output = succeeds("restore", source, target, "--keys", "*")
-    assert "1 function library is left out because of --keys: lib" in output
+    assert "a function library is left out because of --keys: lib" in output
     for options in ([], ["--db", 0]):
         do(target, "FUNCTION FLUSH")
         succeeds("restore", source, target, *options)

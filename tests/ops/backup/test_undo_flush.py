@@ -77,7 +77,7 @@ def test_only_what_the_chosen_flush_deleted_comes_back(state):
         undo, before = ("restore", server.directory, server, "--undo-flush"), files(server.directory)
         assert "flush 1: FLUSHDB, after 1 write in database 1" in fails(*undo)
         assert "--flush-number N" in fails(*undo, "--flush-number", 3)
-        assert "1 keys would be written" in fails(*undo, "--db", 0, "--dry-run")
+        assert "1 key would be written" in fails(*undo, "--db", 0, "--dry-run")
         assert files(server.directory) == before and not state.exists()
         assert "in conflict" in fails(*undo, "--flush-number", 2)
         assert (len(data(server)), do(server, "GET again"), do(server, "FUNCTION LIST")) == (2, b"new", [])

@@ -121,7 +121,7 @@ def test_check_warns_of_keys_that_no_client_can_reach(cluster: ClusterOfProcesse
     assert "does not own" not in run(["check", at(cluster)])[1], "the slot is reported as open"
     cluster.call(1, "CLUSTER", "SETSLOT", 0, "STABLE")
     status, output, _ = run(["check", at(cluster)])
-    assert status == 0 and "has 1 keys in slots that it does not own: 0." in output
+    assert status == 0 and "has 1 key in slots that it does not own: 0." in output
     assert run(["fix", at(cluster), "--yes"])[0] == 0
     assert value(cluster, OTHER) == b"$9\r\nonly here\r\n"
     assert "WARNING" not in run(["check", at(cluster)])[1]

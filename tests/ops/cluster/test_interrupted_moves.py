@@ -164,7 +164,7 @@ def test_a_move_is_finished_after_a_failover_of_its_source(kind, repair, monkeyp
         has_failed = "valkey" not in kind
         assert result[0] == int(has_failed), result
         assert_whole(cluster, REPAIRS[repair](cluster) if has_failed else result)
-        assert ("1 key(s) of slots 0 were hidden" in result[2]) == ("valkey" not in kind), result
+        assert ("1 key of slots 0 was hidden" in result[2]) == ("valkey" not in kind), result
 
 
 @pytest.mark.sample(3)
@@ -343,7 +343,7 @@ def test_a_resumed_move_reports_the_keys_that_its_target_lost_in_a_crash(kind, m
         crash_target(cluster)
         status, output, errors = reshard(cluster)
         assert cluster.nodes[TARGET].value("MGET", *KEYS) == [None, WAITING.encode()]
-        assert status == 1 and "slots 0 have 1 key(s) fewer" in errors, output + errors
+        assert status == 1 and "slots 0 have 1 key fewer" in errors, output + errors
         assert reshard(cluster)[0] == 0
         assert b" 1-8191" in cluster.call(SOURCE, "CLUSTER", "NODES") and not list(
             tmp_path.rglob("reshard-*")

@@ -100,9 +100,9 @@ def test_a_replica_that_rejected_writes_takes_over_only_by_force():
         heir.start()
         wait_until(lambda: cluster.agrees() and b"disconnected" not in do(old, "CLUSTER NODES"))
         do(old, "LPUSH list 1", "WAIT 1 30000")
-        assert "has rejected 1 writes" in fails("failover", old, "--to", heir, "--yes")
+        assert "has rejected 1 write" in fails("failover", old, "--to", heir, "--yes")
         assert (cluster.primary_of(0), pauses_of(old)) == (0, 0)
-        assert "has rejected 1 writes" in succeeds("failover", old, "--to", heir, "--yes", "--force")
+        assert "has rejected 1 write" in succeeds("failover", old, "--to", heir, "--yes", "--force")
         assert (do(heir, "ROLE")[0], pauses_of(old)) == (b"master", 1)
 
 

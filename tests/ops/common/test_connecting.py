@@ -96,7 +96,7 @@ def test_sentinels_may_have_no_password_or_their_own(tmp_path, capfd):
             server.call("DEL", "k")
             succeed(f"restore {tmp_path} {url}")
             assert "string" in succeed(f"rdb {url}")
-            assert "1 keys match" in succeed(f"keys count {url} k")
+            assert "1 key matches" in succeed(f"keys count {url} k")
             assert "does not answer" not in succeed(f"stat {url} 2 1")
             assert (main(["cli", "-u", url, "GET", "k"]), capfd.readouterr().out) == (0, "the value\n")
 

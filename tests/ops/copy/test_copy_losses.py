@@ -34,7 +34,7 @@ def test_an_eviction_in_the_target_ends_the_copy(target):
                 wait_until(lambda: target.execute("EXISTS", "cached") == 0, 60)
             running.switch.set()
             running.end()
-        assert "evicted 1 keys" in str(running.problem)
+        assert "evicted 1 key" in str(running.problem)
         assert not any("safe to switch" in line for line in running.lines)
         assert source.execute("GET", "cached") == b"1"
 

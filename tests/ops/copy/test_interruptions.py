@@ -18,7 +18,7 @@ def test_a_switch_is_refused_while_the_target_differs_and_the_copy_can_restart(s
         with copying(source.port, target.port, replaces=True) as second:
             assert "another copy into it is running" in str(second.problem)
         do(target, "SET foreign 1")
-        with pytest.raises(DataError, match="not safe to switch: 1 keys only in the target: foreign"):
+        with pytest.raises(DataError, match="not safe to switch: keys only in the target: foreign"):
             running.switch_over()
     with source.client() as client:
         client.call("DEL", "b")  # the pause was lifted
@@ -95,7 +95,7 @@ def test_a_restart_without_its_filter_never_deletes_the_targets_own_keys(
     do(target, ["SET", MARKER, marker])
     before = data(target)
     with copying(source.port, target.port, replaces=True) as running:
-        assert "holds 1 keys that the interrupted copy did not select" in str(running.problem)
+        assert "holds 1 key that the interrupted copy did not select" in str(running.problem)
     assert data(target) == before
     do(target, *own[:-1], "DEL own")
     with copying(source.port, target.port, replaces=True) as running:

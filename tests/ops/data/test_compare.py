@@ -96,7 +96,7 @@ def test_the_replica_of_a_cluster_is_compared_with_its_primary(kind):
         primary, other, replica, _ = cluster.nodes
         do(other, "SET a 1")
         do(primary, "SET b 1", "WAIT 1 30000")
-        assert "source 1 keys, target 1 keys" in succeeds("compare", primary, replica)
+        assert "source 1 key, target 1 key" in succeeds("compare", primary, replica)
         do(primary, "DEBUG POPULATE 1 {b}")  # is not replicated
         assert "only in the source: {b}:0" in fails("compare", primary, replica, "--rechecks", 1, status=3)
         assert "only in the target: {b}:0" in fails("compare", replica, primary, "--rechecks", 1, status=3)
@@ -115,8 +115,8 @@ def test_every_difference_among_many_keys_is_counted_and_progress_shows_the_time
     do(pair[1], *(f"DEL k{index}" for index in range(600)), "SET k1000 1001", "SET k3000 3000")
     output = fails("compare", *pair, "--rechecks", 1, "--progress", status=3)
     assert "600 keys only in the source: k0, k1, k10" in output
-    assert "1 keys with a different value: k1000" in output
-    assert "1 keys only in the target: k3000" in output
+    assert "keys with a different value: k1000\n" in output
+    assert "keys only in the target: k3000" in output
     assert re.search(r"rechecking .* 500 of 602 keys, \d+ s left", output)
 
 

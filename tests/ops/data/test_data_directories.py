@@ -108,7 +108,7 @@ def test_the_file_of_a_killed_save_is_not_a_shard(redis_pair, tmp_path):
     do(source, "SET a 1")
     succeeds("restore", source, tmp_path / "dump.rdb")
     shutil.copy(tmp_path / "dump.rdb", tmp_path / "temp-123.rdb")
-    assert "1 keys read" in succeeds("restore", tmp_path, target)
+    assert "1 key read" in succeeds("restore", tmp_path, target)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs a limit on the address space")

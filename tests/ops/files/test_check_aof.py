@@ -325,8 +325,8 @@ def test_a_point_in_time_is_reached_by_a_cut_of_the_last_file(case: Case):
     assert case.check(CheckAofOptions(until_s=1000, yes=True))
     assert case.read(LAST) == timestamp(1000) + SET
     assert case.read(LAST + ".before-fix") == stamped()
-    assert "1 command up to 1000 (1970-01-01 00:16:40 UTC) stay" in case.said
-    assert "2 complete commands go" in case.said
+    assert "1 command up to 1000 (1970-01-01 00:16:40 UTC) will stay" in case.said
+    assert "2 complete commands will go" in case.said
 
 
 def test_nothing_is_cut_when_nothing_is_younger(case: Case):

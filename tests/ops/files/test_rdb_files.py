@@ -133,7 +133,7 @@ def test_a_downgrade_lists_its_losses_and_fails_only_if_strict(subcommand, tmp_p
         status, error = run(capfd, *strict, *words)
         assert status == 1 and "no longer expire" in error and not list(tmp_path.iterdir())
     status, report = run(capfd, subcommand, *words)
-    assert status == 0 and re.search(r"lost: \d+ hashes whose fields no longer expire: \S", report)
+    assert status == 0 and re.search(r"lost: (\d+ )?hashes whose fields no longer expire: \S", report)
     assert plain(tmp_path / "made.rdb", False) == plain(DATA / "redis-8.0.rdb", False)
 
 

@@ -222,7 +222,7 @@ def a_value_exceeds_the_bulk_limit(scene):
         reply = scene.once(["SET", "upload", b"x" * (MB + 1)])
         return reply is None or reply.is_error
 
-    return scene.incident(is_hurt, "errors", "proto-max-bulk-len, which is 1.0 MB")
+    return scene.incident(is_hurt, "errors", "proto-max-bulk-len, which is 1.0 MiB")
 
 
 @INCIDENTS.on()
@@ -238,7 +238,7 @@ def a_reply_exceeds_the_output_limit(scene):
     scene.do("RPUSH", "rows", *[JOB] * 100)
     scene.set(client_output_buffer_limit="normal 128kb 0 0")
     return scene.incident(
-        lambda: scene.once(["LRANGE", "rows", 0, -1]) is None, "output-limit", "128 KB in the class normal"
+        lambda: scene.once(["LRANGE", "rows", 0, -1]) is None, "output-limit", "128.0 KiB in the class normal"
     )
 
 

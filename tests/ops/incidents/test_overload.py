@@ -73,11 +73,11 @@ def test_large_strings_are_counted_without_a_survey():
     fields = {"db0": "keys=9,expires=0", "db0_distrib_strings_sizes": "32=8,16M=1"}
     full = node(used_memory=32 * MB, maxmemory=20 * MB, maxmemory_policy="noeviction", **fields)
     [alert] = Readings().add_sample(sample(0, full)).alerts
-    assert "16.0 MB to 32.0 MB" in alert.why and "--memkeys" in alert.remedy
+    assert "16.0 MiB to 32.0 MiB" in alert.why and "--memkeys" in alert.remedy
 
 
 def test_the_buffers_of_several_clients_are_added_up():
     listed = "".join(f"id={each} addr=c:{each} idle=5 qbuf={2 * MB} cmd=NULL\n" for each in range(10))
     server = node(probe_clients=json.dumps(digest([listed.encode()])))
     [alert] = Readings().add_sample(sample(0, server)).alerts
-    assert "10 such clients hold 20.0 MB" in alert.why and alert.remedy.count("CLIENT KILL") == 10
+    assert "10 such clients hold 20.0 MiB" in alert.why and alert.remedy.count("CLIENT KILL") == 10

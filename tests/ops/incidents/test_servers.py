@@ -294,7 +294,7 @@ def subscribers_exceed_the_output_limit(scene):
 
     return scene.incident(
         is_hurt, "output-limit", "client-output-buffer-limit", "PUBLISH",
-        "64.0 KB in the class pubsub",
+        "64.0 KiB in the class pubsub",
     )  # fmt: skip
 
 
@@ -311,7 +311,7 @@ def clients_are_evicted(scene):
     scene.set(maxmemory_clients="1mb")
     return scene.incident(
         lambda: scene.once(["SET", "upload", LARGE * 2]) is None, "evicted-clients", "maxmemory-clients",
-        "1.0 MB",
+        "1.0 MiB",
     )  # fmt: skip
 
 

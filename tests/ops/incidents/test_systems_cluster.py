@@ -72,7 +72,7 @@ def test_slots_have_no_owner(stack, product):
         return cluster.cluster_info(index)["cluster_state"] == "fail"
 
     wait_until(lambda: all([*map(is_unassigned, cluster.indices())]))
-    check_incident(Incident([at(cluster.nodes[1])], using(stack, cluster.nodes[1]), "slots", ["1 slots"]))
+    check_incident(Incident([at(cluster.nodes[1])], using(stack, cluster.nodes[1]), "slots", ["1 slot"]))
 
 
 @mainly_on(VALKEY)

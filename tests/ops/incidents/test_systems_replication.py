@@ -132,7 +132,7 @@ def test_the_full_synchronization_overflows_its_buffer(stack, product):
     wait_until(lambda: int(primary.info()["sync_full"]) >= 4)
     reader = client_of(stack, replica)
     is_hurt = failing(lambda: reader.get("a"), "MasterDown", "Loading")
-    check_incident(Incident([at(replica)], is_hurt, "sync-loop", ["client-output-buffer-limit", "32.0 KB"]))
+    check_incident(Incident([at(replica)], is_hurt, "sync-loop", ["client-output-buffer-limit", "32.0 KiB"]))
 
 
 @mainly_on(REDIS, VALKEY)  # a paused Gossamer replica goes on replicating

@@ -84,5 +84,5 @@ def test_a_recording_is_private(tmp_path):
 
 def test_only_sizes_get_units():
     change = Change(0, "314572800", "3000000")
-    assert change.text("maxmemory").endswith("from 300mb to 3000000 (2.9 MB)")
+    assert change.text("maxmemory").endswith("from 300mb to 3000000 (2.9 MiB)")
     assert change.text("maxclients").endswith("from 314572800 to 3000000")

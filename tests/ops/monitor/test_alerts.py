@@ -107,7 +107,7 @@ def test_an_outage_that_the_backlog_does_not_cover_is_reported_with_the_needed_s
     alert = scenario.add_sample(primary(master_repl_offset=5 * MB), replica(slave_repl_offset=5 * MB))[
         "backlog"
     ]
-    assert "5.0 MB" in alert.why and "1.0 MB" in alert.why
+    assert "5.0 MiB" in alert.why and "1.0 MiB" in alert.why
 
 
 @pytest.mark.parametrize(("missed_mb", "is_reported"), [(20, False), (70, True)])

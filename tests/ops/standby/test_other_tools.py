@@ -188,7 +188,7 @@ def test_the_records_are_no_data(stage):
         assert f"write to the active site, {at(a)}" in fails("restore", other, b, *options)
     assert "nothing to do" in succeeds("restore", other, b, "--if-empty")
 
-    assert f"[OK] {count} keys deleted" in succeeds("keys", "delete", a, "*", "--all-databases", "--yes")
+    assert f"[OK] {count:,} keys deleted" in succeeds("keys", "delete", a, "*", "--all-databases", "--yes")
     assert do(a, "KEYS *") == [ANCHOR_KEY]
     assert f"the target now holds {count}" in succeeds("restore", "store", a, "--if-empty")
     succeeds("restore", "store", a, "--exact")

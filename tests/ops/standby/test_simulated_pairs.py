@@ -103,9 +103,9 @@ def test_status_and_promote_report_evictions_that_no_copy_has_seen(pair):
     pair.b.call("CONFIG", "SET", "maxmemory-policy", "volatile-random", "maxmemory", 1)
     assert pair.world.until(lambda: "session" not in keys_of(pair.b))
     pair.b.call("CONFIG", "SET", "maxmemory", 0)
-    assert "has evicted 1 keys" in str(status(pair.b)["problems"])
+    assert "has evicted 1 key" in str(status(pair.b)["problems"])
     result = pair.world.succeed(f"standby promote {pair.b} --json").json()
-    assert "has evicted 1 keys" in str(result["warnings"]) and not result["is_consistent"]
+    assert "has evicted 1 key" in str(result["warnings"]) and not result["is_consistent"]
 
 
 def forget_everything(server, keeps_snapshot=True):

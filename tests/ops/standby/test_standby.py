@@ -89,7 +89,7 @@ def test_switchovers_lose_and_double_nothing_and_need_no_new_copy(sites):
         writer.join()
         become_equal([a], [b])
     writer.check(a)
-    assert sum("keys copied" in line for line in run.lines) == 1 and do(b, "FCALL lib 0") == 1
+    assert sum(line.rstrip().endswith(" copied") for line in run.lines) == 1 and do(b, "FCALL lib 0") == 1
     assert (status(a)["role"], status(a)["active"], status(b)["role"]) == ("standby", at(b), "active")
     assert "equal" in succeeds("compare", a, b)
 

@@ -6,6 +6,7 @@ from collections.abc import Collection
 from typing import Final
 
 from gossamer.engine.access.users import User
+from gossamer.ops.common.amounts import number_of
 from gossamer.replication.group.user_rights import Grants
 
 COMMANDS_SHOWN: Final = 8
@@ -32,7 +33,7 @@ def access_beyond(user: User | None, other: User | None) -> list[str]:
     if user.needs_no_password and not other.needs_no_password:
         logins.append("login without a password")
     elif not other.needs_no_password and (count := len(set(user.passwords) - set(other.passwords))):
-        logins.append("a password" if count == 1 else f"{count} passwords")
+        logins.append("a password" if count == 1 else number_of(count, "password"))
     return logins + in_words(grants.words - grants.among(Grants(other)))
 
 

@@ -25,6 +25,7 @@ from gossamer.ops.admin.group_members import GROUP_MEMBERS, GroupSwitch
 from gossamer.ops.admin.named_servers import add_named
 from gossamer.ops.admin.replication_login import stale_logins
 from gossamer.ops.admin.served_certificates import ServedCertificates
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.inquiries import info_of
@@ -133,7 +134,9 @@ def run_diff(session: Session, targets: Sequence[Target], with_own: bool) -> int
     report_files(session, files)
     if found or any(each.differing or each.error for each in files.values()):
         return UNHEALTHY
-    session.print_line(f"[OK] {len(settings)} servers have the same configuration.")
+    session.print_line(
+        f"[OK] {number_of(len(settings), 'server has', 'servers have')} the same configuration."
+    )
     return 0 if is_whole else 1
 
 
@@ -220,7 +223,7 @@ def run_set(session: Session, target: Target, wanted: Settings, allows_eviction:
             unchanged = [each for each in opened.servers if before[str(each)]["requirepass"] == password]
             errors += check_password(session, unchanged, password)
         errors += [f"{unsaved} could not save them"] if unsaved else []
-        done = f"{sum(map(bool, plan.values()))} servers have the new settings"
+        done = f"{number_of(sum(map(bool, plan.values())), 'server has', 'servers have')} the new settings"
         session.print_line(f"[ERR] {done}, but {'; '.join(errors)}." if errors else f"[OK] {done}.")
         return 1 if errors else 0
 

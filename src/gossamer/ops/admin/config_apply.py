@@ -17,6 +17,7 @@ from gossamer.ops.admin.access_changes import access_beyond
 from gossamer.ops.admin.config import check_losses, shown, warn
 from gossamer.ops.admin.config_losses import Losses
 from gossamer.ops.admin.group_files import member_files, report_files
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Reply, Unreachable, text_of
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.replication import status_of
@@ -89,7 +90,9 @@ def run_apply(
         check(session, servers, wanted, errors)
         record_as_applied(session, servers, wanted)
         report_files(session, member_files(servers))
-        session.print_line(f"[OK] {len(servers)} members have the {scope_of(wanted)} of {wanted.source}.")
+        session.print_line(
+            f"[OK] {number_of(len(servers), 'member has', 'members have')} the {scope_of(wanted)} of {wanted.source}."
+        )
         return 0
 
 

@@ -9,11 +9,11 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import unless_denied
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.system_nodes import InspectedServer
-from gossamer.ops.monitor.alert import size
 from gossamer.ops.monitor.symptoms.memory_rules import MEMORY_CRITICAL_PERCENT
 
 LIMIT: Final = "maxmemory"
@@ -48,18 +48,19 @@ class Eviction:
         return self.evicted_keys is not None and self.evicted_keys == self.evictable_keys
 
     def __str__(self) -> str:
-        limit = "an unknown maxmemory" if self.maxmemory is None else f"maxmemory {size(self.maxmemory)}"
+        limit = "an unknown maxmemory" if self.maxmemory is None else f"maxmemory {size_text(self.maxmemory)}"
         change = f"with {limit} and {self.policy or 'an unknown policy'}"
         if self.used_bytes is None or self.evicted_bytes is None:
             return f"It is unknown how much {self.server} will evict {change}: it does not report its memory."
-        start = f"{self.server} uses {size(self.used_bytes)}: {change}, it will evict"
+        start = f"{self.server} uses {size_text(self.used_bytes)}: {change}, it will evict"
         if not self.evicted_bytes:
             return f"{start} keys at the next writes."
         if self.evicted_keys is None:
-            return f"{start} up to {size(self.evicted_bytes)}, an unknown number of keys."
+            return f"{start} up to {size_text(self.evicted_bytes)}, an unknown number of keys."
         return (
-            f"{start} up to {size(self.evicted_bytes)}, about {self.evicted_keys:,} of {self.evictable_keys:,} "
-            f"{'keys with a TTL' if scope_of(self.policy) == KEYS_WITH_TTL else 'keys'}."
+            f"{start} up to {size_text(self.evicted_bytes)}, about {self.evicted_keys:,} of "
+            f"{number_of(self.evictable_keys or 0, 'key')}"
+            f"{' with a TTL' if scope_of(self.policy) == KEYS_WITH_TTL else ''}."
         )
 
 
@@ -168,7 +169,8 @@ class Losses:
         evictable = None if counts is None else sum(counts.values())
         if evictable == 0:
             self.warnings.append(
-                f"{self.server} uses {size(used)} and can evict nothing: with maxmemory {size(limit)}, it will refuse "
+                f"{self.server} uses {size_text(used)} and can evict nothing: "
+                f"with maxmemory {size_text(limit)}, it will refuse "
                 "writes."
             )
             return

@@ -41,6 +41,7 @@ from gossamer.ops.cluster.takeover import (
 )
 from gossamer.ops.cluster.view import Member, settled_view
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import (
@@ -456,7 +457,8 @@ def require_majority(group: QuorumGroup) -> None:
     if not group.has_majority() or len(status.members) < MEMBERS_MIN:
         missing = ", ".join(member.address for member in group.missing()) or "more replicas"
         raise Stop(
-            f"[ERR] {len(group.members())} of {len(status.members)} members answer, so no primary could serve. "
+            f"[ERR] {len(group.members())} of "
+            f"{number_of(len(status.members), 'member answers', 'members answer')}, so no primary could serve. "
             f"Start {missing}. If a majority is gone for good, run `gossamer quorum force`."
         )
 

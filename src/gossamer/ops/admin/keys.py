@@ -17,6 +17,7 @@ from itertools import product
 from typing import Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Reply, Unreachable, unless_denied
 from gossamer.ops.common.inquiries import databases_of
 from gossamer.ops.common.key_names import name_text
@@ -160,7 +161,8 @@ def report_others(session: Session, opened: OpenSystem, job: KeysJob, databases:
             continue
         if keys:
             session.print_line(
-                f"*** {keys} more in database {database} are not included: use --db {database} or --all-databases."
+                f"*** {keys:,} more in database {database} {'is' if keys == 1 else 'are'} not included: "
+                f"use --db {database} or --all-databases."
             )
     session.document["other_databases"] = others
 
@@ -199,8 +201,8 @@ def count(each_pass: Iterable[Servers], job: KeysJob, databases: Sequence[int]) 
 def report(session: Session, found: Found, job: KeysJob) -> None:
     pattern = key_text(job.pattern)
     for server, keys in found.by_server.items():
-        session.print_line(f"{server}: {keys} keys")
-    session.print_line(f"[OK] {found.keys} keys match {pattern}.")
+        session.print_line(f"{server}: {number_of(keys, 'key')}")
+    session.print_line(f"[OK] {number_of(found.keys, 'key matches', 'keys match')} {pattern}.")
     if found.problem:
         session.print_line(f"[WARNING] {found.problem}")
     if found.keys and job.verb != "count":
@@ -252,14 +254,17 @@ def change(
                     done += reply
             if runtime.monotonic() - reported_s > REPORT_EVERY_S:
                 reported_s = runtime.monotonic()
-                session.print_error(f"{done} keys so far")
+                session.print_error(f"{number_of(done, 'key')} so far")
     confirm()
     word = "deleted" if job.verb == "delete" else "will expire"
-    session.print_line(f"[OK] {done} keys {word}.")
+    session.print_line(f"[OK] {number_of(done, 'key')} {word}.")
     if job.verb == "expire" and not job.extends and (sooner := seen - done - refused.total()) > 0:
-        session.print_line(f"    {sooner} keys already expire sooner; --extend lengthens their TTL.")
+        session.print_line(
+            f"    {number_of(sooner, 'key already expires', 'keys already expire')} sooner; "
+            "--extend lengthens their TTL."
+        )
     session.document.update(done=done, refused=refused)
     for code, times in refused.items():
         hint = ": slots are migrating; run the command again for the rest" if code in ("MOVED", "ASK") else ""
-        session.print_line(f"[ERR] {times} were refused with {code}{hint}")
+        session.print_line(f"[ERR] {number_of(times, 'was', 'were')} refused with {code}{hint}")
     return 1 if refused else 0

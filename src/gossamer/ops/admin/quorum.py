@@ -17,6 +17,7 @@ from gossamer.ops.admin.quorum_group import CHECK_THIS_HOST, Participant, Quorum
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, require_status, wait_for_status
 from gossamer.ops.cluster.takeover import read_candidate
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.group_links import broken_links, survives_failure, unreporting
 from gossamer.ops.common.quorum import LAST_RESORT, QuorumMember, QuorumStatus
@@ -91,7 +92,7 @@ def report_group(session: Session, group: QuorumGroup, opened: OpenSystem) -> di
             session.print_line("    one more failure stops writes")
         elif status.is_self_electing:
             session.print_line(f"    {describe_survival(survives, unreporting(servers))}")
-        session.print_line(f"    commit lag: {status.lag_bytes} bytes, {status.lag_ms} ms")
+        session.print_line(f"    commit lag: {size_text(status.lag_bytes)}, {status.lag_ms} ms")
     if hidden and not status.is_serving:
         session.print_line(f"    {CHECK_THIS_HOST}")
     elif group.missing() and not status.is_serving:
@@ -231,7 +232,8 @@ def run_remove(session: Session, target: Target, name: str) -> int:
             return 0
         if len(named) != 1:
             raise Stop(
-                f"[ERR] {len(named)} members are named {name}: `gossamer quorum status` lists their IDs."
+                f"[ERR] {number_of(len(named), 'member is', 'members are')} named {name}: "
+                "`gossamer quorum status` lists their IDs."
             )
         primary, member = named[0]
         left = len(primary.status.members) - 1
@@ -242,7 +244,10 @@ def run_remove(session: Session, target: Target, name: str) -> int:
         if left < MEMBERS_MIN:
             step = "run `gossamer quorum add`" if listed else "start another replica"
             raise Stop(f"[ERR] Three members must remain: {step} first.")
-        if not agreed(session, f"{primary.server} removes {member.address}; {left} members remain"):
+        if not agreed(
+            session,
+            f"{primary.server} removes {member.address}; {number_of(left, 'member remains', 'members remain')}",
+        ):
             return declined(session)
         journal.write({"address": member.address})
         primary.server.call("REPLCONF", "QUORUM", "REMOVE", member.member_id)

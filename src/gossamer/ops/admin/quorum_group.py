@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.cluster.quorum_checks import quorum_of
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode, Shard
 from gossamer.ops.common.quorum import QuorumMember, QuorumStatus
@@ -73,7 +74,10 @@ class QuorumGroup:
 
     def describe_majority(self) -> str:
         status = self.best().status
-        return f"{len(self.members())} of {len(status.members)} members answer, and {status.majority()} are needed"
+        return (
+            f"{len(self.members())} of {number_of(len(status.members), 'member answers', 'members answer')}, "
+            f"and {status.majority()} are needed"
+        )
 
     def find(self, address: Address) -> Participant | None:
         found = address_named(address, [each.server.address for each in self.participants])

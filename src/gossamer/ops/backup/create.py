@@ -33,7 +33,7 @@ from gossamer.ops.backup.slot_counts import SlotCounts
 from gossamer.ops.backup.states import State, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
 from gossamer.ops.common import runtime
-from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode, Shard, System
 from gossamer.ops.common.inquiries import counted_info_of, info_of
@@ -233,7 +233,7 @@ class Backup:
         )
         self.print_line(
             f"shard {len(self.manifest.shards)} of {len(self.shards)}: {record.node} ({record.role})"
-            f"{', slots ' + slots if slots else ''}: {record.key_count():,} keys, "
+            f"{', slots ' + slots if slots else ''}: {number_of(record.key_count(), 'key')}, "
             f"{size_text(record.snapshot_bytes)} stored as {size_text(record.stored_bytes)}{note}"
         )
 
@@ -300,7 +300,7 @@ class Backup:
         """
         manifest = self.manifest
         if not manifest.is_whole():
-            raise BackupError(f"no backup: it would hold {manifest.slot_count():,} slots only")
+            raise BackupError(f"no backup: it would hold {number_of(manifest.slot_count(), 'slot')} only")
         manifest.ended_ms = now_ms()
         catalog = read_catalog(self.store)
         for error in catalog.unreadable.values():
@@ -367,9 +367,9 @@ def create_backup(target: Target, store: Store, options: BackupOptions, print_li
 
 
 def summary_line(manifest: Manifest) -> str:
-    slots = f", all {manifest.slot_count():,} slots" if manifest.kind == "cluster" else ""
+    slots = f", all {number_of(manifest.slot_count(), 'slot')}" if manifest.kind == "cluster" else ""
     return (
-        f"backup {manifest.name} is complete: {manifest.key_count():,} keys{slots}, "
+        f"backup {manifest.name} is complete: {number_of(manifest.key_count(), 'key')}{slots}, "
         f"{size_text(manifest.stored_bytes())}{', encrypted' if manifest.encrypted else ''}"
     )
 
@@ -385,7 +385,7 @@ def check_path(target: Target, store: Store, options: BackupOptions) -> Iterator
         yield False, str(error)
         return
     shards = source.layout.shards
-    yield True, f"{target}: {source.layout.system.kind}, {len(shards)} shard{'s' if len(shards) != 1 else ''}"
+    yield True, f"{target}: {source.layout.system.kind}, {number_of(len(shards), 'shard')}"
     for shard in shards:
         try:
             yield True, source.read_shard(shard, partial(try_snapshot, options))

@@ -11,6 +11,7 @@ from gossamer.ops.backup.evidence import FLUSH
 from gossamer.ops.backup.flushes import Recovery, Request, flushes_in, recovery_from, worst_flush
 from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.states import State
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.stores.stores import Store
 
 SHOWN: Final = 3  # the number of an archive's last flushes that get a line
@@ -49,5 +50,5 @@ def notes(store: Store, found: Sequence[Recovery], request: Request) -> list[str
     lines = [f"note: {each.line(store, request)}" for each in shown]
     if hidden := len(found) - len(shown):
         command = shlex.join(["gossamer", "backup", "list", store.location, "--json"])
-        lines.insert(0, f"note: `{command}` shows {hidden:,} more flushes")
+        lines.insert(0, f"note: `{command}` shows {number_of(hidden, 'more flush', 'more flushes')}")
     return lines

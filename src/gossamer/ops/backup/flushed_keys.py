@@ -14,6 +14,7 @@ from typing import Final
 from gossamer.ops.backup.aof_source import copy_aof, replayed
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.suppress import cleanup_on_error
@@ -89,7 +90,7 @@ def chosen_flush(
     for number in sorted(listed):
         print_line(str(listed[number]))
     if len(listed) < len(flushes):
-        print_line(f"these are the largest and the latest of {len(flushes):,} flushes")
+        print_line(f"these are the largest and the latest of {number_of(len(flushes), 'flush', 'flushes')}")
     raise DataError(
         "nothing was changed: choose one of these with --flush-number N. To undo several, begin with the latest"
     )

@@ -27,6 +27,7 @@ from gossamer.ops.backup.retention import apply_retention, read_back
 from gossamer.ops.backup.states import newest_snapshot, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.discovery import SeveralPrimaries, discover
@@ -75,7 +76,7 @@ def show_plan(source: Target, store: Store, options: BackupOptions, follows: boo
     reports = read_reports(shards_to_save(system), source.access)
     identify(manifest, catalog.backups, source, system, reports)
     manifest.order_ms = max((backup.position_ms() + 1 for backup in catalog.backups), default=0)
-    print_line(f"Dry run: would back up {manifest.key_count():,} keys of {manifest.system}")
+    print_line(f"Dry run: would back up {number_of(manifest.key_count(), 'key')} of {manifest.system}")
     earlier = [] if options.allows_shrink else states_of(store, catalog.of_system(manifest.system))
     census = take_census(store, earlier, snapshot_state(manifest), reports, None)
     apply_retention(store, manifest, census, options.keep, options.key, print_line)

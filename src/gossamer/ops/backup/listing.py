@@ -20,7 +20,7 @@ from gossamer.ops.backup.flushes import Recovery, Request
 from gossamer.ops.backup.records import Manifest, authenticated, read_catalog
 from gossamer.ops.backup.states import states_of
 from gossamer.ops.common import runtime
-from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.targets import without_passwords
@@ -38,8 +38,8 @@ class ListedBackup:
 
     def line(self) -> str:
         backup, shards = self.backup, len(self.backup.shards)
-        words = [backup.name, backup.system, f"{shards} shard{'s' if shards != 1 else ''}"]
-        words += [f"{backup.key_count():,} keys", size_text(backup.stored_bytes())]
+        words = [backup.name, backup.system, number_of(shards, "shard")]
+        words += [number_of(backup.key_count(), "key"), size_text(backup.stored_bytes())]
         if time.localtime(backup.begun_ms // 1000).tm_gmtoff:  # its name is in UTC
             words.append(f"taken {moment_text(backup.begun_ms)}")
         if backup.method == "scan":

@@ -33,6 +33,7 @@ from gossamer.ops.backup.records import MANIFEST, Manifest, backups_at, is_name,
 from gossamer.ops.backup.replay import ReplayedSnapshot
 from gossamer.ops.backup.restarts import changes_across
 from gossamer.ops.backup.states import State, end_of, newest_snapshot, restarts_before, states_of
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.targets import Access, parse_target, without_passwords
@@ -193,7 +194,9 @@ def check_key_count(
         and is_almost_empty(latest.key_count(), chosen.key_count())
     ):
         full = shlex.quote(store.where(latest.backup.name))
-        problem = f"{chosen} has {chosen.key_count()} keys; the last full one is {full} --to latest"
+        problem = (
+            f"{chosen} has {number_of(chosen.key_count(), 'key')}; the last full one is {full} --to latest"
+        )
     is_refused = bool(problem) and not choice.allows_shrink
     for line in [] if is_refused else [f"warning: {problem}"] if problem else census.messages(store):
         print_line(line)
@@ -278,7 +281,7 @@ def parts_of_backups(
             f"backup {manifest.name} of {manifest.source}, replayed to {moment_text(parts[0].taken_ms)}"
         )
         return parts
-    print_line(f"backup {manifest.name} of {manifest.source}: {manifest.key_count():,} keys")
+    print_line(f"backup {manifest.name} of {manifest.source}: {number_of(manifest.key_count(), 'key')}")
     if choice.to_ms == NEWEST_SNAPSHOT and (archive := states[-1].window) is not None:
         advice = "They include a flush" if archive.has_flush else "Use --to latest to include them"
         print_line(

@@ -16,6 +16,7 @@ from dataclasses import asdict, dataclass, field, fields, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.targets import shown_name
 from gossamer.ops.stores.encryption import SealedReader, mac_of
@@ -322,5 +323,5 @@ def snapshot_damage(store: Store, manifest: Manifest) -> list[str]:
         if size is None:
             found.append(f"{shard.file} is missing")
         elif size != shard.stored_bytes:
-            found.append(f"{shard.file} has {size:,} bytes instead of {shard.stored_bytes:,}")
+            found.append(f"{shard.file} has {number_of(size, 'byte')} instead of {shard.stored_bytes:,}")
     return found

@@ -19,6 +19,7 @@ from gossamer.ops.backup.migration_events import MigrationEvent, migration_event
 from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.scratch import ANSWER_S, POLL_S, START_S, ScratchServer
 from gossamer.ops.backup.unknown_commands import remedy_for, unknown_among
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.replication import ReplicationStatus
@@ -138,7 +139,7 @@ class ReplayedSnapshot:
         """Record the first offset at which the replay has fewer, or more, keys than the source had."""
         self.wait()
         keys = self.server.key_count()
-        text = f"at offset {source.offset} the source had {source.keys:,} keys and the replay {keys:,}"
+        text = f"at offset {source.offset} the source had {number_of(source.keys, 'key')} and the replay {keys:,}"
         if keys < source.keys:
             self.part.missing = self.part.missing or text
         elif keys > source.keys and not self.importing():  # a server does not count what it is importing

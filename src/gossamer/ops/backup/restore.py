@@ -32,6 +32,7 @@ from gossamer.ops.backup.restore_source import (
     marked,
     timed_batches,
 )
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Reply, Unreachable, Word
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, Target, without_passwords
@@ -174,11 +175,12 @@ class ServerRestore:
             if options.is_selective() and not marker_state.get("scope"):
                 self.marks = False  # the other job still needs its marker
         if count and options.if_empty and not is_unfinished:
-            self.print_line(f"{self.target} holds {count:,} keys: nothing to do")
+            self.print_line(f"{self.target} holds {number_of(count, 'key')}: nothing to do")
             return False
         if count and not options.replaces and not options.is_selective():
             raise DataError(
-                f"{self.target} holds {count:,} keys; --keys '*' adds only the missing ones; --replace overwrites "
+                f"{self.target} holds {number_of(count, 'key')}; --keys '*' adds only the missing ones; "
+                "--replace overwrites "
                 "those that the backup has too, and keeps the others; --exact deletes the others"
             )
         self.check_source(info_snapshot)
@@ -202,7 +204,8 @@ class ServerRestore:
         current, self.version = self.version, marker_state.get("version", [])
         self.may_have_leftovers = self.was_empty and (current is None or current != self.version)
         self.print_line(
-            f"{self.target}: resuming; {self.done} of {len(self.parts)} parts are already written"
+            f"{self.target}: resuming; "
+            f"{self.done} of {number_of(len(self.parts), 'part is', 'parts are')} already written"
         )
 
     def is_destructive(self, info_snapshot: InfoSnapshot) -> bool:
@@ -404,7 +407,10 @@ class ServerRestore:
                 new.append_keys(db_index, keys, [])
             if new.count:
                 write = partial(write_live_keys, self.router, new, self.print_line)
-                reason = f"{new.count:,} more keys to delete have appeared during the restore"
+                reason = (
+                    f"{number_of(new.count, 'more key to delete has', 'more keys to delete have')} appeared "
+                    "during the restore"
+                )
                 save_removed(self.options.removed_directory, reason, write, self.print_line)
 
     def close(self) -> None:
@@ -519,7 +525,10 @@ def restore(
         print_line(f"{destination} holds data: nothing to do")
         return None
     if len(parts) > 1 and all(part.slots is None and part.covered_slots is None for part in parts):
-        print_line(f"note: {len(parts)} files are read as one data set: {parts[0].name} to {parts[-1].name}")
+        print_line(
+            f"note: {number_of(len(parts), 'file is', 'files are')} read as one data set: "
+            f"{parts[0].name} to {parts[-1].name}"
+        )
     if isinstance(destination, str):
         if options.if_empty and os.path.isfile(destination):
             print_line(f"{destination} exists: nothing to do")

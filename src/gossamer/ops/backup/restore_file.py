@@ -19,6 +19,7 @@ from gossamer.ops.backup.restore_source import (
     is_incomplete,
     timed_batches,
 )
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.aof_files import has_usual_aof
 from gossamer.ops.data.dataset import (
@@ -183,7 +184,8 @@ class FileRestore:
             lost[db_index] += len(keys)
         if any(2 * count > self.old_counts[self.path, db_index] for db_index, count in lost.items()):
             self.reason_to_save = (
-                f"the {lost.total():,} keys that {self.path} loses include most of a database"
+                f"the {number_of(lost.total(), 'key')} that {self.path} loses "
+                f"{'includes' if lost.total() == 1 else 'include'} most of a database"
             )
 
     def find_overwritten(self) -> None:

@@ -17,6 +17,7 @@ from gossamer.ops.backup.restore_source import BackupRestoreOptions
 from gossamer.ops.backup.states import newest_snapshot, states_of
 from gossamer.ops.backup.verify import verify
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.key_names import pattern_text
 from gossamer.ops.common.progress import Progress, duration_text
@@ -69,7 +70,7 @@ def run_restore(
     tally = restore(word, destination, access, options, progress, print_line)
     if tally is None:
         return 0
-    print_line(f"{tally.written:,} keys {'would be written' if options.dry_run else 'written'}")
+    print_line(f"{number_of(tally.written, 'key')} {'would be written' if options.dry_run else 'written'}")
     print_line(f"{'dry run' if options.dry_run else 'checked'}: {tally}")
     if tally.read == tally.filtered:
         warn_of_empty_selection(options)
@@ -145,11 +146,19 @@ def print_key(name: Name, what: str) -> None:
 
 
 def print_comparison(comparison: Comparison, differences: Losses, print_line: PrintLine) -> None:
-    print_line(f"source {comparison.source_keys:,} keys, target {comparison.target_keys:,} keys")
+    print_line(
+        f"source {number_of(comparison.source_keys, 'key')}, target {number_of(comparison.target_keys, 'key')}"
+    )
     if comparison.expired:
-        print_line(f"{comparison.expired:,} keys are on one side only because they have expired")
+        print_line(
+            f"{number_of(comparison.expired, 'key is', 'keys are')} on one side only because "
+            f"{'it has' if comparison.expired == 1 else 'they have'} expired"
+        )
     if comparison.settled:
-        print_line(f"{comparison.settled:,} keys changed meanwhile and were equal when rechecked")
+        print_line(
+            f"{number_of(comparison.settled, 'key')} changed meanwhile and "
+            f"{'was' if comparison.settled == 1 else 'were'} equal when rechecked"
+        )
     if (shift_ms := abs(comparison.shift_ms)) > CLOCK_TOLERANCE_MS:
         side = "target" if comparison.shift_ms > 0 else "source"
         print_line(f"keys expire {duration_text(shift_ms / 1000)} later in the {side}, as after a restore")

@@ -18,6 +18,7 @@ from gossamer.ops.backup.restore_source import (
     is_incomplete,
     timed_batches,
 )
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.suppress import cleanup_on_error
@@ -148,7 +149,7 @@ class Preview:
             if not is_copy or any(wanted in part.earlier_databases for part in self.reader.parts):
                 raise DataError(
                     f"the source has {'matching ' * bool(self.scope.patterns)}keys only in database {found}, "
-                    f"which would replace {replaced:,} keys of database {wanted} in {self.router.target}; "
+                    f"which would replace {number_of(replaced, 'key')} of database {wanted} in {self.router.target}; "
                     f"if you mean that, pass --db {found}"
                 )
 

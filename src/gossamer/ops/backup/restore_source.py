@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from gossamer.ops.backup.flushes import Request
 from gossamer.ops.backup.origins import Choice
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.key_names import pattern_text
 from gossamer.ops.data.dataset import (
     MARKER,
@@ -112,7 +113,7 @@ def timed_batches(reader: DataReader, ttl: str, clocks: Clocks) -> Generator[lis
                 if group:
                     yield group
     if reader.marker:
-        tally.notes.add(f"key shows that {UNFINISHED}", MARKER)
+        tally.notes.add(f"a key shows that {UNFINISHED}", MARKER)
 
 
 def marked(marker: bytes) -> dict[str, Any]:
@@ -136,12 +137,15 @@ def check_duplicates(reader: DataReader, options: BackupRestoreOptions) -> None:
         return
     remedies = []
     if len(parts) > 1 and not parts[0].is_live and not parts[0].taken_ms:
-        remedies.append(f"name one of its {len(parts)} files ({parts[0].name} to {parts[-1].name})")
+        remedies.append(
+            f"name one of its {number_of(len(parts), 'file')} ({parts[0].name} to {parts[-1].name})"
+        )
     if options.into_db >= 0 and len(reader.databases) > 1:
         remedies.append("choose one database with --db")
     remedies.append("pass --allow-loss to use the first of each")
     raise DataError(
-        f"nothing was written, because {count:,} keys occur more than once in the source, such as "
+        "nothing was written, "
+        f"because {number_of(count, 'key occurs', 'keys occur')} more than once in the source, such as "
         f"{key_text(losses.examples[LOST_DUPLICATE][0])}; {', or '.join(remedies)}"
     )
 

@@ -13,6 +13,7 @@ from gossamer.ops.backup.archive import archive_of, backup_damage, moment_text, 
 from gossamer.ops.backup.origins import LATEST, Choice, replayed_parts, snapshot_parts
 from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import KeyTally, Part, Scope, key_text, loss_lines
@@ -109,17 +110,21 @@ def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progres
         comparison.scan()
         differences = comparison.differences(with_opaque=False)
     opaque, foreign = loader.opaque, loader.foreign
-    verdict.lines += [f"saved    {tally.read:,} keys", f"restored {comparison.target_keys:,} keys"]
+    verdict.lines += [
+        f"saved    {number_of(tally.read, 'key')}",
+        f"restored {number_of(comparison.target_keys, 'key')}",
+    ]
     if tally.expired or tally.duplicates or tally.filtered:
         verdict.lines.append(f"         {tally}")
     if foreign:
         verdict.lines.append(
-            f"decoded  {foreign:,} sets with expiring members, path hashes, rate limiters or long bitmaps: "
-            "only a server of the source's release can hold them"
+            f"decoded  {number_of(foreign, 'value')} (sets with expiring members, path hashes, rate limiters or "
+            "long bitmaps): only a server of the source's release can hold them"
         )
     if opaque or reader.extras.opaque():
         verdict.lines.append(
-            f"modules  {opaque:,} values and {len(reader.extras.opaque())} aux records, checked by checksum only"
+            f"modules  {number_of(opaque, 'value')} and {number_of(len(reader.extras.opaque()), 'aux record')}, "
+            "checked by checksum only"
         )
     verdict.lines += [f"omitted  {key_text(each)}" for each in sorted(reader.extras.omitted)]
     verdict.problems += dict.fromkeys([*loss_lines(tally.losses), *loss_lines(differences)])
@@ -141,7 +146,8 @@ def verify_archive(
         verdict.lines += [f"note     {line}" for line in loss_lines(tally.notes)]
         end_ms = parts[0].taken_ms
         verdict.lines.append(
-            f"archive  {len(segments):,} segments replayed to {moment_text(end_ms)}: {count:,} keys"
+            f"archive  {number_of(len(segments), 'segment')} replayed to {moment_text(end_ms)}: "
+            f"{number_of(count, 'key')}"
         )
     else:
         verdict.lines.append("archive  no recovery window")

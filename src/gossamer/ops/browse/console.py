@@ -18,7 +18,7 @@ from gossamer.ops.browse.elements import BLOCKING_BYTES, EXACT_MAX_ELEMENTS, as_
 from gossamer.ops.browse.source import DataSource, Key, SourceRouter
 from gossamer.ops.browse.text import BrowseError, Document, NeedsConfirmation, encoded, escape, size_of
 from gossamer.ops.common import runtime
-from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Refused, Reply, Unreachable, pairs, unless_denied
 from gossamer.ops.common.command_records import command_of, records
 from gossamer.ops.common.discovery import as_list
@@ -113,7 +113,7 @@ def check_allowed(words: Sequence[bytes], is_writable: bool) -> None:
 
 
 def keys_text(count: int | None) -> str:
-    return "all keys" if count is None else f"{count:,} key{'s' * (count != 1)}"
+    return "all keys" if count is None else number_of(count, "key")
 
 
 def count_keys(router: SourceRouter, db_index: int | None) -> int | None:
@@ -230,7 +230,7 @@ def check_cost(router: SourceRouter, db_index: int, words: Sequence[bytes], keys
     if command in CHEAP or is_sampled or (in_bytes and count is not None):
         return
     if len(keys) > KEYS_CHECKED:
-        raise NeedsConfirmation(f"{name} has {len(keys):,} keys, whose sizes were not checked.")
+        raise NeedsConfirmation(f"{name} has {number_of(len(keys), 'key')}, whose sizes were not checked.")
     for each in keys:
         key = Key(router, db_index, each)
         if (kind := key.type()) == "none":
@@ -242,7 +242,7 @@ def check_cost(router: SourceRouter, db_index: int, words: Sequence[bytes], keys
             cost = count * size.element_bytes() if size.length else 0
         elif kind != "string" and (size.length or 0) > EXACT_MAX_ELEMENTS:
             raise NeedsConfirmation(
-                f"{escape(each)} has {size.length:,} elements, so {name} can block the server."
+                f"{escape(each)} has {number_of(size.length, 'element')}, so {name} can block the server."
             )
         else:
             cost = size.memory_bytes or 0
@@ -370,7 +370,11 @@ class ReplyFormatter:
                     break
                 items.append(self.node(each))
             omitted = (reply.size if isinstance(reply, ClippedList) else len(reply)) - len(items)
-            return ["array", items + [["symbol", f"… {omitted:,} more are not shown"]] * bool(omitted)]
+            return [
+                "array",
+                items
+                + [["symbol", f"… {number_of(omitted, 'more is', 'more are')} not shown"]] * bool(omitted),
+            ]
         if isinstance(reply, ErrorReply):
             return ["error", escape(reply.message)]
         if isinstance(reply, bytes):
@@ -386,7 +390,9 @@ class ReplyFormatter:
         self.bytes_left -= len(head)
         is_report = head.startswith(b"# ")  # INFO
         text = escape(head.replace(b"\r\n", b"\n") if is_report else head, "\n")
-        return text if len(head) == size_of(reply) else f"{text}… ({size_of(reply):,} bytes in all)"
+        return (
+            text if len(head) == size_of(reply) else f"{text}… ({number_of(size_of(reply), 'byte')} in all)"
+        )
 
 
 def search_table(words: Sequence[bytes], reply: list[Any]) -> Document:

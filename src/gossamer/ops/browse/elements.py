@@ -16,7 +16,7 @@ from gossamer.ops.browse.scans.name_search import NameSearch
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.text import BrowseError, Clipped, NeedsConfirmation, clipped, size_of
 from gossamer.ops.common import runtime
-from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.amounts import number_of, size_text
 
 PAGE_ELEMENTS: Final = 100
 PAGE_BYTES: Final = 256 << 10
@@ -300,7 +300,7 @@ def as_bytes(value: Any) -> bytes:
 def elements_of(items: list[bytes], width: int) -> list[Element]:
     if isinstance(items, ClippedList):
         raise BrowseError(
-            f"The server sends {items.size // width:,} elements at once; narrow them with a filter."
+            f"The server sends {number_of(items.size // width, 'element')} at once; narrow them with a filter."
         )
     return [Element(items[at], tuple(items[at + 1 : at + width])) for at in range(0, len(items), width)]
 

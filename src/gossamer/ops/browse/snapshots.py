@@ -19,6 +19,7 @@ from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.browse.transfer.problems import page_lines
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, LocationError, Target
@@ -110,9 +111,13 @@ class SnapshotSource(DataSource):
                 carry_indexes(router, reader.extras, Scope(), False, tally.losses)
         self.notes += [f"Not shown: {line}" for line in page_lines(tally.losses)]
         if tally.expired:
-            self.notes.append(f"Not shown: {tally.expired:,} keys of foreign types that have expired since.")
+            self.notes.append(
+                f"Not shown: {number_of(tally.expired, 'key')} of foreign types that expired since."
+            )
         if not scope.is_whole():
-            self.notes.append(f"Only a part was opened: --keys and --db left out {tally.filtered:,} keys.")
+            self.notes.append(
+                f"Only a part was opened: --keys and --db left out {number_of(tally.filtered, 'key')}."
+            )
         return server
 
     def load_directory(self, path: str) -> ScratchServer:

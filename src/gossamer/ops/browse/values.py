@@ -38,7 +38,7 @@ from gossamer.ops.browse.text import (
     escape,
     plain_text,
 )
-from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.amounts import number_of, size_text
 
 STRING_PAGE_BYTES: Final = 32 << 10
 CHUNK_BYTES: Final = 256 << 10
@@ -209,7 +209,7 @@ def editable(key: Key, kind: str, name: bytes) -> Document:
     version = element_version(kind, value)
     if kind == JSON_TYPE:
         if (matches := len(key.call("JSON.TYPE", name) or [])) != 1:
-            raise BrowseError(f"The path matches {matches} values now, not one.")
+            raise BrowseError(f"The path matches {number_of(matches, 'value')} now, not one.")
         value = value[1:-1]
     return {"cell": cell(value, len(value)), "version": version}
 
@@ -277,7 +277,7 @@ def json_page(key: Key, size: Size, request: PageRequest) -> Document:
         )
     kinds = [flat_text(each).strip("()") for each in key.call("JSON.TYPE", path) or []]
     if len(kinds) != 1:
-        raise BrowseError(f"The path {path} matches {len(kinds)} values, not one.")
+        raise BrowseError(f"The path {path} matches {number_of(len(kinds), 'value')}, not one.")
     if path != "$" and memory_bytes > STRING_MAX_BYTES:
         memory_bytes = sum(key.call("JSON.DEBUG MEMORY", path))
     if memory_bytes <= BLOCKING_BYTES or kinds[0] not in ("object", "array"):
@@ -300,7 +300,7 @@ def json_children(key: Key, kind: str, request: PageRequest) -> Document:
         names = list(map(str, range(start, end)))
     elif length > EXACT_MAX_ELEMENTS and not request.confirmed:
         raise NeedsConfirmation(
-            f"This object has {length:,} members, whose names the server sends all at once."
+            f"This object has {number_of(length, 'member')}, whose names the server sends all at once."
         )
     else:
         found = key.call("JSON.OBJKEYS", path)[0][start:end]

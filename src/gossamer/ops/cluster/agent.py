@@ -50,6 +50,7 @@ from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
 from gossamer.ops.cluster.tied_epochs import raise_epoch, tied_primaries
 from gossamer.ops.cluster.view import OTHER_CLUSTER, ClusterView, Member, NoCluster, join_member, serving
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.parallel import GrowingPool
@@ -406,7 +407,8 @@ class Agent:
                 return False
             shards = sum(bool(member.me.slots) for member in self.state.members)
             self.report(
-                f"[OK] {len(self.state.members)} nodes in {shards} shards{self.reasons()}.{self.removable()}"
+                f"[OK] {number_of(len(self.state.members), 'node')} in "
+                f"{number_of(shards, 'shard')}{self.reasons()}.{self.removable()}"
             )
             return True
         if isinstance(step, Wait):

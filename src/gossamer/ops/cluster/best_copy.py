@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.inquiries import ServerInfo
 from gossamer.ops.common.replication import status_of, would_lose
@@ -40,7 +41,7 @@ def refuse_last_copy(view: ClusterView, replica: Member, leaving: Iterable[Membe
     staying = [member for member in shard if member and member not in (replica, *leaving)]
     if not status.is_linked and all(why_worse_than(each, [replica]) for each in staying):
         raise Stop(
-            f"[ERR] {replica} has {status.copy.keys:,} keys that no other reachable node has. Promote it "
+            f"[ERR] {replica} has {number_of(status.copy.keys, 'key')} that no other reachable node has. Promote it "
             f"with `gossamer cluster fix {replica}`, or stop it to give them up."
         )
 

@@ -13,6 +13,7 @@ from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of
 from gossamer.ops.cluster.search_warnings import warn_of_unusable_indexes
 from gossamer.ops.cluster.view import ClusterView, Member, open_view, ranges_text, slots_of
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode, covered_slots
 from gossamer.ops.common.session import Session
@@ -149,7 +150,9 @@ def report_open_slots(session: Session, view: ClusterView, findings: Findings) -
                 session.print_line(f"[WARNING] Node {member} has slots in {state} state {listed}.")
     for member in view.primaries():
         if fenced := member.fenced_slots():
-            findings.error(f"Node {member} has {fenced} slots in an unfinished handover.", "[WARNING]")
+            findings.error(
+                f"Node {member} has {number_of(fenced, 'slot')} in an unfinished handover.", "[WARNING]"
+            )
     if open_slots := view.open_slots():
         findings.error(f"The following slots are open: {','.join(map(str, open_slots))}.", "[WARNING]")
 
@@ -166,7 +169,8 @@ def report_strays(session: Session, view: ClusterView, findings: Findings) -> No
             continue
         if counts:
             findings.warn(
-                f"{member} has {sum(counts.values())} keys in slots that it does not own: {ranges_text(counts)}. "
+                f"{member} has {number_of(sum(counts.values()), 'key')} in slots that it does not own: "
+                f"{ranges_text(counts)}. "
                 f"Unless a migration is running, `gossamer cluster fix {member}` returns them to their owners."
             )
 
@@ -249,7 +253,11 @@ def name_of(view: ClusterView, node_id: str) -> str:
 
 
 def listing(names: Sequence[str]) -> str:
-    return ", ".join(names) if len(names) <= 4 else f"{', '.join(names[:3])} and {len(names) - 3} others"
+    return (
+        ", ".join(names)
+        if len(names) <= 4
+        else f"{', '.join(names[:3])} and {number_of(len(names) - 3, 'other')}"
+    )
 
 
 def member_differences(view: ClusterView) -> list[str]:

@@ -13,6 +13,7 @@ from pathlib import Path
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.view import ClusterView, Member, format_address, open_view
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Reply, Unreachable, text_of
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.whole_file import WholeFile
@@ -121,7 +122,8 @@ def run_backup(session: Session, directory: Path) -> int:
             raise Stop(f"Could not save nodes to: {path}: {error.strerror}") from None
         if missing:
             raise Stop(
-                f"[ERR] The backup in {directory} lacks {len(missing)} slots: no reachable node serves them."
+                f"[ERR] The backup in {directory} lacks {number_of(len(missing), 'slot')}: "
+                "no reachable node serves them."
             )
         with stop_on(
             Refused, Unreachable, prefix="[ERR] Cannot check that no slots moved during the backup: "

@@ -35,6 +35,7 @@ from gossamer.ops.cluster.view import (
     shard_ids,
     slots_of,
 )
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.replication import status_of
@@ -400,7 +401,7 @@ class Fixer:
             holders or candidates, key=lambda m: (keys[m.node_id], m in candidates, -m.me.slot_count())
         )
         self.session.print_line(f"*** Configuring {owner} as the slot owner")
-        reason = f"it has {keys[owner.node_id]} keys of the slot, and no other node has more"
+        reason = f"it has {number_of(keys[owner.node_id], 'key')} of the slot, and no other node has more"
         if self.act(f"Making {owner} the owner of slot {slot}", reason):
             self.claim_slots([slot], owner)
         return owner
@@ -528,7 +529,7 @@ class Fixer:
         """Let a replica replace a dead primary. Returns False if the user declines."""
         reason = f"{node.address} does not answer, and this replica has its keys"
         self.session.print_line(
-            f"*** {best} replicates {node.address}, which is dead and owns {node.slot_count()} slots."
+            f"*** {best} replicates {node.address}, which is dead and owns {number_of(node.slot_count(), 'slot')}."
         )
         if not self.may(f"Promote {best}?"):
             return False

@@ -18,6 +18,7 @@ from typing import Final
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.search_warnings import warn
 from gossamer.ops.cluster.view import format_address, open_view
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable, mode_in, text_of
 from gossamer.ops.common.discovery import DiscoveredNode, SeveralPrimaries, discover
 from gossamer.ops.common.inquiries import databases_of, info_of
@@ -160,7 +161,8 @@ class Import:
         session.print_line(f"[OK] {'Dry run: ' if options.dry_run else ''}{self.tally}")
         if moves and (left := sum(self.databases().values())):
             session.print_line(
-                f"[WARNING] The source has {left:,} keys that were created or expired meanwhile."
+                f"[WARNING] The source has {number_of(left, 'key that was', 'keys that were')} created or "
+                "expired meanwhile."
             )
 
     def check_source(self) -> None:
@@ -241,7 +243,8 @@ class Import:
         except NoDatabase as error:
             others = sum(databases.values()) - databases.get(0, 0)
             self.left_out = (
-                f"{others:,} keys of other databases were not imported: {error}. "
+                f"{number_of(others, 'key of another database was', 'keys of other databases were')} not "
+                f"imported: {error}. "
                 f"--from redis://{self.source.address}/N imports database N alone"
             )
             self.scope, databases = Scope((), 0), {0: databases.get(0, 0)}

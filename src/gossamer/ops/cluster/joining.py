@@ -33,6 +33,7 @@ from gossamer.ops.cluster.steps import (
     Wait,
 )
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text, replicas_of, serving
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode, unowned_slots
 from gossamer.ops.monitor.alert import cli_command, typed
 from gossamer.ops.topology.successor import (
@@ -61,7 +62,7 @@ def next_step(state: State, wanted: DesiredLayout) -> Step | None:
     if pairs:
         met = {other for _, other in pairs}
         names = ", ".join(str(member) for member in members if member.node_id in met)
-        what = names if clusters else f"a new cluster: {len(members)} nodes"
+        what = names if clusters else f"a new cluster: {number_of(len(members), 'node')}"
         return Meet(what, tuple(pairs), not clusters)
     if not all(knows_all(member, members) for member in members):
         return Wait("the nodes are connecting to each other", is_for_links=True)
@@ -94,7 +95,7 @@ def reason_to_wait(state: State, members: Sequence[Member], wanted: DesiredLayou
     if state.has_seen_cluster:
         return "the cluster that was here does not answer"
     if len(members) < wanted.nodes():
-        return f"{len(members)} of {wanted.nodes()} nodes answer"
+        return f"{len(members)} of {number_of(wanted.nodes(), 'node answers', 'nodes answer')}"
     if state.silent:
         return f"{', '.join(map(str, state.silent))} does not answer yet, and may belong to a cluster"
     return ""
@@ -273,7 +274,7 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
     recipients: list[Member] = []
     if missing > 0:
         if len(members) < wanted.nodes():
-            return Wait(f"{len(members)} of {wanted.nodes()} nodes answer")
+            return Wait(f"{len(members)} of {number_of(wanted.nodes(), 'node answers', 'nodes answer')}")
         if len(empty) < missing:
             return release(members, wanted)
         ordered = interleave([*primaries, *sorted(empty, key=lambda member: member.address)])
@@ -302,7 +303,10 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
     for node in absent_nodes(members).values():
         if node.primary in targets:  # it could return without the moved keys, and be elected
             return long_dead(state, members, wanted)
-    return Migrate(f"{len(moves)} slots, for {count} equal shards", tuple(moves[:MOVES_AT_ONCE]))
+    return Migrate(
+        f"{number_of(len(moves), 'slot')}, for {number_of(count, 'equal shard')}",
+        tuple(moves[:MOVES_AT_ONCE]),
+    )
 
 
 def surplus(primaries: Sequence[Member], count: int) -> list[Member]:
@@ -377,5 +381,5 @@ def long_dead(state: State, members: Sequence[Member], wanted: DesiredLayout) ->
     if absent:
         return Wait(f"{', '.join(sorted(str(node.address) for node in absent.values()))} does not answer")
     if len(members) < wanted.nodes():
-        return Wait(f"{len(members)} of {wanted.nodes()} nodes answer")
+        return Wait(f"{len(members)} of {number_of(wanted.nodes(), 'node answers', 'nodes answer')}")
     return None

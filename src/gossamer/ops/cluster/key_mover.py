@@ -19,6 +19,7 @@ from gossamer.datatypes.back_lengths import UNKNOWN, form_of_server
 from gossamer.ops.cluster.plan import RESUME, MigrationOptions, journal_directory, slot_groups
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, text_of
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.passwords import current, renewed
@@ -312,7 +313,8 @@ class KeyMover:
         if differing and not self.source_wins:
             names = ", ".join(map(text_of, differing[:5]))
             raise Stop(
-                f"\n*** Target key exists\n*** {len(differing)} key(s) of slot {slot} are at {self.source} and at "
+                f"\n*** Target key exists\n*** {number_of(len(differing), 'key')} of slot {slot} "
+                f"{'is' if len(differing) == 1 else 'are'} at {self.source} and at "
                 f"{self.target} with different values: {names}\n*** With --cluster-replace those of {self.source} win."
             )
         for key in differing:
@@ -351,7 +353,8 @@ class KeyMover:
                     for key in keys:
                         call_on_local_key(holder.connection, "DEL", key)
                     self.session.print_line(
-                        f"*** {len(keys)} old copies at {holder} are deleted, and kept in {path}"
+                        f"*** {number_of(len(keys), 'old copy', 'old copies')} at {holder} "
+                        f"{'is' if len(keys) == 1 else 'are'} deleted, and kept in {path}"
                     )
         holder.cluster("SETSLOT", slot, "STABLE")
 

@@ -18,6 +18,7 @@ from typing import Final
 from gossamer.ops.cluster.create import PRIMARIES_MIN, CreateOptions, refuse_few_replicas, run_create
 from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.cluster.view import join_member, open_view
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.inquiries import info_of
@@ -48,10 +49,12 @@ def run_up(
             )
         ports = list(range(first_port, first_port + shards * (1 + layout.replicas)))
     if ports[-1] > PORT_MAX:
-        raise Stop(f"[ERR] There are no {len(ports)} ports from {first_port} on.")
+        raise Stop(f"[ERR] There are no {number_of(len(ports), 'port')} from {first_port} on.")
     program = [server] if server else [sys.executable, "-m", "gossamer", "serve"]
     directives = durability_directives(layout, directory, is_new, server)
-    session.print_line(f">>> {'Starting' if is_new else 'Starting again'} {len(ports)} nodes in {directory}")
+    session.print_line(
+        f">>> {'Starting' if is_new else 'Starting again'} {number_of(len(ports), 'node')} in {directory}"
+    )
     for port in ports:
         start_node(program, directory / str(port), port, directives)
     addresses = [Address(HOST, port) for port in ports]
@@ -158,5 +161,7 @@ def run_down(session: Session, directory: Path) -> int:
         if not wait_for(lambda a=address: process_at(a) == "", STOP_TIMEOUT_S):  # type: ignore[misc]
             raise Stop(f"[ERR] Port {port} still answers; see {directory / str(port) / 'log'}")
         stopped += 1
-    session.print_line(f"[OK] {stopped} of {len(ports)} nodes stopped; their data stays in {directory}")
+    session.print_line(
+        f"[OK] {stopped} of {number_of(len(ports), 'node')} stopped; their data stays in {directory}"
+    )
     return 0

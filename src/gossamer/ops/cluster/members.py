@@ -39,6 +39,7 @@ from gossamer.ops.cluster.view import (
     ranges_text,
     replicas_of,
 )
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.session import Session, Stop, stop_on
@@ -405,7 +406,7 @@ def refuse_needed(session: Session, view: ClusterView, node: DiscoveredNode) -> 
     """Refuse to forget a node that is still needed: it has slots, or running replicas."""
     if node.slots:
         raise Stop(
-            f"[ERR] Node {format_address(node.address)} still owns {node.slot_count()} slots: "
+            f"[ERR] Node {format_address(node.address)} still owns {number_of(node.slot_count(), 'slot')}: "
             f"run `gossamer cluster fix {view.members[0]}` first."
         )
     refuse_move_target(view, node)

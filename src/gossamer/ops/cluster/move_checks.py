@@ -8,7 +8,7 @@ from typing import Final
 from gossamer.ops.cluster.key_mover import call_on_local_key
 from gossamer.ops.cluster.plan import MigrationOptions, Move, cost_of
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
-from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.data.dataset import library_name
@@ -66,7 +66,8 @@ def check_memory(
     needed = int(cost.size_bytes * MEMORY_MARGIN) + BUFFER_BYTES if evicts else cost.size_bytes
     if cost.keys and needed > free:
         raise Stop(
-            f"\n[ERR] {cost.keys} keys need about {size_text(needed)}, but {target} has {size_text(free)} left "
+            f"\n[ERR] {number_of(cost.keys, 'key needs', 'keys need')} about {size_text(needed)}, "
+            f"but {target} has {size_text(free)} left "
             f"below its maxmemory. Raise that{', or pass --allow-eviction' if evicts else ''}."
         )
 
@@ -155,10 +156,12 @@ class KeyCountsBefore:
         slots = ranges_text(self.slots)
         if evicted > 0 and not migration.allows_eviction:
             raise Stop(
-                f"\n[ERR] {self.target} evicted {evicted} keys while slots {slots} moved there: it is at its "
+                f"\n[ERR] {self.target} evicted {number_of(evicted, 'key')} while slots {slots} moved there: "
+                "it is at its "
                 "maxmemory. Raise that and run the same command again, or pass --allow-eviction."
             )
         if missing > 0 and not calls:
             raise Stop(
-                f"\n[ERR] Slots {slots} had {self.expected} keys, but {self.target} has only {found} now."
+                f"\n[ERR] Slots {slots} had {number_of(self.expected, 'key')}, "
+                f"but {self.target} has only {found:,} now."
             )

@@ -27,6 +27,7 @@ from gossamer.ops.cluster.plan import RESUME, Journal, Move, moves_from_journal
 from gossamer.ops.cluster.replaced_targets import replacement_text
 from gossamer.ops.cluster.slot_mover import Mover, resumable
 from gossamer.ops.cluster.view import Member, ranges_text, serving
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.waiting import retry_refused
@@ -285,7 +286,8 @@ class MoveJob:
                 )
                 return False
             session.print_line(
-                f">>> Resuming the run of {self.content.get('begun')}: {len(left)} of {len(self.moves)} slots are left."
+                f">>> Resuming the run of {self.content.get('begun')}: "
+                f"{len(left):,} of {number_of(len(self.moves), 'slot is', 'slots are')} left."
             )
             if session.options.dry_run:
                 return True

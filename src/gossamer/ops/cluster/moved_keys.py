@@ -13,6 +13,7 @@ from typing import Final
 
 from gossamer.ops.cluster.move_checks import write_calls
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.saving import NO_PERSISTENCE, has_aof, save_keys
@@ -154,7 +155,7 @@ def report_losses(
         event = "restarted" if is_first else "replaced the target"
         if missing:
             result = (
-                f"{ranges_text(missing)} have {sum(missing.values())} key(s) fewer than before it. "
+                f"{ranges_text(missing)} have {number_of(sum(missing.values()), 'key')} fewer than before it. "
                 "Unless they expired or clients deleted them, they are lost."
             )
         elif is_loss and baseline.may_have_new_keys(view):

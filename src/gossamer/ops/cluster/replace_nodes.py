@@ -63,7 +63,7 @@ from gossamer.ops.cluster.view import (
     serving,
 )
 from gossamer.ops.common import runtime
-from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.replication import status_of
@@ -187,7 +187,10 @@ def plan(session: Session, view: ClusterView, new: Sequence[Member]) -> list[Sha
     primaries = serving(view.members)
     check_newcomers(session, view, new)
     if len(new) < len(primaries):
-        raise Stop(f"[ERR] {len(primaries)} shards need as many new nodes at least; {len(new)} were named.")
+        raise Stop(
+            f"[ERR] {number_of(len(primaries), 'shard needs', 'shards need')} as many new nodes at least; "
+            f"{number_of(len(new), 'was', 'were')} named."
+        )
     heirs, attached = choose_roles(new, len(primaries), {})
     groups = [[heir, *(replica for replica, primary in attached if primary is heir)] for heir in heirs]
     return report_plan(session, primaries, groups)
@@ -241,7 +244,7 @@ def report_plan(session: Session, primaries: Sequence[Member], groups: Sequence[
         used_bytes = old.info("memory").number("used_memory")
         used = "size unknown" if used_bytes is None else size_text(used_bytes)
         followers = f", replicas {', '.join(map(str, replicas))}" if replicas else ", WITHOUT a replica"
-        session.print_line(f"  {old} ({used}, {old.me.slot_count()} slots) -> {heir}{followers}")
+        session.print_line(f"  {old} ({used}, {number_of(old.me.slot_count(), 'slot')}) -> {heir}{followers}")
     session.document["plan"] = [asdict(shard) for shard in shards]
     return shards
 
@@ -270,7 +273,10 @@ def cannot_load(old: Member, new: Member) -> str:
         if expiring != 0 and (new_product != "valkey" or reads < sent):
             if expiring is None:
                 raise info.lacks("keyspace section")
-            return f"{old} has {expiring} hashes whose fields expire, which {new_product} {new_version} does not know"
+            return (
+                f"{old} has {number_of(expiring, 'hash', 'hashes')} whose fields expire, "
+                f"which {new_product} {new_version} does not know"
+            )
         sent = min(sent, COMMON_RDB_VERSION)
     if new_product == "valkey":
         reads = min(reads, COMMON_RDB_VERSION)

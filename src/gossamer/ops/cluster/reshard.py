@@ -22,7 +22,7 @@ from gossamer.ops.cluster.plan import (
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member
-from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.session import Session, Stop
@@ -155,7 +155,7 @@ def report_moves(session: Session, view: ClusterView, moves: Sequence[Move]) -> 
     cost = cost_of(view, moves)
     duration = duration_text(max(cost.seconds, 1))
     session.print_line(
-        f"  Cost: {cost.keys} keys, about {size_text(cost.size_bytes)}; this takes about {duration}"
+        f"  Cost: {number_of(cost.keys, 'key')}, about {size_text(cost.size_bytes)}; this takes about {duration}"
     )
     for name, size_bytes in cost.huge[:10]:
         session.print_line(f"  Huge key: {name} ({size_text(size_bytes)}): its server blocks while it moves")

@@ -17,6 +17,7 @@ from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_spare_member,
 from gossamer.ops.cluster.takeover import accept_choice, hand_over, read_candidate, refuse_rejecting
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
@@ -73,11 +74,11 @@ def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
             journal.write({"done": done})
             if member.is_primary and has_collapsed(before, after) and not allows_loss:
                 raise Stop(
-                    f"[ERR] {member} came back with {after:,} of its {before:,} keys, so no other node is "
+                    f"[ERR] {member} came back with {after:,} of its {number_of(before, 'key')}, so no other node is "
                     "restarted. The same command resumes with the next one."
                 )
         journal.end()
-        session.print_line(f"[OK] {len(order)} nodes restarted.")
+        session.print_line(f"[OK] {number_of(len(order), 'node')} restarted.")
         return 0
 
 
@@ -94,7 +95,7 @@ def refuse_only_marked(replicas: list[Member]) -> None:
 
 def report_order(session: Session, view: ClusterView, order: list[Member], done: int) -> None:
     if done:
-        session.print_line(f">>> Resuming: {done} nodes are restarted already.")
+        session.print_line(f">>> Resuming: {number_of(done, 'node is', 'nodes are')} restarted already.")
     for number, member in enumerate(order, 1):
         if not member.is_primary:
             how = "replica"

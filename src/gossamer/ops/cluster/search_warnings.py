@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from gossamer.ops.cluster.plan import Move
 from gossamer.ops.cluster.view import ClusterView, Member, serving
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.session import Session
@@ -31,7 +32,7 @@ def indexes_of(member: Member) -> str:
     try:
         return f"the search indexes {', '.join(map(text_of, search_indexes_of(member)))}"
     except Refused:
-        return f"{count} search indexes"
+        return number_of(count, "search index", "search indexes")
 
 
 def local_indexes_of(member: Member, members: Sequence[Member]) -> str:

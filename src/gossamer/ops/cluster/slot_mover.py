@@ -47,6 +47,7 @@ from gossamer.ops.cluster.replaced_targets import reason_to_stay_open
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.replication import status_of
@@ -206,7 +207,8 @@ class Mover:
     def report_hidden(self, counts: Mapping[int, int], owner: Member) -> None:
         """For keys on a node to which their owner sent no client, as after a failover of a move's source."""
         text = (
-            f"{sum(counts.values())} key(s) of slots {ranges_text(counts)} were hidden from clients. "
+            f"{number_of(sum(counts.values()), 'key')} of slots {ranges_text(counts)} "
+            f"{'was' if sum(counts.values()) == 1 else 'were'} hidden from clients. "
             "Any that a client has deleted meanwhile come back."
         )
         if may_have_deleted(owner):
@@ -436,4 +438,4 @@ class Mover:
         if now_s - self.reported_s >= REPORT_EVERY_S and sys.stderr.isatty():
             self.reported_s = now_s
             left_s = (now_s - self.started_s) / done * (total - done)
-            self.session.print_error(f"{done} of {total} slots, {duration_text(left_s)} left")
+            self.session.print_error(f"{done:,} of {number_of(total, 'slot')}, {duration_text(left_s)} left")

@@ -16,6 +16,7 @@ from gossamer.ops.cluster.quorum_checks import refuse_non_member, wait_until_ser
 from gossamer.ops.cluster.tied_epochs import raise_epoch, tied_primaries
 from gossamer.ops.cluster.view import ClusterView, Member, serving
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.inquiries import ServerInfo
 from gossamer.ops.common.replication import status_of
@@ -58,7 +59,7 @@ def rejected_writes(replica: ServerInfo) -> str:
     if not count:
         return ""
     return (
-        f"{replica} has rejected {count:,} writes of its primary and may lack them. Once `gossamer compare "
+        f"{replica} has rejected {number_of(count, 'write')} of its primary and may lack them. Once `gossamer compare "
         "PRIMARY REPLICA` finds them equal, CONFIG RESETSTAT on the replica clears this."
     )
 

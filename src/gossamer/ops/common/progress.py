@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from typing import Final, TextIO
 
 from gossamer.ops.common import runtime
-from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.console import display_width, padded
 
 QUIET_S: Final = 0.7  # shorter work shows no bar
@@ -95,7 +95,7 @@ class Progress:
         return min(10 * self.done_bytes // max(self.total_bytes, 1), 10)
 
     def amount_text(self, amount: float) -> str:
-        return f"{amount:,.0f} {self.unit}" if self.unit else size_text(amount)
+        return number_of(amount, self.unit.removesuffix("s"), self.unit) if self.unit else size_text(amount)
 
     def text(self, now_s: float) -> str:
         if self.total_bytes < 0:

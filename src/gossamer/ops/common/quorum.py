@@ -13,6 +13,7 @@ from itertools import count, takewhile
 from typing import Final
 
 from gossamer.base.info import subfields
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import PORT_MAX, Address
 
@@ -171,7 +172,7 @@ class QuorumStatus:
         """A primary's status as text: `serving, 3 of 3 members online, term 2`."""
         if not self.group:
             return f"{self.state}, no members yet"
-        return f"{self.state}, {self.online} of {len(self.members)} members online, term {self.term}"
+        return f"{self.state}, {self.online} of {number_of(len(self.members), 'member')} online, term {self.term}"
 
 
 def reported_address(text: str) -> Address | None:

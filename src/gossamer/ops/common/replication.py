@@ -8,6 +8,7 @@ from typing import Final
 from gossamer.base.copies import Copy, has_collapsed, objection
 from gossamer.base.info import is_numbered
 from gossamer.base.limits import RETAINED_MAX_BYTES
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, address_in, mode_in
 from gossamer.ops.common.inquiries import ServerInfo, info_of, with_key_counts
 from gossamer.ops.common.quorum import QuorumStatus
@@ -151,7 +152,8 @@ def would_lose(candidate: Copy, existing: Copy) -> str:
     """Why replacing `existing` by `candidate` would lose most keys; empty if it would not."""
     if has_collapsed(existing.keys, candidate.keys) and objection(candidate, existing):
         return (
-            f"it has {candidate.keys:,} keys instead of {existing.keys:,}, and lacks writes of that history"
+            f"it has {number_of(candidate.keys, 'key')} instead of {existing.keys:,}, "
+            "and lacks writes of that history"
         )
     return ""
 

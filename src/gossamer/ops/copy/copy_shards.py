@@ -18,6 +18,7 @@ from gossamer.base.copies import CONTINUES, Copy, relation
 from gossamer.base.peers import HELLO_CHANNEL
 from gossamer.ops.backup.primaries import ShardFeed
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Shard, covered_slots
 from gossamer.ops.common.inquiries import databases_of, info_of
@@ -494,7 +495,7 @@ class SourceShards:
                 raise DataError("stopped before everything was copied")
         if copy.problem is None:
             self.job.report(copy.tally)
-            self.job.print_line(f"{copy.name}: {copy.tally.written:,} keys copied")
+            self.job.print_line(f"{copy.name}: {number_of(copy.tally.written, 'key')} copied")
             # A new shard's keys came from other shards, whose deletions may be applied after this snapshot.
             if self.is_following and copy.tally.read:
                 self.applier.request_repair(f"{copy.name} has sent a new snapshot")

@@ -16,6 +16,7 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.parallel import in_parallel
@@ -138,13 +139,16 @@ class LiveCopy(CopyJob):
             raise self.interrupted("it cannot be continued")
         if is_restart and (count := self.own_key_count(marker.found_scope)):
             raise DataError(
-                f"{self.target} holds {count:,} keys that the interrupted copy did not select, and this one would "
+                f"{self.target} holds {number_of(count, 'key')} that the interrupted copy did not select, "
+                "and this one would "
                 "delete; repeat its --keys, --db and --into-db"
             )
         if not is_restart and (count := self.occupied(target)):
             if not self.options.if_empty:
-                raise DataError(f"{self.target} holds {count:,} keys; a live copy needs an empty target")
-            self.print_line(f"{self.target} holds {count:,} keys: nothing to do")
+                raise DataError(
+                    f"{self.target} holds {number_of(count, 'key')}; a live copy needs an empty target"
+                )
+            self.print_line(f"{self.target} holds {number_of(count, 'key')}: nothing to do")
             return False
         if not self.scope.patterns:
             check_databases(self.writing, self.scope, source.databases())
@@ -169,7 +173,8 @@ class LiveCopy(CopyJob):
             count = source.key_count(self.scope.db)
             which = "the matching ones of " if self.scope.patterns else ""
             self.print_line(
-                f"would copy {which}{count:,} keys of {self.source} into {self.target}, and follow its writes"
+                f"would copy {which}{number_of(count, 'key')} of {self.source} into {self.target}, "
+                "and follow its writes"
             )
         return not self.options.dry_run
 
@@ -334,7 +339,7 @@ class LiveCopy(CopyJob):
             self.marker.remove()
             self.confirm_switch(paused, deadline_s)
             on_failure.pop_all()
-        self.print_line(f"compared {comparison.source_keys:,} keys: {differences or 'equal'}")
+        self.print_line(f"compared {number_of(comparison.source_keys, 'key')}: {differences or 'equal'}")
         return (
             f"{self.target} has every write of {self.source}{' but those listed' if differences else ''}, which is "
             f"paused for {PAUSE_MS // 1000} s unless it restarts: it is safe to switch the clients now"

@@ -22,6 +22,7 @@ from gossamer.base.copies import CONTINUES, Copy, relation
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.backup.drops import is_almost_empty
 from gossamer.ops.backup.restarts import is_proven, proof_of_loss
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.discovery import SLOTS, Shard, System, covered_slots
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.inquiries import info_of
@@ -162,7 +163,7 @@ class SourceGuard:
     def check_shard(self, copied: ShardPosition, shard: Shard, history: Copy, slots: set[int]) -> None:
         address = shard.primary.address
         if str(address) == copied.name and history.previous_id == copied.history.replication_id != "":
-            lost = f"{copied.history.offset - history.previous_offset:,} bytes of the replication history"
+            lost = f"{number_of(copied.history.offset - history.previous_offset, 'byte')} of the replication history"
             raise self.refusal(f"{address} has lost data: it restarted without the last {lost}")
         with closing(self.job.compare()) as comparison:
             changed, missing = Losses(), 0

@@ -13,6 +13,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.errors import DataError as DataError
 from gossamer.ops.common.key_names import name_text
 from gossamer.ops.common.readable import Readable
@@ -159,9 +160,11 @@ class KeyTally:
             raise DataError(f"the key counts do not add up: {self}")
 
     def __str__(self) -> str:
-        outcomes = ", ".join(f"{count:,} {what}" for what, count in self.outcomes().items() if count)
+        outcomes = ", ".join(
+            number_of(count, what.removesuffix("s"), what) for what, count in self.outcomes().items() if count
+        )
         held = f"; the target now holds {self.held:,}" if self.held >= 0 else ""
-        return f"{self.read:,} keys read{': ' if outcomes else ''}{outcomes}{held}"
+        return f"{number_of(self.read, 'key')} read{': ' if outcomes else ''}{outcomes}{held}"
 
 
 def is_standby_record(key: bytes) -> bool:
@@ -178,10 +181,11 @@ def label(db_index: int, key: bytes) -> bytes:
 
 
 def loss_lines(losses: Losses) -> Iterator[str]:
-    """A line for each kind of loss, with its first keys."""
+    """A line for each kind of loss, with its first keys. The descriptions are plural, so one key has no count."""
     for what, count in sorted(losses.counts.items()):
         examples = losses.examples[what]
-        yield f"{count:,} {what}: {', '.join(map(key_text, examples))}{' ...' * (count > len(examples))}"
+        head = what if count == 1 else f"{count:,} {what}"
+        yield f"{head}: {', '.join(map(key_text, examples))}{' ...' if count > len(examples) else ''}"
 
 
 def library_name(code: bytes) -> bytes:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, text_of, unless_denied
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.inquiries import counted_info_of
@@ -102,7 +103,7 @@ class InfoSnapshot:
             count = fields.growth_since(before.nodes.get(address, fields), "evicted_keys")
             if count is not None and count > 0:
                 limit = f"{limit_text(fields)}, {fields.get('maxmemory_policy') or 'unknown policy'}"
-                found.append(f"{address} evicted {count:,} keys ({limit})")
+                found.append(f"{address} evicted {number_of(count, 'key')} ({limit})")
         return ", ".join(found)
 
 
@@ -125,7 +126,7 @@ def carry_libraries(
     Libraries are shared by all databases, so a job for one database replaces none, and a job with --keys loads none.
     """
     if scope.patterns:
-        subject = "function library is" if len(libraries) == 1 else "function libraries are"
+        subject = "a function library is" if len(libraries) == 1 else "function libraries are"
         for name in libraries:
             tally.notes.add(f"{subject} left out because of --keys", name)
     elif scope.is_whole():
@@ -232,7 +233,8 @@ class Destination:
             if may_evict(fields) and needed[address] and free is not None and needed[address] > free:
                 raise DataError(
                     f"out of memory: {address} would evict keys ({limit_text(fields)}); "
-                    f"stopped before key {key_text(entries[0].key)}, with {self.tally.written:,} keys written"
+                    f"stopped before key {key_text(entries[0].key)}, "
+                    f"with {number_of(self.tally.written, 'key')} written"
                 )
 
     def reconcile(self) -> None:

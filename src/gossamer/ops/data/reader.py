@@ -16,6 +16,7 @@ from typing import Final
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import (
     AUX_OMITTED,
@@ -153,7 +154,9 @@ class PartReader:
             pass  # read to the end, where backup stores and live sources make their own checks
         if part.keys is not None and self.counts != Counter(part.keys):
             listed = sum(part.keys.values())
-            raise DataError(f"{part.name}: has {self.counts.total():,} keys, its manifest lists {listed:,}")
+            raise DataError(
+                f"{part.name}: has {number_of(self.counts.total(), 'key')}, its manifest lists {listed:,}"
+            )
 
     def close(self) -> None:
         self.reader = None  # it refers back to this object

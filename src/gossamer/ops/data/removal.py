@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from gossamer.base.crc16 import SLOT_COUNT
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.data.dataset import DataError, KeyTally, Part, label
 from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.reader import DataReader
@@ -128,7 +129,9 @@ class RemovalPlan:
         logs = {"overwrite": self.overwritten, "delete": self.log}
         verbs = " or ".join(verb for verb, log in logs.items() if log.count)
         whole = "the selected keys of a database" if self.scope.patterns else "a database"
-        return f"the {self.overwritten.count + self.log.count:,} keys to {verbs} include most of {whole} or shard"
+        count = self.overwritten.count + self.log.count
+        keys = number_of(count, f"key to {verbs} includes", f"keys to {verbs} include")
+        return f"the {keys} most of {whole} or shard"
 
     def close(self) -> None:
         self.log.close()

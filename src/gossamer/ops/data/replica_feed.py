@@ -22,6 +22,7 @@ from contextlib import ExitStack
 from typing import Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, DiscoveredNode
@@ -46,7 +47,7 @@ class Gap(Exception):
     """The server no longer has all missed writes: its backlog was too short."""
 
     def __init__(self, node: str, missed_bytes: int) -> None:
-        enough = f"repl-backlog-size of {missed_bytes} bytes would have been enough"
+        enough = f"repl-backlog-size of {number_of(missed_bytes, 'byte')} would have been enough"
         super().__init__(
             f"{node}: the stream has a gap: "
             + (enough if missed_bytes > 0 else "its replication history is a different one")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, pairs, text_of
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.inquiries import ServerInfo, info_of, info_reply
@@ -116,7 +117,9 @@ def check_count(node: str, read: int, before: Info, after: Info) -> None:
     else:  # a save has reset the number of changes, or it is unknown
         least = least // 2 - 1
     if read < least:
-        raise DataError(f"{node} reports {after.key_count():,} keys, but only {read:,} could be read")
+        raise DataError(
+            f"{node} reports {number_of(after.key_count(), 'key')}, but only {read:,} could be read"
+        )
 
 
 def is_unknown(error: Refused) -> bool:

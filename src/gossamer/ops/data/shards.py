@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.base.copies import Copy
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import (
     OTHER_SERVER,
@@ -47,7 +48,7 @@ def check_coverage(system: System) -> None:
     missing = system.uncovered_slots()
     if missing:
         shown = ", ".join(map(str, missing[:SLOTS_SHOWN])) + (" ..." if len(missing) > SLOTS_SHOWN else "")
-        raise DataError(f"no node serves {len(missing):,} slots ({shown})")
+        raise DataError(f"no node serves {number_of(len(missing), 'slot')} ({shown})")
 
 
 def data_shards(system: System) -> list[Shard]:

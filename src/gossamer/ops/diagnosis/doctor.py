@@ -14,6 +14,7 @@ from typing import Final
 from gossamer.ops.admin.group_files import (
     report_undeclared,
 )
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries
 from gossamer.ops.common.session import Session, stop_on
 from gossamer.ops.common.targets import Target
@@ -96,7 +97,10 @@ def run_doctor(
         count = len({node.address for node in evidence.reading.sample.nodes if node.role != SENTINEL})
         noticed = len(findings) - len(serious)
         mark = "[ERR]" if serious else "[OK]"
-        session.print_line(f"{mark} {count} servers: {len(serious)} problems, {noticed} notices.")
+        session.print_line(
+            f"{mark} {number_of(count, 'server')}: {number_of(len(serious), 'problem')}, "
+            f"{number_of(noticed, 'notice')}."
+        )
     return UNHEALTHY if serious else 0
 
 

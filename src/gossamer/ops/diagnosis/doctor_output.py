@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.session import Session
 from gossamer.ops.diagnosis.doctor_gaps import Gap
 from gossamer.ops.diagnosis.finding import Finding
@@ -132,7 +133,7 @@ def since_text(finding: Alert | Finding) -> str:
 def print_gaps(session: Session, gaps: Sequence[Gap]) -> None:
     for gap in gaps:
         servers = dict.fromkeys(gap.where.split(", "))
-        where = ", ".join(servers) if len(servers) <= PLACES_SHOWN else f"{len(servers)} servers"
+        where = ", ".join(servers) if len(servers) <= PLACES_SHOWN else number_of(len(servers), "server")
         session.print_line(f"Not checked on {where}: {gap.what} ({gap.why.rstrip('. ')}).")
 
 
@@ -143,9 +144,9 @@ def print_risks(session: Session, findings: Sequence[Finding]) -> None:
         session.print_line("Risks (follow the plan first):" if is_endangered else "Risks:")
     groups: dict[tuple[str, str, str], list[Finding]] = {}
     for finding in findings:
-        groups.setdefault((finding.severity, finding.kind, re.sub(r"\d+", "", finding.text)), []).append(
-            finding
-        )
+        groups.setdefault(
+            (finding.severity, finding.kind, re.sub(r"\d[\d,]*|s\b", "", finding.text)), []
+        ).append(finding)
     for group in groups.values():
         shown = 1 if len(group) > ALIKE_SHOWN else len(group)
         for finding in group[:shown]:

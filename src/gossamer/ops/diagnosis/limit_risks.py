@@ -6,10 +6,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.console import printable
 from gossamer.ops.diagnosis.finding import Finding
 from gossamer.ops.monitor.acl_log import denials
-from gossamer.ops.monitor.alert import NOTICE, Alert, size
+from gossamer.ops.monitor.alert import NOTICE, Alert
 from gossamer.ops.monitor.readings import Reading
 from gossamer.ops.monitor.samples import NodeSample, Sample
 from gossamer.ops.monitor.setting_changes import all_settings
@@ -109,7 +110,7 @@ def risky_settings(server: Server) -> Iterator[Alert]:
     if server.settings.get(name) == "0" and aof_bytes > server.number("used_memory") * AOF_RATIO:
         yield server.alert(
             NOTICE, "no-aof-rewrite", "The append-only file grows without a limit",
-            f"It has {size(aof_bytes)}, and {name} is 0.",
+            f"It has {size_text(aof_bytes)}, and {name} is 0.",
             server.config_set(name, 100, "Enable rewrites", loses="the history from which a flush can be undone"),
         )  # fmt: skip
 

@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, encode
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.passwords import current
@@ -129,7 +130,10 @@ def with_costly_command(alert: Alert, answer: NodeSample) -> Alert:
     logged = costliest([each for each in recent if each.command in costly])
     name = costly[logged[0].command] if logged else max(costly.values(), key=totals_us.__getitem__)
     command = command_text(name)
-    why = f"{alert.why} In total, {server.total(name):,} calls of {command} took {duration(totals_us[name] / 1e6)}."
+    why = (
+        f"{alert.why} In total, "
+        f"{number_of(server.total(name), 'call')} of {command} took {duration(totals_us[name] / 1e6)}."
+    )
     step = advice(server, command)[0]
     for cost in COSTS:
         if name in cost.commands.split() and not cost.needs and server.number(cost.name) >= cost.least:

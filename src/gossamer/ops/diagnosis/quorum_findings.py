@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.reports import NO_SETTINGS, Report
 from gossamer.ops.diagnosis.finding import Finding
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING
@@ -139,7 +140,7 @@ def membership(primary: NodeSample) -> Iterator[Finding]:
     count = len(status.members)
     if count > 2 and count % 2 == 0:
         yield Finding(
-            NOTICE, "quorum-even", primary.address, f"The quorum has {count} members",
+            NOTICE, "quorum-even", primary.address, f"The quorum has {number_of(count, 'member')}",
             f"They tolerate no more failures than {count - 1}, and each write waits for one more.",
             "Add a replica, or stop one and run `gossamer quorum remove`.",
         )  # fmt: skip

@@ -6,11 +6,12 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Final
 
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.reports import NO_SETTINGS
 from gossamer.ops.common.targets import parse_address
 from gossamer.ops.diagnosis.doctor_evidence import Evidence
 from gossamer.ops.diagnosis.finding import Finding
-from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, size, typed
+from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, typed
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample
 
 SLOW_FORK_US: Final = 500_000
@@ -148,8 +149,9 @@ def room_to_fork(nodes: Sequence[NodeSample], evidence: Evidence) -> Iterator[Fi
         if whole and forking and used + largest > whole:
             yield Finding(
                 WARNING, "no-room-to-fork", host, "There is no room for a fork",
-                f"The servers may take {size(used)} of {size(whole)}; while one saves, each page that is written "
-                f"is copied: up to {size(largest)} more.",
+                f"The servers may take {size_text(used)} of {size_text(whole)}; while one saves, "
+                "each page that is written "
+                f"is copied: up to {size_text(largest)} more.",
                 "Lower maxmemory, or add memory.",
             )  # fmt: skip
 

@@ -8,6 +8,7 @@ from typing import Final
 
 from gossamer.ops.admin.config import differences
 from gossamer.ops.cluster.view import ranges_text
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.data import mixed_releases
 from gossamer.ops.diagnosis.doctor_evidence import Evidence
 from gossamer.ops.diagnosis.file_findings import file_findings
@@ -16,7 +17,7 @@ from gossamer.ops.diagnosis.host_findings import crowded_primaries, shared_hosts
 from gossamer.ops.diagnosis.powerful_users import powerful_users
 from gossamer.ops.diagnosis.quorum_findings import quorum_findings
 from gossamer.ops.diagnosis.server_risks import at_least
-from gossamer.ops.monitor.alert import NOTICE, WARNING, size, typed
+from gossamer.ops.monitor.alert import NOTICE, WARNING, typed
 from gossamer.ops.monitor.readings import total
 from gossamer.ops.monitor.samples import ANSWERED, DEAD, PRIMARY, REPLICA, SENTINEL, NodeSample, version_of
 from gossamer.ops.monitor.symptoms.best_copy import RESTART_RISK
@@ -54,15 +55,14 @@ def backlog(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
     if limit:
         wanted = min(wanted, int(limit * BACKLOG_MAX_SHARE))
     if wanted < rate * BACKLOG_MIN_S:
-        remedy = (
-            f"Write less, or accept that: maxmemory ({size(limit)}) has no room for a sufficient backlog."
-        )
+        remedy = f"Write less, or accept that: maxmemory ({size_text(limit)}) has no room for a sufficient backlog."
     else:
         minutes = round(wanted / rate / 60)
         remedy = f"`gossamer config set TARGET repl-backlog-size {wanted >> 20 or 1}mb` lasts {minutes} min."
     yield Finding(
         WARNING, "short-backlog", node.address, f"The backlog lasts {kept / rate:.0f} s",
-        f"It keeps {size(kept)}, and {size(rate)} are written a second: a replica that is away for longer copies "
+        f"It keeps {size_text(kept)}, and {size_text(rate)} are written a second: "
+        "a replica that is away for longer copies "
         "everything again.", remedy,
     )  # fmt: skip
 
@@ -105,7 +105,8 @@ def sentinels(evidence: Evidence) -> Iterator[Finding]:
     addresses = [node.address for node in evidence.reading.sample.nodes if node.role == SENTINEL]
     if 0 < (count := len(addresses)) < SENTINELS_MIN and evidence.reading.sample.nodes[0].role != SENTINEL:
         yield Finding(
-            WARNING, "few-sentinels", ", ".join(addresses), f"There are only {count} Sentinels",
+            WARNING, "few-sentinels", ", ".join(addresses),
+            f"There {'is' if count == 1 else 'are'} only {number_of(count, 'Sentinel')}",
             "If one fails, the rest have no majority for a failover.",
             "Run three, on separate hosts.",
         )  # fmt: skip

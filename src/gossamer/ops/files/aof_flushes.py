@@ -14,11 +14,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import BinaryIO, Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Word, encode
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import now_ms
 from gossamer.ops.files.aof_findings import TORN, AofScan
-from gossamer.ops.files.check_rdb import number_of, time_text
+from gossamer.ops.files.check_rdb import time_text
 from gossamer.persistence.aof_format import BATCH_MARK, OTHER_ANNOTATION
 
 NO_WRITES: Final = frozenset((b"multi", b"exec", b"function", b"script", b"ping", b"publish"))

@@ -13,6 +13,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.whole_file import sync_directory
 from gossamer.ops.files.check_rdb import CheckError
@@ -83,7 +84,7 @@ def servers_excluded(path: str) -> Iterator[None]:
 def cut_file(request: CutRequest, state_file: str = "") -> str:
     """Cut the file durably. Returns the name of the copy, if one was made. Raises CheckError and OSError."""
     refuse_change(request)
-    check_change(f"truncate {request.path} to {request.keep_bytes} bytes")
+    check_change(f"truncate {request.path} to {number_of(request.keep_bytes, 'byte')}")
     kept = copy_beside(request.path) if request.backup else ""
     if state_file:  # before truncating: a crash must not leave the old ID with the shorter log
         retire_state_file(state_file, request.backup)

@@ -104,7 +104,7 @@ def manifest_in(directory: str) -> str:
         found = [name for name in names if name.endswith(MANIFEST_SUFFIX) and not name.startswith("temp-")]
         if len(found) > 1:
             raise CheckError(
-                f"{candidate} holds {len(found)} manifests, name one of them: {', '.join(found)}"
+                f"{candidate} holds {number_of(len(found), 'manifest')}, name one of them: {', '.join(found)}"
             )
         if found:
             return os.path.join(candidate, found[0])
@@ -236,7 +236,7 @@ def content_lines(findings: AofFindings) -> list[str]:
             text += f" ({number_of(findings.units, 'transaction')} among them)"
         lines.append(text)
     if findings.batches:
-        lines.append(f"quorum       {findings.batches:,} batches")
+        lines.append(f"quorum       {number_of(findings.batches, 'batch', 'batches')}")
     if findings.checksum_lines:
         text = f"checksums    {number_of(findings.checksum_lines, 'line')}"
         rest = findings.size_bytes - findings.verified_bytes
@@ -351,9 +351,9 @@ def file_to_truncate(data_set: DataSet, until_s: int) -> Member | None:
             raise CheckError(f"{name} has nothing before timestamp {until_s}")
         print_line(
             f"{name}: {number_of(cut.keep_commands, 'command')} up to {until_s} "
-            f"({time_text(until_s)}) stay, up to offset {cut.keep_bytes:,}; "
+            f"({time_text(until_s)}) will stay, up to offset {cut.keep_bytes:,}; "
             f"{number_of(findings.size_bytes - cut.keep_bytes, 'byte')} with "
-            f"{number_of(cut.lost_commands, 'complete command')} go"
+            f"{number_of(cut.lost_commands, 'complete command')} will go"
         )
         return member
     stamped = any(m.findings is not None and m.findings.first_timestamp_s >= 0 for m in data_set.members)
@@ -392,8 +392,9 @@ def agree_and_cut(data_set: DataSet, member: Member, options: CheckAofOptions) -
     request = cut_request(member, options)
     lost_bytes = request.size_bytes - request.keep_bytes
     print_line(
-        f"This will shrink {request.path} from {request.size_bytes} bytes, with {lost_bytes} bytes, to "
-        f"{request.keep_bytes} bytes. No server may be running on it."
+        f"This will shrink {request.path} from {number_of(request.size_bytes, 'byte')}, "
+        f"with {number_of(lost_bytes, 'byte')}, to "
+        f"{number_of(request.keep_bytes, 'byte')}. No server may be running on it."
     )
     state_file = state_file_to_retire(data_set, request, options)
     with servers_excluded(request.path):
@@ -405,7 +406,10 @@ def agree_and_cut(data_set: DataSet, member: Member, options: CheckAofOptions) -
                 print_line("Aborted, nothing was changed")
                 return False
         kept = cut_file(request, state_file)
-    print_line(f"Cut to {request.keep_bytes} bytes" + (f"; the file as it was is {kept}" if kept else ""))
+    print_line(
+        f"Cut to {number_of(request.keep_bytes, 'byte')}"
+        + (f"; the file as it was is {kept}" if kept else "")
+    )
     examine(member, -1, Progress(sys.stderr, False))
     faulty = [other for other in data_set.members if is_faulty(other)]
     print_line("sound now" if not faulty else f"still not sound: {os.path.basename(faulty[0].path)}")

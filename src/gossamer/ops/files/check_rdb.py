@@ -86,7 +86,9 @@ def content_lines(findings: RdbFindings) -> list[str]:
         lines.append(f"note         {number_of(counts.protected, 'key')} protected from eviction")
     if findings.functions:
         counted = number_of(len(findings.functions), "library", "libraries")
-        lines.append(f"functions    {counted}, {sum(map(len, findings.functions)):,} bytes of code")
+        lines.append(
+            f"functions    {counted}, {number_of(sum(map(len, findings.functions)), 'byte')} of code"
+        )
     if findings.module_types:
         names = ", ".join(sorted({name.decode("latin-1") for name in findings.module_types}))
         refused = "; a server without them refuses the keys" if counts.forms[TYPE_MODULE_2] else ""
@@ -119,7 +121,10 @@ def damage_lines(findings: RdbFindings) -> list[str]:
     damage = findings.damage
     assert damage is not None
     counts = findings.counts
-    lines = [f"{damage.reason}, at offset {damage.offset:,} of {findings.size_bytes:,} bytes", damage.doing]
+    lines = [
+        f"{damage.reason}, at offset {damage.offset:,} of {number_of(findings.size_bytes, 'byte')}",
+        damage.doing,
+    ]
     if counts.keys:
         lines.append(
             f"{number_of(counts.keys, 'key')} complete before that; the last is {shown(counts.last_key)}, "
@@ -163,7 +168,7 @@ def check_rdb(path: str, progress: Progress, salvage: str = "") -> bool:
 def report_lines(findings: RdbFindings, head: bytes, trailing: int) -> Iterable[str]:
     damage = findings.damage
     if damage is None and not trailing:
-        yield f"{findings.name}: sound, {findings.size_bytes:,} bytes"
+        yield f"{findings.name}: sound, {number_of(findings.size_bytes, 'byte')}"
         yield f"{INDENT}checksum     {checksum_text(findings)}"
     elif damage is not None and damage.is_newer:
         yield f"{findings.name}: not checked: {damage.reason}"

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
-from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.console import print_line, table
 from gossamer.ops.common.key_encoding import decoded_key
 from gossamer.ops.common.progress import Progress
@@ -176,7 +176,7 @@ def difference_lines(difference: Difference, largest: list[Change], limit: int) 
     """The difference as lines for a terminal."""
     total = difference.total
     counts = difference.counts
-    yield f"{total.keys[0]:,} keys before, {total.keys[1]:,} after"
+    yield f"{number_of(total.keys[0], 'key')} before, {total.keys[1]:,} after"
     yield (
         f"{counts['added']:,} added, {counts['removed']:,} removed, {counts['changed']:,} changed, "
         f"{counts['expiry']:,} with another expiry only"

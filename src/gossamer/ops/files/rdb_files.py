@@ -15,6 +15,7 @@ from typing import Final
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.base.errors import CorruptError
 from gossamer.datatypes.back_lengths import UNKNOWN, form_of_release
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import discover
 from gossamer.ops.common.guard import is_dry_run
@@ -153,7 +154,10 @@ class Transfer(Head):
         counts += f", {self.filtered:,} filtered out" if self.filtered else ""
         counts += f", {dropped:,} dropped" if dropped else ""
         lost = [f"lost: {line}" for line in loss_lines(losses)]
-        return [f"{self.read:,} keys read: {counts}", *(lost or ["nothing is lost"] * (not self.filtered))]
+        return [
+            f"{number_of(self.read, 'key')} read: {counts}",
+            *(lost or ["nothing is lost"] * (not self.filtered)),
+        ]
 
 
 def version_like(source: Source) -> int:
@@ -261,10 +265,14 @@ def split(
         transfer = Transfer(files, route)
         _, *losses = transfer.run(sources, options)
     lines = [
-        f"{file.path}: {counts[file.writer]:,} keys{' would be written' * is_dry_run()}" for file in files
+        f"{file.path}: {number_of(counts[file.writer], 'key')}{' would be written' * is_dry_run()}"
+        for file in files
     ]
     if transfer.filtered:
-        losses.append(f"{transfer.filtered:,} keys belong to none of the slots, and were left out")
+        losses.append(
+            f"{number_of(transfer.filtered, 'key belongs', 'keys belong')} to none of the slots, "
+            f"and {'was' if transfer.filtered == 1 else 'were'} left out"
+        )
     return lines + losses
 
 
@@ -288,7 +296,8 @@ def merge(sources: Sequence[Source], path: str, duplicates: str, options: WriteO
     if repeated and duplicates == "refuse":
         example = backslashed(next(iter(repeated))[1][:60]).decode()
         raise ToolError(
-            f"{len(repeated):,} keys are in several snapshots, such as {example}; --duplicates first or last chooses"
+            f"{number_of(len(repeated), 'key is', 'keys are')} in several snapshots, such as {example}; "
+            "--duplicates first or last chooses"
         )
     form = known_form(sources, options.target)
     with SnapshotFile(path, version, options.replaces, back_lengths=form) as file:

@@ -11,6 +11,7 @@ from typing import BinaryIO, Final
 from gossamer.base.errors import CorruptError, NewerVersionError
 from gossamer.base.limits import Limits
 from gossamer.base.quoting import quote
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.progress import Progress
 from gossamer.rdb.analysis.key_counts import KeyCounts
 from gossamer.rdb.compression.compressed import open_compressed
@@ -42,7 +43,7 @@ def form_text(value_type: int) -> str:
 def shown(data: bytes) -> str:
     """Bytes in quotes, printable and shortened."""
     text = quote(data[:SHOWN_BYTES]).decode("ascii")
-    return text if len(data) <= SHOWN_BYTES else f"{text}... ({len(data)} bytes)"
+    return text if len(data) <= SHOWN_BYTES else f"{text}... ({number_of(len(data), 'byte')})"
 
 
 @dataclass

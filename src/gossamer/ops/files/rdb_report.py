@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, Final, cast
 
-from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.console import printable, table
 from gossamer.ops.common.key_encoding import decoded_key, has_key_encoding, key_text
 from gossamer.ops.common.key_names import name_text, pattern_text
@@ -235,8 +235,11 @@ def section_lines(report: Report, section: str, limit: int) -> list[str]:
 
 def report_lines(report: Report, sections: Sequence[str], limit: int) -> Iterator[str]:
     """The report as lines for a terminal."""
-    many = f" in {len(report.sources)} snapshots" if len(report.sources) > 1 else ""
-    yield f"{report.total[KEYS]:,} keys{many}, {report.total[EXPIRING]:,} of them expire"
+    many = f" in {number_of(len(report.sources), 'snapshot')}" if len(report.sources) > 1 else ""
+    yield (
+        f"{number_of(report.total[KEYS], 'key')}{many}, "
+        f"{number_of(report.total[EXPIRING], 'of them expires', 'of them expire')}"
+    )
     yield f"{size_text(report.total[MEMORY])} as MEMORY USAGE counts, {size_text(report.whole_bytes())} in a server"
     for section in sections:
         if report.total[KEYS]:

@@ -13,6 +13,7 @@ from gossamer.ops.cluster.dns_lookup import Lookup
 from gossamer.ops.cluster.placement import ordinal
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.session import Session, SessionOptions, Stop
 from gossamer.ops.common.targets import Address
@@ -95,8 +96,12 @@ class AgentPod:
             return "the cluster is not complete"
         if pods > wanted and may_shrink(self.agent.state.members, pods, wanted):
             self.scale(pods, wanted)
-        return "" if pods == wanted == len(self.agent.state.members) else f"scaling to {wanted} pods"
+        return (
+            ""
+            if pods == wanted == len(self.agent.state.members)
+            else f"scaling to {number_of(wanted, 'pod')}"
+        )
 
     def scale(self, before: int, after: int) -> None:
         self.api.scale(self.statefulset, before, after)
-        log(f"scaled {self.statefulset} from {before} to {after} pods")
+        log(f"scaled {self.statefulset} from {before} to {number_of(after, 'pod')}")

@@ -12,6 +12,7 @@ from typing import Final
 from gossamer.ops.admin.config import run_set
 from gossamer.ops.admin.group_members import GROUP_MEMBERS
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.group_links import BrokenLink, broken_links
 from gossamer.ops.common.parallel import in_parallel
@@ -66,7 +67,7 @@ class MemberPod(ServerPod):
         if (wanted := member_list(self.release)) != self.members:
             self.call("CONFIG", "SET", GROUP_MEMBERS, wanted)
             self.members = wanted
-            log(f"the group now lists {self.release.number('servers')} members")
+            log(f"the group now lists {number_of(self.release.number('servers'), 'member')}")
 
     def others(self) -> list[Address]:
         return [address for address in self.release.server_addresses() if address.host != self.pod.name]

@@ -12,6 +12,7 @@ from typing import Final
 
 from gossamer.ops.admin.failover import FailoverRequest, run_failover
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, SessionOptions, Stop
@@ -65,7 +66,7 @@ class MonitoredPod(ReplicatedPod):
             self.named_s = 0.0
             if not primary:
                 raise NotReadyToStart(
-                    f"no majority of the {self.release.number('sentinels')} Sentinels names a primary"
+                    f"no majority of the {number_of(self.release.number('sentinels'), 'Sentinel')} names a primary"
                 )
             log(f"starting as a replica of {primary}")
             self.unserved_s = runtime.monotonic()

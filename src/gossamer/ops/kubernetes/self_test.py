@@ -10,6 +10,7 @@ from typing import Final
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.cluster.host_loss import ELECTION_REMEDY, Place, announced_place, election_risks, risks
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import parse_nodes, read_cluster
 from gossamer.ops.common.quorum import QuorumStatus
@@ -101,7 +102,9 @@ def check_members(servers: Sequence[CheckedServer]) -> None:
     if status is None:
         raise Stop("the quorum has no primary that serves")
     if status.offline() or status.member_ids() != {server.quorum.member_id for server in servers}:
-        raise Stop(f"the quorum does not consist of the release's {len(servers)} servers: {status.summary()}")
+        raise Stop(
+            f"the quorum does not consist of the release's {number_of(len(servers), 'server')}: {status.summary()}"
+        )
 
 
 def placement_warnings(servers: Sequence[CheckedServer]) -> Iterator[str]:

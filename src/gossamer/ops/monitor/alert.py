@@ -59,12 +59,3 @@ def shell_word(text: str) -> str:
         return shlex.quote(text)
     raw = text.encode("utf-8", "surrogateescape")
     return "$'" + "".join(chr(byte) if byte in PLAIN else f"\\x{byte:02x}" for byte in raw) + "'"
-
-
-def size(count: float) -> str:
-    """A readable size, such as 1.5 GB."""
-    for unit in ("bytes", "KB", "MB", "GB"):
-        if abs(count) < 1024 or unit == "GB":
-            return f"{count:.0f} {unit}" if unit == "bytes" or count >= 100 else f"{count:.1f} {unit}"
-        count /= 1024
-    return ""

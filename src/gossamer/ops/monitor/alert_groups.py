@@ -20,7 +20,7 @@ SYSTEM_KINDS: Final = re.compile(
 
 
 def likeness(alert: Alert) -> tuple[str, str, str]:
-    return alert.severity, alert.kind, re.sub(r"\d[\d.,]*", "", alert.text)
+    return alert.severity, alert.kind, re.sub(r"\d[\d.,]*|s\b", "", alert.text)  # without counts and plurals
 
 
 def grouped(alerts: Iterable[Alert]) -> list[list[Alert]]:

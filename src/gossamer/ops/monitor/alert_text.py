@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import Final, NamedTuple
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.monitor.alert import NOTICE, Alert
 from gossamer.ops.monitor.alert_groups import culprits, grouped, places, since_text
 from gossamer.ops.monitor.plan import Plan, PlannedStep, numbered_steps
@@ -44,7 +45,7 @@ def command_lines(command: str, width: int) -> list[Line]:
 
 def headline(group: Sequence[Alert], now: float, width: int) -> list[Line]:
     first = group[0]
-    where = first.where if len(group) == 1 else f"in {len(group)} places"
+    where = first.where if len(group) == 1 else f"in {number_of(len(group), 'place')}"
     title, place = f"{first.severity}: {first.text}", f"  {where}, {since_text(group, now)}"
     if len(title + place) <= width:
         return [Line(title + place, first.severity)]
@@ -108,16 +109,15 @@ def summary(reading: Reading, width: int, height: int) -> list[Line]:
     while blocks and len(lines) + len(steps) + len(blocks[0]) <= room:
         steps += blocks.pop(0)
     counts = {"alert": len(reading.alerts) - shown, "step": len(blocks)}
-    hidden = " and ".join(
-        f"{count} more {name}{'s' if count > 1 else ''}" for name, count in counts.items() if count
-    )
+    hidden = " and ".join(number_of(count, f"more {name}") for name, count in counts.items() if count)
     if hidden or is_cut:
         steps.append(Line(f"{hidden or 'The whole text'}: press a", "heading"))
     return lines + steps
 
 
 def short_headline(group: Sequence[Alert], width: int) -> Line:
-    text = f"{group[0].severity}: {group[0].text}  {group[0].where if len(group) == 1 else f'in {len(group)} places'}"
+    where = group[0].where if len(group) == 1 else f"in {number_of(len(group), 'place')}"
+    text = f"{group[0].severity}: {group[0].text}  {where}"
     return Line(
         text if len(text) <= width else textwrap.shorten(text, max(20, width), placeholder=" ..."),
         group[0].severity,

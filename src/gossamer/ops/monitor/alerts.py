@@ -15,9 +15,10 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import Final
 
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.common.discovery import OTHER_SERVER
-from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, size
+from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert
 from gossamer.ops.monitor.followed import NOT_CONNECTED
 from gossamer.ops.monitor.rows import Row
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample
@@ -170,7 +171,8 @@ class AlertEvaluator:
         grows = len(lags) > LAG_GROWS_TIMES and all(a < b for a, b in pairwise(lags))
         if grows and row.lag_bytes >= LAG_MIN_BYTES:
             why = (
-                f"It lacks {size(row.lag_bytes)}, {size(row.lag_bytes - lags[0])} more than {LAG_GROWS_TIMES} samples "
+                f"It lacks {size_text(row.lag_bytes)}, "
+                f"{size_text(row.lag_bytes - lags[0])} more than {LAG_GROWS_TIMES} samples "
                 "ago. Its network or CPU does not keep up with the writes."
             )
             steps = (Step(f"Give {row.address} as much bandwidth and CPU as its primary"),)
@@ -197,8 +199,9 @@ class AlertEvaluator:
             return
         alert = Alert(
             WARNING, "backlog", node.address, "The backlog is too small for the last disconnection",
-            f"In the {unlinked_s:.0f} s without its primary it missed {size(missed)}; {primary.address} "
-            f"keeps {size(kept)}, so a full synchronisation is needed. A repl-backlog-size above {size(missed)} "
+            f"In the {unlinked_s:.0f} s without its primary it missed {size_text(missed)}; {primary.address} "
+            f"keeps {size_text(kept)}, so a full synchronisation is needed. "
+            f"A repl-backlog-size above {size_text(missed)} "
             "avoids that.",
             sample.at,
             steps=Server(self.window, primary).config_set("repl-backlog-size", f"{(int(2 * missed) >> 20) + 1}mb"),

@@ -15,6 +15,7 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.channel import TIMEOUT_S, Channel, Unreachable
 from gossamer.ops.common.parallel import GrowingPool
 from gossamer.ops.common.targets import Access, Address
@@ -131,7 +132,7 @@ def expiring(node: NodeSample) -> Alert | None:
     is_exact = left_s > 0 or expires == last
     date = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(expires))
     if left_s > 0:
-        amount = f"{left_s / DAY_S:.0f} days" if left_s > 2 * DAY_S else f"{left_s / 3600:.1f} hours"
+        amount = number_of(left_s / DAY_S, "day") if left_s > 2 * DAY_S else f"{left_s / 3600:.1f} hours"
         text, why = (
             f"The {what} expires soon",
             f"It is valid for {amount}, until {date}. Then new TLS connections fail.",

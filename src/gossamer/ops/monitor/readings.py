@@ -16,6 +16,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.monitor.alert import NOTICE, Alert
 from gossamer.ops.monitor.alerts import AlertEvaluator
@@ -94,9 +95,7 @@ class Reading:
             for subject in {probe.subject for probe in PROBES if probe.refusal(node)}
         )
         refusing.update(SLOW_LOG.subject for node in self.sample.nodes if is_slow_log_off(node))
-        parts = [
-            f"{subject} on {count} server{'s' * (count > 1)}" for subject, count in sorted(refusing.items())
-        ]
+        parts = [f"{subject} on {number_of(count, 'server')}" for subject, count in sorted(refusing.items())]
         return f"Not checked, because it is refused or turned off: {'; '.join(parts)}." if parts else ""
 
 
@@ -331,7 +330,7 @@ def quorum_text(status: QuorumStatus) -> str:
     if not status.group:
         return status.state
     term = status.info.get("quorum_term") or "?"
-    return f"{status.online}/{len(status.members)} members, term {term}, commit lag {status.lag_ms} ms"
+    return f"{status.online}/{number_of(len(status.members), 'member')}, term {term}, commit lag {status.lag_ms} ms"
 
 
 def lag_of(node: NodeSample, sample: Sample) -> Number:

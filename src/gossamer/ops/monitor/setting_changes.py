@@ -8,9 +8,9 @@ from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import Reply, pairs, text_of
 from gossamer.ops.common.reports import Info
-from gossamer.ops.monitor.alert import size
 from gossamer.ops.monitor.probes import RESULT, Probe, Question, Request
 from gossamer.ops.monitor.samples import NodeSample, Sample
 
@@ -81,7 +81,7 @@ def readable(name: str, value: str) -> str:
         for unit, shift in (("gb", 30), ("mb", 20), ("kb", 10)):
             if count % (1 << shift) == 0:
                 return f"{count >> shift}{unit}"
-        return f"{count} ({size(count)})" if count >= 1 << 20 else number[0]
+        return f"{count} ({size_text(count)})" if count >= 1 << 20 else number[0]
 
     return (re.sub(r"\b[1-9]\d{3,19}\b", with_unit, value) if SIZES.search(name) else value) or "(empty)"
 

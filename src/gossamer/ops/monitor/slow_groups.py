@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.key_encoding import key_text
 from gossamer.ops.monitor.probes import RESULT
@@ -31,7 +32,9 @@ class SlowNews:
 
     address: str
     entries: list[SlowCommand]
-    missed: int = 0  # entries that were displaced or reset before they could be read
+    missed: int = (
+        0  # entries that were displaced or reset before {'it' if self.missed == 1 else 'they'} could be read
+    )
     is_first: bool = False  # the entries may be of any age
 
 
@@ -138,7 +141,12 @@ class SlowGroups:
         self.revision += 1
 
     def note(self) -> str:
-        return f"{self.missed:,} entries were gone before they could be read." if self.missed else ""
+        return (
+            f"{number_of(self.missed, 'entry was', 'entries were')} gone before "
+            f"{'it' if self.missed == 1 else 'they'} could be read."
+            if self.missed
+            else ""
+        )
 
     def sorted(self) -> list[SlowGroup]:
         """The groups of the last RECENT_S first, and then by their total time."""

@@ -15,6 +15,7 @@ from contextlib import ExitStack
 from itertools import islice
 from typing import Final, TextIO
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.console import (
     display_width,
     drop_output,
@@ -153,7 +154,7 @@ class LinePrinter:
         for system in reading.sample.systems:
             rows = [row for row in reading.rows if row.system == system.name]
             self.print_line(
-                f"{system.name}: {system.kind or 'not reached yet'}, {len(rows)} server{'s' if len(rows) != 1 else ''}",
+                f"{system.name}: {system.kind or 'not reached yet'}, {number_of(len(rows), 'server')}",
                 "1",
             )
             width = max([display_width(row.address) for row in rows], default=0)
@@ -229,7 +230,9 @@ class LinePrinter:
                     if step.command:
                         self.print_line(f"       {step.command}")
                 if steps[-1].number > STEPS_SHOWN:
-                    self.print_line(f"  gossamer doctor --json has all {steps[-1].number} steps.")
+                    self.print_line(
+                        f"  gossamer doctor --json has all {number_of(steps[-1].number, 'step')}."
+                    )
 
 
 def width_of(name: str) -> int:

@@ -25,6 +25,7 @@ from textual.screen import ModalScreen
 from textual.widgets import DataTable, Footer, Input, Label, OptionList, Static
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import display_width
 from gossamer.ops.common.discovery import SeveralPrimaries
@@ -314,7 +315,7 @@ class StatScreen(App[None]):
         clock = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(reading.sample.at))
         up = sum(row.state != "down" for row in reading.rows)
         state = "" if self.is_unpaused.is_set() else "  paused"
-        head = f" {names}   {up} of {len(reading.rows)} servers answer   {clock}{state}"
+        head = f" {names}   {up} of {number_of(len(reading.rows), 'server answers', 'servers answer')}   {clock}{state}"
         self.query_one("#head", Static).update(Text(head, "bold"))
         self.show_charts()
         self.show_alerts(reading)

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.console import printable
 from gossamer.ops.monitor.alert import NOTICE, WARNING, Alert
 from gossamer.ops.monitor.alert_groups import likeness
@@ -103,7 +104,7 @@ class Timeline:
                 node.role == PRIMARY and not node.status.is_loading and node.info.known_key_count() == 0
             )
             if is_empty and (lost := last.info.known_key_count()):
-                text += f", without its {lost:,} keys"
+                text += f", without its {number_of(lost, 'key')}"
             yield "restart", WARNING, text
         elif node.role == PRIMARY:  # its replicas only repeat it
             for command in flushes(last, node):

@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from gossamer.base.extras import EXTRAS, install_command
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word
 from gossamer.ops.common.console import printable
 from gossamer.ops.shell.reply_text import INTEGER, STANDARD, STRING
@@ -107,7 +108,8 @@ class TerminalShell(Shell):
                 return True
             if size.kind == INTEGER and int(size.text) > MANY_KEYS:
                 reason = (
-                    f"KEYS blocks all clients while it reads {int(size.text)} keys (SCAN does not). Run it"
+                    f"KEYS blocks all clients while it reads {number_of(int(size.text), 'key')} (SCAN does "
+                    "not). Run it"
                 )
         if not reason:
             return True

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.compression import decompress
 
 EXPLAINED_MAX_BYTES: Final = 4 << 20  # more is not worth showing, and the shell must not block
@@ -19,7 +20,10 @@ def explain(data: bytes, depth: int = 0) -> str:
     if depth < DEPTH_MAX and (layer := decompress(data, [])):
         name, unpacked, is_whole = layer
         inner = explain(unpacked, depth + 1) or unpacked.decode("utf-8", "backslashreplace")
-        return f"{name}, {len(data)} bytes; {'' if is_whole else 'only its beginning '}decompressed:\n{inner}"
+        return (
+            f"{name}, {number_of(len(data), 'byte')}; "
+            f"{'' if is_whole else 'only its beginning '}decompressed:\n{inner}"
+        )
     if data[:1] in (b"{", b"["):
         try:
             return json.dumps(json.loads(data), indent=2, ensure_ascii=False)
@@ -28,6 +32,7 @@ def explain(data: bytes, depth: int = 0) -> str:
     data = data.removeprefix(b"!")  # cachelib's prefix of a pickle
     if len(data) > 2 and data[0] == 0x80 and data[1] in PICKLE_PROTOCOLS and data.endswith(b"."):
         return (
-            f"a Python pickle, protocol {data[1]}, {len(data)} bytes; not loaded, because that could run code"
+            f"a Python pickle, protocol {data[1]}, {number_of(len(data), 'byte')}; not loaded, "
+            "because that could run code"
         )
     return ""

@@ -8,6 +8,7 @@ from functools import partial
 from itertools import groupby, islice
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.copy.copy_job import CopyJob
 from gossamer.ops.copy.foreign_writes import checked_differences, compare_beside
@@ -75,7 +76,7 @@ def audit_once(copy: StandbyCopy, job: CopyJob) -> tuple[int, str] | None:
             return None
         # A write that the copy has lost explains an old value, but no key that only the standby has.
         if foreign.count and (has_extra_keys or copy.is_switching or copy.findings.needs_audit):
-            reason = f"{foreign.count:,} keys of {copy.target} will be replaced or deleted"
+            reason = f"{number_of(foreign.count, 'key')} of {copy.target} will be replaced or deleted"
             write = partial(write_live_keys, job.writing, foreign, copy.print_line)
             save_removed(copy.options.removed_directory, reason, write, copy.print_line)
         for names in differing.batches(BATCH_KEYS):

@@ -11,6 +11,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.system_nodes import resolved
 from gossamer.ops.common.targets import Target
@@ -165,7 +166,7 @@ def stored_roles(first: Site, second: Site) -> Pair:
     check_distinct(first, second)
     if one is None and other is None:
         if count := second.key_count():
-            raise PairError(f"{second} holds {count:,} keys; a new standby must be empty")
+            raise PairError(f"{second} holds {number_of(count, 'key')}; a new standby must be empty")
         return Pair(first, second)
     for site, peer in ((first, second), (second, first)):
         if site.state is None:
@@ -213,7 +214,9 @@ def create(pair: Pair, print_line: PrintLine) -> None:
     """Make an empty site the standby. The pair gets a new ID, so that an earlier standby no longer belongs to it."""
     active, standby = pair.active, pair.standby
     check_no_standby(active)
-    check_change(f"make {standby} the read-only standby of {active}, and copy {active.key_count():,} keys")
+    check_change(
+        f"make {standby} the read-only standby of {active}, and copy {number_of(active.key_count(), 'key')}"
+    )
     generation = active.state.generation if active.state else 1
     standby.claim(SiteState(new_pair_id(active.state), generation, STANDBY, str(standby), str(active)))
     standby.protection.protect(standby.nodes())

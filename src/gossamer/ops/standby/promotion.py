@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.data.compare import MISSING, OTHER_BOOKKEEPING
 from gossamer.ops.data.dataset import PrintLine
@@ -228,7 +229,10 @@ def save_own_keys(pair: Pair, directory: str, print_line: PrintLine) -> Rejoined
             result.saved_keys, result.file = keys.count, path
 
         if keys.count:
-            reason = f"{keys.count:,} keys of {pair.standby} are missing or different in {pair.active}"
+            reason = (
+                f"{number_of(keys.count, 'key')} of {pair.standby} {'is' if keys.count == 1 else 'are'} missing "
+                f"or different in {pair.active}"
+            )
             save_removed(directory, reason, write, print_line)
             if directory == NOWHERE:
                 print_line(f"warning: {reason}, and will be discarded")

@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import unless_denied
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.inquiries import info_of
@@ -125,7 +126,7 @@ def unreported_evictions(site: Site, progress: StoredProgress) -> list[str]:
     if not progress.evicted or site.anchor().report().losses.keys() & {EVICTED, CACHE_EVICTED}:
         return []
     count = evicted_since(progress.evicted, site.router.on_primaries(info_of).values())
-    return [f"the standby lacks data: it has evicted {count:,} keys"] if count else []
+    return [f"the standby lacks data: it has evicted {number_of(count, 'key')}"] if count else []
 
 
 def describe_standby(site: Site, status: SiteStatus) -> None:

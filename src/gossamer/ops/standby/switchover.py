@@ -19,7 +19,7 @@ from typing import Final
 from gossamer.ops.backup.follow import FAILURES
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
 from gossamer.ops.common import runtime
-from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.guard import check_change
@@ -181,7 +181,9 @@ class Switchover:
         )
         self.move_clients()
         if count := evicted_since(self.evicted, self.new.router.on_primaries(info_of).values()):
-            self.print_line(f"warning: {self.new} has evicted {count:,} keys since it got the last write")
+            self.print_line(
+                f"warning: {self.new} has evicted {number_of(count, 'key')} since it got the last write"
+            )
         generation = self.old.known_state.generation
         return Switched(str(self.new), str(self.old), generation, compared_keys, round(pause_s, 3))
 
@@ -191,7 +193,9 @@ class Switchover:
         while not runtime.wait_for_futures([auditing], ROUND_S):
             self.copy.advance()
         count, differences = auditing.result()
-        self.print_line(f"compared {count:,} keys: {f'repaired {differences}' if differences else 'equal'}")
+        self.print_line(
+            f"compared {number_of(count, 'key')}: {f'repaired {differences}' if differences else 'equal'}"
+        )
         copy = self.copy
         if missing := remaining_losses(
             copy.reading, copy.writing, copy.findings.losses, copy.advance, copy.indexes

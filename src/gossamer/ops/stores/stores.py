@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 from urllib.parse import unquote, urlsplit
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.file_urls import is_file_url, local_path
 from gossamer.ops.common.guard import check_change
@@ -186,7 +187,7 @@ class Store:
 
     def delete(self, names: list[str]) -> None:
         """Delete files in this order. Missing files are ignored."""
-        check_change(f"delete {len(names)} files in {self.location}")
+        check_change(f"delete {number_of(len(names), 'file')} in {self.location}")
         with failures(self.location):
             self.backend.delete(names)
 

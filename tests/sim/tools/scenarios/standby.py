@@ -354,7 +354,7 @@ class Switchover(Sites):
 
     def check(self):
         super().check()
-        copies = sum(run.text.count("keys copied") for run in {self.service, *self.world.runs})
+        copies = sum(len(re.findall("keys? copied", run.text)) for run in {self.service, *self.world.runs})
         if self.world.is_simulated and not self.applications.events and copies > len(sites.primaries(self.a)):
             self.world.violate("copied again", "no site has lost anything")
 

@@ -31,6 +31,7 @@ from gossamer.ops.browse.decoders.structures import (
 )
 from gossamer.ops.browse.decoders.wrappers import COMPRESSED, decompressed, from_base64
 from gossamer.ops.browse.text import Document, cell, escape, plain_text
+from gossamer.ops.common.amounts import number_of
 
 TEXT_MAX_BYTES: Final = 64 << 10
 TREE_MAX_CHARACTERS: Final = 4 << 20
@@ -199,7 +200,11 @@ class TreeBuilder:
             return [kind, text]
         if id(value) in self.open:
             levels = depth - self.open[id(value)]
-            return ["symbol", "(a reference to an enclosing value)", *[f"{levels} levels up"] * (levels > 1)]
+            return [
+                "symbol",
+                "(a reference to an enclosing value)",
+                *[f"{number_of(levels, 'level')} up"] * (levels > 1),
+            ]
         self.open[id(value)] = depth
         try:
             if isinstance(value, Call):

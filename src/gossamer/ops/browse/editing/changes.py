@@ -20,6 +20,7 @@ from gossamer.ops.browse.source import Key, checked
 from gossamer.ops.browse.text import BrowseError, NeedsConfirmation, clipped, escape, size_of
 from gossamer.ops.browse.values import EXPIRY_WORDS, JSON_TYPE, read_command
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Word
 
 QUOTED_BYTES: Final = 200
@@ -84,7 +85,7 @@ def check_element(key: Key, shown: Shown, name: bytes) -> None:
         raise BrowseError(CHANGED)
     if not shown.confirmed:
         head = (values[0][1:-1] if shown.kind == JSON_TYPE else values[0])[:QUOTED_BYTES]
-        more = f"… ({size_of(values[0]):,} bytes)" if size_of(values[0]) > QUOTED_BYTES else ""
+        more = f"… ({number_of(size_of(values[0]), 'byte')})" if size_of(values[0]) > QUOTED_BYTES else ""
         raise NeedsConfirmation(
             f"The value has changed since it was shown, so nothing was written. It is now: {escape(head)}{more}",
             current,

@@ -19,10 +19,9 @@ def problem_lines(tally: KeyTally, existing: str = SKIPPED) -> list[str]:
 
 
 def page_lines(losses: Losses, existing: str = SKIPPED) -> list[str]:
-    """The descriptions are plural, so a line with a single key has no count."""
     lines = []
-    for (what, count), line in zip(sorted(losses.counts.items()), loss_lines(losses), strict=True):
+    for what, line in zip(sorted(losses.counts), loss_lines(losses), strict=True):
         text = existing if what == LOST_EXISTING else FLAG_ADVICE.sub("", what)
-        head = f"{count:,} {text}" if count > 1 else text[:1].upper() + text[1:]
-        lines.append(head + line.removeprefix(f"{count:,} {what}"))
+        worded = line.replace(what, text, 1)
+        lines.append(worded[:1].upper() + worded[1:])
     return lines

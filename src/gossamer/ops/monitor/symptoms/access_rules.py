@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.key_names import name_text
 from gossamer.ops.monitor.acl_log import PERMISSIONS, TEXT_MAX, Denial, denials, may_be_monitoring
 from gossamer.ops.monitor.alert import NOTICE, WARNING, Alert
@@ -50,7 +51,7 @@ def most_severe(judged: Sequence[tuple[str, Denial]]) -> tuple[str, list[Denial]
 
 def history(server: Server, found: Sequence[Denial]) -> str:
     ago = duration(max(1, server.node.at - found[0].last_at))
-    return f"{sum(each.times for each in found):,} times, last {ago} ago"
+    return f"{number_of(sum(each.times for each in found), 'time')}, last {ago} ago"
 
 
 def denied_logins(server: Server) -> Iterator[Alert]:
@@ -88,9 +89,12 @@ def denied_logins(server: Server) -> Iterator[Alert]:
         )  # fmt: skip
     has_own = bool(own_until) and server.first.at <= own_until
     if not found and not has_own and (failed := max(errors, server.failed.get("auth", 0))) >= UNLOGGED_LOGINS:
-        why = f"{failed:,} logins got WRONGPASS {server.span}."
+        why = f"{number_of(failed, 'login')} got WRONGPASS {server.span}."
         if not errors:
-            why = f"AUTH failed {failed:,} times {server.span}: clients send a password, but the server has none."
+            why = (
+                f"AUTH failed {number_of(failed, 'time')} {server.span}: clients send a password, "
+                "but the server has none."
+            )
             steps = [Step("Set requirepass again, or take the password out of the clients' settings")]
         yield server.alert(
             WARNING, "denied-logins", text, why, steps, who=server.senders(["auth"]), explains=["NOAUTH"],

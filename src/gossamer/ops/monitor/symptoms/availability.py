@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.console import printable
 from gossamer.ops.monitor.alert import CRITICAL, WARNING, Alert, cli_command
@@ -113,7 +114,7 @@ def with_file_limit(alert: Alert, process_id: int, files: int) -> Alert:
         return alert
     return replace(
         alert,
-        why=f"Its process may open only {files:,} files (ulimit -n), which limits maxclients to "
+        why=f"Its process may open only {number_of(files, 'file')} (ulimit -n), which limits maxclients to "
         f"{files - RESERVED_FILES:,}. It rejects this tool too.",
         steps=(
             *raising_file_limit(alert.where, process_id, DEFAULT_MAXCLIENTS),

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterator
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, size
+from gossamer.ops.common.amounts import number_of, size_text
+from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert
 from gossamer.ops.monitor.client_list import (
     IDLE_S,
     KEPT_BUFFERED,
@@ -64,7 +65,7 @@ def raising_file_limit(address: str, process_id: int, maxclients: int) -> list[S
             "(for a container, outside it and with the host's process ID)"
         ),
         Step(
-            f"Allow {files} open files in the service's definition too (LimitNOFILE, ulimit -n)",
+            f"Allow {number_of(files, 'open file')} in the service's definition too (LimitNOFILE, ulimit -n)",
             phase=PREVENT,
         ),
     ]
@@ -75,14 +76,16 @@ def connections(server: Server) -> Iterator[Alert]:
     count = server.number("connected_clients") + server.number("cluster_connections")
     if not (rejected or count >= limit * NEAR_LIMIT > 0 or server.growth("connected_clients") >= FEW_LEAKED):
         return
-    figures = f"{count:,.0f} are open, and maxclients is {f'{limit:,.0f}' if limit else 'not reported'}."
+    figures = f"{number_of(count, 'is', 'are')} open, and maxclients is {f'{limit:,.0f}' if limit else 'not reported'}."
     figures += server.difference("maxclients")
     if (blocked := server.number("blocked_clients")) * 2 > count:
         figures += f" {blocked:,.0f} wait in blocking commands."
     steps = [Step("Fix or restart the client that holds most connections")]
     raised = server.larger_value("maxclients") or int(limit + max(limit / 2, 100))
     if (files := int(limit) + RESERVED_FILES) in USUAL_FILE_LIMITS:
-        figures += f" The server lowers it to that if it may open only {files} files (ulimit -n)."
+        figures += (
+            f" The server lowers it to that if it may open only {number_of(files, 'file')} (ulimit -n)."
+        )
         steps = raising_file_limit(server.node.address, int(server.number("process_id")), raised)
         steps += server.config_set("maxclients", raised, "Raise maxclients")
     elif limit:
@@ -97,11 +100,12 @@ def connections(server: Server) -> Iterator[Alert]:
         )
         yield server.alert(
             CRITICAL, "protected-mode", "The server refuses all clients on other hosts",
-            f"{rejected:,.0f} connections were refused {server.span}, although maxclients was not reached. Without a "
+            f"{number_of(rejected, 'connection was', 'connections were')} refused {server.span}, "
+            "although maxclients was not reached. Without a "
             f"password, protected-mode accepts only local connections.{other}", PROTECTED_STEPS,
         )  # fmt: skip
     elif rejected:
-        why = f"{rejected:,.0f} connections were refused {server.span}: {figures}"
+        why = f"{number_of(rejected, 'connection was', 'connections were')} refused {server.span}: {figures}"
         yield server.alert(
             CRITICAL if count >= limit * NEAR_LIMIT > 0 else WARNING, "rejected", "Connections are being rejected",
             why, steps, who=sources(server),
@@ -115,7 +119,8 @@ def connections(server: Server) -> Iterator[Alert]:
             outlook = f" At this rate, it is reached in {duration(left_s)}." if limit else ""
             yield server.alert(
                 NOTICE, "connections", "The number of connections keeps growing",
-                f"{added:,.0f} were added {server.span}: {figures}{outlook}", steps, who=sources(server),
+                f"{number_of(added, 'was', 'were')} added {server.span}: "
+                f"{figures}{outlook}", steps, who=sources(server),
             )  # fmt: skip
 
 
@@ -137,7 +142,8 @@ def churn(server: Server) -> Iterator[Alert]:
         yield server.alert(
             WARNING if server.rate(closed) >= STORM_PER_S else NOTICE, "connection-churn",
             "Clients connect anew for every few commands",
-            f"{closed:,.0f} connections were opened and closed {server.span}. Commands for each: {commands:.1f}.",
+            f"{number_of(closed, 'connection was', 'connections were')} opened and closed {server.span}. "
+            f"Commands for each: {commands:.1f}.",
             [Step("Use a connection pool, and let clients wait before they connect again after an error")],
             who="; ".join(filter(None, (server.senders(server.time_us), newest and f"new connections from {newest}"))),
             leads_to=["cpu", "rejected"],
@@ -191,12 +197,15 @@ def buffers(server: Server) -> Iterator[Alert]:
         return
     text, content, advice = fault = buffer_fault(stuck[0])
     alike = [each for each in stuck if buffer_fault(each) == fault]
-    why = f"{size(stuck[0].held_bytes)} {content}. They count towards maxmemory."
+    why = f"{size_text(stuck[0].held_bytes)} {content}. They count towards maxmemory."
     if len(alike) > 1:
-        count = f"At least {len(alike)}" if len(clients.buffered) == KEPT_BUFFERED else str(len(alike))
-        why += f" {count} such clients hold {size(sum(each.held_bytes for each in alike))} together."
+        bound = "At least " if len(clients.buffered) == KEPT_BUFFERED else ""
+        why += (
+            f" {bound}{number_of(len(alike), 'such client')} hold "
+            f"{size_text(sum(each.held_bytes for each in alike))} together."
+        )
     if len(clients.buffered) == KEPT_BUFFERED and (total := server.number("mem_clients_normal")):
-        why += f" The buffers of all clients take {size(total)}."
+        why += f" The buffers of all clients take {size_text(total)}."
     steps = [disconnect(server, each, "the requests and replies in its buffers") for each in sorted(alike)]
     if len(alike) > CLOSED_BY_HAND:
         steps = [Step("Restart these clients", loses="the requests and replies in their buffers")]
@@ -216,7 +225,7 @@ def monitors(server: Server) -> Iterator[Alert]:
         yield server.alert(
             WARNING if rate >= MONITORED_PER_S or client.output_bytes >= BUFFER_BYTES else NOTICE, "monitor-client",
             "A client runs MONITOR",
-            f"The server copies every command to it, {rate:,.0f} a second, and holds {size(client.output_bytes)} "
+            f"The server copies every command to it, {rate:,.0f} a second, and holds {size_text(client.output_bytes)} "
             "that it has not read.",
             [disconnect(server, client)], who=client.label, since=server.clients.at - client.age_s,
             leads_to=["memory", "cpu", "output-limit"],
@@ -231,8 +240,9 @@ def idle_timeout(server: Server) -> Iterator[Alert]:
     yield server.alert(
         WARNING if timeout_s <= SHORT_TIMEOUT_S else NOTICE, "idle-timeout",
         f"The server closes connections that are idle for {timeout_s} s",
-        f"timeout is {timeout_s}, so a pooled connection fails at its next use after such a pause. {ended:,.0f} "
-        f"connections have ended since the start, for any reason.{server.difference('timeout')}",
+        f"timeout is {timeout_s}, so a pooled connection fails at its next use after such a pause. "
+        f"{number_of(ended, 'connection has', 'connections have')} ended since the start, "
+        f"for any reason.{server.difference('timeout')}",
         server.config_set("timeout", max(server.larger_value("timeout"), 5 * POOL_TIMEOUT_S), "Raise timeout"),
     )  # fmt: skip
 
@@ -244,7 +254,8 @@ def killed_clients(server: Server) -> Iterator[Alert]:
     if min(len(counts), server.successes("client|kill"), server.closed) >= KILLS and not is_planned:
         yield server.alert(
             WARNING, "killed-clients", "A client keeps closing the connections of others",
-            f"CLIENT KILL ran {server.successes('client|kill'):,} times, and {server.closed:,.0f} connections ended "
+            f"CLIENT KILL ran {number_of(server.successes('client|kill'), 'time')}, "
+            f"and {number_of(server.closed, 'connection')} ended "
             f"{server.span}.",
             [Step("Stop the client that sends CLIENT KILL")], who=server.senders(["client|kill"]),
             leads_to=["connection-churn"],
@@ -289,7 +300,7 @@ def output_limits(server: Server, value: str) -> tuple[str, str]:
         hard, soft, seconds = map(int, numbers)
         if not (hard or soft) or not is_used.get(name, is_used["slave"]):
             continue
-        parts = ([size(hard)] if hard else []) + ([f"{size(soft)} for {seconds} s"] if soft else [])
+        parts = ([size_text(hard)] if hard else []) + ([f"{size_text(soft)} for {seconds} s"] if soft else [])
         texts.append(f"{' or '.join(parts)} in the class {name}")
         if name == "normal":
             raised.append("normal 0 0 0")
@@ -303,7 +314,7 @@ def output_limits(server: Server, value: str) -> tuple[str, str]:
 def byte_limit(server: Server, value: str) -> tuple[str, str]:
     if not value.isdecimal():
         return value, ""
-    return size(int(value)), f"{max(64, 4 * int(value) >> 20)}mb"
+    return size_text(int(value)), f"{max(64, 4 * int(value) >> 20)}mb"
 
 
 class BufferLimit(NamedTuple):

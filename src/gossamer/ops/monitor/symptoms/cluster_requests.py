@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, typed
 from gossamer.ops.monitor.samples import NodeSample
 from gossamer.ops.monitor.steps import PREVENT, Step
@@ -117,7 +118,7 @@ def hot_shard(system: SystemWindow) -> Iterator[Alert]:
     share = per_second(node, "used_cpu_user", "used_cpu_sys")
     yield Alert(
         WARNING if share >= HOT_CPU_SHARE else NOTICE, "hot-shard", address, "One shard gets most of the load",
-        f"It runs {rates[address]:,.0f} commands a second with {share:.0%} of a core; the other primaries run "
+        f"It runs {number_of(rates[address], 'command')} a second with {share:.0%} of a core; the other primaries run "
         f"{usual:,.0f} on average.",
         who=system.senders(node, list(system.window.counted(node, "cmdstat_", "calls"))[:1]),
         steps=(

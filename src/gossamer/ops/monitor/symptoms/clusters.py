@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command, typed
 from gossamer.ops.monitor.cluster_views import ClusterView, Peer, cluster_view
@@ -60,7 +61,7 @@ def uncovered(system: SystemWindow) -> Iterator[Alert]:
     ]
     if meeting and len(system.nodes) == 1:
         yield Alert(
-            CRITICAL, "slots", system.name, f"{count} slots are not covered",
+            CRITICAL, "slots", system.name, f"{number_of(count, 'slot is', 'slots are')} not covered",
             f"{meeting[0]} gets no reply to its CLUSTER MEET on the other node's bus port.",
             steps=(Step("Open the bus ports, by default 10000 above the client ports, and repeat CLUSTER MEET"),),
             explains=DOWN, leads_to=("cluster-down", "cluster-views"),
@@ -79,7 +80,7 @@ def uncovered(system: SystemWindow) -> Iterator[Alert]:
             )
         seed = next((node.address for node in system.servers), system.name)
         yield Alert(
-            CRITICAL, "slots", system.name, f"{count} slots are not covered",
+            CRITICAL, "slots", system.name, f"{number_of(count, 'slot is', 'slots are')} not covered",
             "Commands for their keys fail with CLUSTERDOWN; with cluster-require-full-coverage all others do as well."
             + alone + system.suffering(system.servers, *DOWN),
             steps=(
@@ -108,12 +109,13 @@ def cluster_down(system: SystemWindow) -> Iterator[Alert]:
         "are on failed primaries": node.number("cluster_slots_fail"),
         "are on primaries that it does not reach": node.number("cluster_slots_pfail"),
     }
-    reasons = " and ".join(f"{count:.0f} slots {state}" for state, count in counts.items() if count)
+    reasons = " and ".join(f"{number_of(count, 'slot')} {state}" for state, count in counts.items() if count)
     if reasons:  # otherwise it waits a few seconds after its start, or after a partition
         check = typed("cluster", "check", node.address)
         yield Alert(
             CRITICAL if any(each.slots for each in failing) else WARNING, "cluster-down", system.name,
-            f"{len(failing)} of {len(system.servers)} nodes refuse commands with CLUSTERDOWN",
+            f"{len(failing)} of {number_of(len(system.servers), 'node refuses', 'nodes refuse')} commands "
+            "with CLUSTERDOWN",
             f"For {node.address}, {reasons}.{system.suffering(failing, *DOWN)}",
             steps=(Step("If no other finding names the cause, compare the nodes' views", check),),
             explains=DOWN,
@@ -277,7 +279,10 @@ def not_replaced(
     if not replicas:
         why = "It has no replica that answers."
     elif not has_majority:
-        why = f"A failover needs the votes of most primaries, and only {len(voters)} of {len(owners)} are running."
+        why = (
+            "A failover needs the votes of most primaries, "
+            f"and only {len(voters)} of {number_of(len(owners), 'is', 'are')} running."
+        )
     elif all(obstacles):
         why = (
             listed((f"{each.address} {text}" for each, text in zip(replicas, obstacles, strict=True)), "; ")

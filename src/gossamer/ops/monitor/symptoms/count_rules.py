@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.monitor.alert import NOTICE, WARNING, Alert
 from gossamer.ops.monitor.steps import Step
 from gossamer.ops.monitor.symptoms.server_view import Server, command_text
@@ -98,7 +99,7 @@ def costly_counts(server: Server) -> Iterator[Alert]:
         yield server.alert(
             WARNING if is_harmful else NOTICE, "command-cost",
             f"{command_text(command)} is slow, because {cost.name} is {count:,.0f}",
-            f"{cost.reason}. {calls:,} calls took {mean_us / 1000:.2f} ms each {server.span}.", steps,
+            f"{cost.reason}. {number_of(calls, 'call')} took {mean_us / 1000:.2f} ms each {server.span}.", steps,
             who=server.senders([command]),
             leads_to=["cpu", "slow-commands"] if command == next(iter(server.time_us), "") else [],
         )  # fmt: skip

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.monitor.alert import CRITICAL, WARNING, Alert, cli_command, typed
 from gossamer.ops.monitor.cluster_views import cluster_view
 from gossamer.ops.monitor.samples import NodeSample
@@ -97,7 +98,8 @@ def lost_identity(system: SystemWindow) -> Alert:
             Step("Assign the remaining slots", fix, "the keys of a server that has not joined yet"),
         ]
     return Alert(
-        CRITICAL, "slots", system.name, f"{system.sample.uncovered_slots} slots are not covered",
+        CRITICAL, "slots", system.name,
+        f"{number_of(system.sample.uncovered_slots, 'slot is', 'slots are')} not covered",
         f"Their owner {listed(sorted(owners))} has no address (noaddr), because its server has answered with a new "
         "ID: it has lost its nodes.conf, or was reset or replaced. That server may still have the keys.",
         steps=tuple(steps), explains=("CLUSTERDOWN", "MOVED"), leads_to=("cluster-down", "cluster-views"),
@@ -106,7 +108,8 @@ def lost_identity(system: SystemWindow) -> Alert:
 
 def alone_with_keys(system: SystemWindow, node: NodeSample) -> Alert:
     return Alert(
-        CRITICAL, "slots", system.name, f"{system.sample.uncovered_slots} slots are not covered",
+        CRITICAL, "slots", system.name,
+        f"{number_of(system.sample.uncovered_slots, 'slot is', 'slots are')} not covered",
         "This node has keys, but knows no other node, as after the loss of its nodes.conf.",
         steps=(
             *saving(node),

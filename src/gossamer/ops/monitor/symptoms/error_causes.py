@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Reply
 from gossamer.ops.common.discovery import as_list
-from gossamer.ops.monitor.alert import size
 from gossamer.ops.monitor.probes import Probe, Question, Request
 from gossamer.ops.monitor.samples import version_of
 from gossamer.ops.monitor.steps import Step
@@ -149,7 +149,7 @@ def bulk_limit(server: Server) -> Cause | None:
     if (limit := server.settings.number(BULK_LIMIT) or BULK_DEFAULT) >= BULK_DEFAULT:
         return None
     return Cause(
-        f"Values probably exceed {BULK_LIMIT}, which is {size(limit)}.{server.difference(BULK_LIMIT)}",
+        f"Values probably exceed {BULK_LIMIT}, which is {size_text(limit)}.{server.difference(BULK_LIMIT)}",
         server.config_set(BULK_LIMIT, server.larger_value(BULK_LIMIT) or "512mb", f"Raise {BULK_LIMIT}"),
     )
 
@@ -158,11 +158,17 @@ def script_loss(server: Server) -> str:
     if server.total("script|flush"):
         return "A client has sent SCRIPT FLUSH."
     if evicted := server.number("evicted_scripts"):
-        return f"The server has evicted {evicted:,.0f} scripts, because it keeps only 500 of those that EVAL sends."
+        return (
+            f"The server has evicted {number_of(evicted, 'script')}, "
+            "because it keeps only 500 of those that EVAL sends."
+        )
     count = server.number("number_of_cached_scripts")
     for peer in server.peers:
         if (theirs := peer.number("number_of_cached_scripts") or 0) > count:
-            return f"It has {count:,.0f} scripts, and {peer.address} has {theirs:,.0f}: scripts are not replicated."
+            return (
+                f"It has {number_of(count, 'script')}, and {peer.address} has {theirs:,.0f}: "
+                "scripts are not replicated."
+            )
     if server.number("second_repl_offset") > 0:
         return "It has taken part in a failover or a restart, and scripts are neither replicated nor saved."
     return (

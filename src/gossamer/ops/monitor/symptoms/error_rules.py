@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.monitor.alert import NOTICE, WARNING, Alert
 from gossamer.ops.monitor.client_list import UNKNOWN_COMMAND
 from gossamer.ops.monitor.steps import Step
@@ -64,13 +65,15 @@ def unexplained_errors(server: Server, explained: Collection[str]) -> Iterator[A
             failing, key=lambda name: (-failing[name], name.startswith(("eval", "fcall"))), default=""
         )
         cause = cause_of(server, code, command)
-        whys.append(f"{count:,} commands got {code} {server.span}. {cause.text}".rstrip())
+        whys.append(f"{number_of(count, 'command')} got {code} {server.span}. {cause.text}".rstrip())
         steps += cause.steps
         commands |= failing
     who = [server.senders(name for name, _ in commands.most_common())]
     if unknown:
         cause = nameless_cause(server, unknown)
-        whys.append(f"{unknown:,} requests were refused {server.span}. {cause.text}")
+        whys.append(
+            f"{number_of(unknown, 'request was', 'requests were')} refused {server.span}. {cause.text}"
+        )
         steps += cause.steps
         labels = " and ".join(server.clients.senders.get(UNKNOWN_COMMAND, ()))
         who.append(labels and f"an unknown command from {labels}")

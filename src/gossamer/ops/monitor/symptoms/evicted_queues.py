@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.monitor.alert import NOTICE, WARNING, Alert
 from gossamer.ops.monitor.samples import PRIMARY, NodeSample
 from gossamer.ops.monitor.steps import PREVENT, REJOIN, SAVE, Step
@@ -43,7 +44,10 @@ def evicted_queues(server: Server) -> Iterator[Alert]:
     lately = server.growth("evicted_keys")
     is_full = server.number("used_memory") >= server.number("maxmemory") * FULL_SHARE
     if evicted:
-        why += f" {evicted:,.0f} keys were evicted since its start, {lately:,.0f} of them {server.span}."
+        why += (
+            f" {number_of(evicted, 'key was', 'keys were')} evicted since its start, "
+            f"{lately:,.0f} of them {server.span}."
+        )
         why += " The server does not record which."
     if evicted and (lately or is_full or server.number("uptime_in_seconds") <= REPORTED_S):
         steps.append(

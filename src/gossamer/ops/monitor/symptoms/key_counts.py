@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from gossamer.ops.monitor.alert import size
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.monitor.client_list import FLUSHES
 from gossamer.ops.monitor.samples import NodeSample
 from gossamer.ops.monitor.symptoms.window import part_of
@@ -80,9 +80,9 @@ def sign_of_missing_keys(node: NodeSample) -> str:
     start = count(node, "used_memory_startup")
     used, peak = count(node, "used_memory") - start, count(node, "used_memory_peak") - start
     if loaded - count(node, "expired_keys") > 2 * keys + FEW_KEYS:
-        return f"It has {keys:,} keys, and had loaded {loaded:,}."
+        return f"It has {number_of(keys, 'key')}, and had loaded {loaded:,}."
     if peak > 3 * used + MEMORY_NOISE_BYTES:
-        return f"It has {keys:,} keys in {size(used)}, and has used {size(peak)} before."
+        return f"It has {number_of(keys, 'key')} in {size_text(used)}, and has used {size_text(peak)} before."
     changes = count(node, "rdb_changes_since_last_save") - successes(node, FLUSHES)
     if not keys and (loaded or changes > 0 or successes(node, WRITES)):
         return "It has no keys."
@@ -93,7 +93,8 @@ def sign_of_missing_keys(node: NodeSample) -> str:
     is_exact = not successes(node, (*MULTIPLE_WRITES, *DELETIONS))
     if is_exact and deleted > FEW_KEYS and (deleted > keys or 0 not in databases):
         return (
-            f"It has {keys:,} keys, and its count of changes suggests that {deleted:,} or more were deleted."
+            f"It has {number_of(keys, 'key')}, "
+            f"and its count of changes suggests that {deleted:,} or more were deleted."
         )
     return ""
 

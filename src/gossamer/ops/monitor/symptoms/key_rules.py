@@ -6,8 +6,9 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.key_encoding import key_text
-from gossamer.ops.monitor.alert import NOTICE, WARNING, Alert, size
+from gossamer.ops.monitor.alert import NOTICE, WARNING, Alert
 from gossamer.ops.monitor.key_survey import Group, Key, survey_of
 from gossamer.ops.monitor.steps import PREVENT, Step
 from gossamer.ops.monitor.symptoms.server_view import Server, duration
@@ -76,8 +77,9 @@ def queues(server: Server) -> Iterator[Alert]:
         if not grows and (is_consumed or not QUEUE_NAME.search(key.name)):
             continue
         why = (
-            f"The list {name} has {key.length:,} items ({size(key.size)}). Clients have sent "
-            f"{server.successes(*PUSHES):,} pushes and {server.successes(*POPS):,} pops {server.span}."
+            f"The list {name} has {number_of(key.length, 'item')} ({size_text(key.size)}). Clients have sent "
+            f"{number_of(server.successes(*PUSHES), 'push', 'pushes')} and "
+            f"{number_of(server.successes(*POPS), 'pop')} {server.span}."
         )
         if not is_consumed and (
             waiting := server.senders(each for each in BLOCKING_POPS if each in server.clients.senders)
@@ -103,10 +105,13 @@ def consumer_groups(server: Server) -> Iterator[Alert]:
 def group_alert(server: Server, group: Group) -> Alert | None:
     name = f"the group {shown(group.name)} of the stream {shown(group.stream, group.database)}"
     consumer, reads = shown(group.consumer), server.successes("xreadgroup")
-    why = f"In {name}, {group.pending:,} entries are pending, and {group.unread:,} are unread."
+    why = (
+        f"In {name}, {number_of(group.pending, 'entry is', 'entries are')} pending, "
+        f"and {number_of(group.unread, 'is', 'are')} unread."
+    )
     if group.deliveries >= DELIVERIES:
         is_harmful, text = bool(reads or server.successes(*CLAIMS)), "An entry is delivered again and again"
-        why += f" The oldest was delivered {group.deliveries:,} times, last to {consumer}."
+        why += f" The oldest was delivered {number_of(group.deliveries, 'time')}, last to {consumer}."
         step = Step(f"Make the consumers in {name} set an entry aside, and XACK it, when it keeps failing")
     elif group.pending >= MANY_PENDING and reads > 1 and not server.total(*ACKS):
         is_harmful, text = True, "Consumers do not acknowledge their entries"
@@ -170,7 +175,8 @@ def aborted_transactions(server: Server) -> Iterator[Alert]:
     if watched >= TRANSACTIONS and changed and changed <= watched / 2:
         yield server.alert(
             WARNING, "aborted-transactions", "Most transactions are aborted, because clients WATCH the same keys",
-            f"{watched:,} transactions with WATCH made at most {changed:,.0f} changes {server.span}.",
+            f"{number_of(watched, 'transaction')} with WATCH made at most {number_of(changed, 'change')} "
+            f"{server.span}.",
             [Step("Replace WATCH with a script, or with one atomic command")], who=server.senders(["exec", "watch"]),
             leads_to=["cpu"],
         )  # fmt: skip
@@ -182,6 +188,7 @@ def short_ttls(server: Server) -> Iterator[Alert]:
     if expired * 2 >= misses >= max(MISSES, 10 * hits):
         yield server.alert(
             NOTICE, "short-ttl", "Keys expire before they are read",
-            f"{misses:,.0f} of {hits + misses:,.0f} reads found no key, and {expired:,.0f} keys expired {server.span}.",
+            f"{misses:,.0f} of {number_of(hits + misses, 'read')} found no key, "
+            f"and {number_of(expired, 'key')} expired {server.span}.",
             [Step("If this is a cache, check the length and the unit of its TTLs")], who=server.senders(server.time_us),
         )  # fmt: skip

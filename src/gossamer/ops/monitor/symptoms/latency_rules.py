@@ -9,8 +9,9 @@ from itertools import pairwise
 from statistics import median
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.key_encoding import key_text
-from gossamer.ops.monitor.alert import NOTICE, WARNING, Alert, cli_command, size
+from gossamer.ops.monitor.alert import NOTICE, WARNING, Alert, cli_command
 from gossamer.ops.monitor.slow_log import LARGE_REPLIES, REPLICATION, SlowCommand, slow_commands
 from gossamer.ops.monitor.steps import Step
 from gossamer.ops.monitor.symptoms import stall_rules
@@ -118,7 +119,7 @@ def slow(server: Server, waits: Waits) -> Iterator[Alert]:
         for each in new
     )
     if is_stalling or (len(new) >= REPEATED and total_us(new) >= server.elapsed_s * 1e6 * SLOW_SHARE):
-        text = f"{len(new)} slow commands took {duration(total_us(new) / 1e6)} {server.span}"
+        text = f"{number_of(len(new), 'slow command')} took {duration(total_us(new) / 1e6)} {server.span}"
         command = costliest(new)[0].command
         severity = WARNING if is_stalling else load_severity(waits, command)
         yield slow_alert(server, severity, command, logged, f"{text}.{waits.sentence}".rstrip("."))
@@ -177,7 +178,7 @@ def slow_alert(server: Server, severity: str, command: str, logged: Sequence[Slo
         steps = [Step("Find the client on the primary, whose writes this replica repeats", primary)]
     return server.alert(
         severity, "slow-commands", "Commands were slow" if severity == NOTICE else "Slow commands delay all clients",
-        f"{why}. The slow log has {command} {len(entries)} times, with up to {duration(longest_s)}.",
+        f"{why}. The slow log has {command} {number_of(len(entries), 'time')}, with up to {duration(longest_s)}.",
         steps, who=culprit(entries), since=server.our_time(entries[-1].at), is_lower_bound=True,
         explains=["BUSY"] if severity != NOTICE else [], leads_to=CONSEQUENCES,
     )  # fmt: skip
@@ -208,7 +209,8 @@ def costly_command(server: Server, waits: Waits) -> Alert | None:
         if is_repeated and waits.is_costly(name, COSTLY_SHARE) and not waits.is_starved:
             return server.alert(
                 load_severity(waits, command), "slow-commands", "Slow commands delay all clients",
-                f"{calls:,} calls of {command} took {duration(time_us / 1e6)} {server.span}.{waits.sentence}",
+                f"{number_of(calls, 'call')} of {command} took {duration(time_us / 1e6)} "
+                f"{server.span}.{waits.sentence}",
                 advice(server, command), who=server.senders([name]), leads_to=CONSEQUENCES,
             )  # fmt: skip
     return None
@@ -234,7 +236,7 @@ def large_replies(server: Server, waits: Waits) -> Iterator[Alert]:
     if reply_bytes >= LARGE_REPLY_BYTES and name not in ("dump", "publish"):
         yield server.alert(
             WARNING, "large-replies", "Large replies load the server and the network",
-            f"It sends {size(server.rate(sent))} a second, in replies of about {size(reply_bytes)}."
+            f"It sends {size_text(server.rate(sent))} a second, in replies of about {size_text(reply_bytes)}."
             + ("" if logged else f" {server.cli('--bigkeys')} finds the largest keys."),
             [Step("Split or compress the values, read them in parts, or cache them in the client")],
             who=culprit(costliest(logged)) if logged else server.senders([name]), leads_to=["cpu", "slow-commands"],
@@ -263,7 +265,7 @@ def cpu(server: Server) -> Iterator[Alert]:
     added = (server.node.info.known_key_count() or 0) - (server.first.info.known_key_count() or 0)
     # With I/O threads, the main thread spins while it waits for them.
     is_overloaded = has_many and (wait_s >= QUEUE_S if loop_s else not server.number("io_threads_active"))
-    why = f"It uses {min(share, 1) * 100:.0f} % of a core for {server.rate(calls):,.0f} commands a second."
+    why = f"It uses {min(share, 1) * 100:.0f} % of a core for {number_of(server.rate(calls), 'command')} a second."
     steps = [Step("Cache the hot keys in the clients, read from replicas, or add shards")]
     if (reads := server.growth("total_reads_processed")) and calls >= reads * LONG_PIPELINE:
         if not any(name in SCRIPTS for name in commands[:1]):  # their commands are counted too

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.reports import Info
 from gossamer.ops.monitor.alert import NOTICE, WARNING, Alert
 from gossamer.ops.monitor.client_list import FLUSHES
@@ -274,9 +275,9 @@ def fall(before: KeyCount, now: KeyCount) -> SeenLoss | None:
     evicted, deletions = now.evicted - before.evicted, now.deletions - before.deletions
     cause = "They have neither expired nor been evicted."
     if is_evicted := 2 * evicted >= lost:
-        cause = f"{evicted:,} were evicted to stay within maxmemory."
+        cause = f"{number_of(evicted, 'was', 'were')} evicted to stay within maxmemory."
     elif deletions > 0:
-        cause = f"Clients sent {deletions:,} commands that delete keys."
+        cause = f"Clients sent {number_of(deletions, 'command that deletes', 'commands that delete')} keys."
     why = f"{change_text(before, now, databases)} within {duration(max(1, now.at - before.at))}. {cause}"
     is_serious = (
         not is_evicted or 2 * now.total() < before.total()

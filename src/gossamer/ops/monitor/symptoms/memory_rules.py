@@ -6,7 +6,8 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
-from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, size
+from gossamer.ops.common.amounts import number_of, size_text
+from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert
 from gossamer.ops.monitor.samples import REPLICA, NodeSample
 from gossamer.ops.monitor.steps import PREVENT, Step
 from gossamer.ops.monitor.symptoms.memory_users import largest_user
@@ -55,12 +56,12 @@ def memory(server: Server) -> Iterator[Alert]:
         refused = 0  # the limit was raised
     if not limit or not (is_near_limit(node) or refused):
         return
-    why = f"{size(used)} of {size(limit)} are in use ({used * 100 / limit:.0f} %)."
+    why = f"{size_text(used)} of {size_text(limit)} are in use ({used * 100 / limit:.0f} %)."
     policy, obstacle = node.info.get("maxmemory_policy"), obstacle_to_eviction(node)
     severity, text, user = WARNING, "Memory is near maxmemory", largest_user(server)
     if refused or (obstacle and used >= limit and node.role != REPLICA):
         severity, text = CRITICAL, "Memory is full, and writes are refused"
-        why += f" {refused:,} commands got OOM {server.span}." if refused else " Writes get OOM."
+        why += f" {number_of(refused, 'command')} got OOM {server.span}." if refused else " Writes get OOM."
         why += f" {obstacle or f'The policy {policy} does not free enough'}." if policy else ""
     elif policy is None:
         why += " The server does not report whether it evicts keys or refuses writes."
@@ -136,7 +137,8 @@ def script_cache(server: Server) -> Iterator[Alert]:
         return
     yield server.alert(
         WARNING, "script-cache", "Scripts fill the memory" if is_large else "Clients send ever new scripts",
-        f"{count:,.0f} cached scripts take {size(used)}; {new:,.0f} were added {server.span}. "
+        f"{number_of(count, 'cached script takes', 'cached scripts take')} {size_text(used)}; "
+        f"{number_of(new, 'was', 'were')} added {server.span}. "
         "Probably values are written into the scripts' text.",
         [
             Step("Empty the cache", server.cli("SCRIPT", "FLUSH"), "the cached scripts, until clients load them again"),
@@ -149,7 +151,7 @@ def script_cache(server: Server) -> Iterator[Alert]:
 def resident_memory(server: Server) -> Iterator[Alert]:
     used, resident = server.number("used_memory"), server.number("used_memory_rss")
     host = server.number("total_system_memory")
-    figures = f"It has allocated {size(used)}, and {size(resident)} are resident"
+    figures = f"It has allocated {size_text(used)}, and {size_text(resident)} are resident"
     # Before Redis 7, the whole backlog is allocated at once, and becomes resident only as it is filled.
     touched = used - max(0, server.number("mem_replication_backlog") - server.number("repl_backlog_histlen"))
     if touched >= LARGE_BYTES and 0 < resident < touched * SWAPPED_SHARE:
@@ -162,7 +164,7 @@ def resident_memory(server: Server) -> Iterator[Alert]:
         user = largest_user(server)
         yield server.alert(
             WARNING, "swapping", "The host is running out of memory",
-            f"{figures}; the host has {size(host)}." + (f" {user.text}" if user else ""),
+            f"{figures}; the host has {size_text(host)}." + (f" {user.text}" if user else ""),
             [Step("Add memory to the host, or move keys to other servers"), *(user.steps if user else ())],
             leads_to=["slow-commands", "stalls", "persistence"],
         )  # fmt: skip
@@ -189,7 +191,7 @@ def persistence(server: Server) -> Iterator[Alert]:
             continue
         why = "A crash now loses data, and the server may refuse writes (MISCONF)."
         if refused:
-            why = f"{refused:,} commands were refused with MISCONF {server.span}."
+            why = f"{number_of(refused, 'command was', 'commands were')} refused with MISCONF {server.span}."
         elif severity == WARNING:
             why = "The file keeps growing until a rewrite succeeds."
         if command == "BGSAVE" and (saved_at := server.number("rdb_last_save_time")):

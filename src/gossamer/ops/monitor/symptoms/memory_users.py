@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from gossamer.ops.monitor.alert import size
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.monitor.key_survey import Key, survey_of
 from gossamer.ops.monitor.steps import PREVENT, Step
 from gossamer.ops.monitor.symptoms.key_rules import LONG, MANY_PENDING, consume, is_consuming, is_queue, shown
@@ -43,14 +43,17 @@ def largest_user(server: Server) -> MemoryUser | None:
 def users(server: Server) -> Iterator[MemoryUser]:
     for field, (unit_bytes, what, advice) in OVERHEADS.items():
         if taken := server.number(field) * unit_bytes:
-            yield MemoryUser(taken, f"{what} take about {size(taken)}.", (Step(advice, phase=PREVENT),))
+            yield MemoryUser(taken, f"{what} take about {size_text(taken)}.", (Step(advice, phase=PREVENT),))
     survey = survey_of(server.node)
     yield from (large_key(server, key) for key in survey.keys[:1])
     yield from unnamed_strings(server, max((key.size for key in survey.keys), default=0))
     evicts_all = (server.node.info.get("maxmemory_policy") or "").startswith("allkeys")
     for prefix in survey.prefixes[:1]:
         name = shown(prefix.name, prefix.database)
-        text = f"About {prefix.keys:,} keys {name} take {size(prefix.size)}"
+        text = (
+            f"About {number_of(prefix.keys, 'key')} {name} {'takes' if prefix.keys == 1 else 'take'} "
+            f"{size_text(prefix.size)}"
+        )
         if evicts_all or prefix.without_ttl * 2 < prefix.keys:
             if ttl_s := part_of(server.node.fields.get(f"db{prefix.database}", ""), "avg_ttl") // 1000:
                 text += f"; the average TTL in their database is {duration(ttl_s)}"
@@ -62,7 +65,11 @@ def users(server: Server) -> Iterator[MemoryUser]:
             f"If the keys {name} are temporary, make the application give them a TTL or remove them",
             loses="those keys", phase=PREVENT,
         )  # fmt: skip
-        yield MemoryUser(prefix.size, f"{text}, and {prefix.without_ttl:,} of them have no TTL.", (step,))
+        yield MemoryUser(
+            prefix.size,
+            f"{text}, and {number_of(prefix.without_ttl, 'of them has', 'of them have')} no TTL.",
+            (step,),
+        )
 
 
 def unnamed_strings(server: Server, named_bytes: int) -> Iterator[MemoryUser]:
@@ -71,15 +78,15 @@ def unnamed_strings(server: Server, named_bytes: int) -> Iterator[MemoryUser]:
         counts = server.node.fields.get(f"db{database}_distrib_strings_sizes", "")
         for megabytes, count in re.findall(r"(\d+)M=(\d+)", counts):
             if (least := int(megabytes) << 20) > named_bytes:
-                text = f"Strings of {size(least)} to {size(2 * least)} in database {database}: {count}."
+                text = f"Strings of {size_text(least)} to {size_text(2 * least)} in database {database}: {count}."
                 step = Step("Find the largest keys", server.cli("-n", database, "--memkeys"), phase=PREVENT)
                 yield MemoryUser(least * int(count), text, (step,), is_cache=int(count) > 1)
 
 
 def large_key(server: Server, key: Key) -> MemoryUser:
     name = shown(key.name, key.database)
-    text = f"The {key.type} {name} takes {size(key.size)}" + (
-        f", with {key.length:,} items." if key.length else "."
+    text = f"The {key.type} {name} takes {size_text(key.size)}" + (
+        f", with {number_of(key.length, 'item')}." if key.length else "."
     )
     step = Step(f"Make the application limit the size of {name}", loses="what it removes", phase=PREVENT)
     groups = [each for each in survey_of(server.node).groups if each[:2] == key[:2]]
@@ -89,7 +96,10 @@ def large_key(server: Server, key: Key) -> MemoryUser:
     elif behind := next(
         (each for each in groups if each.pending >= MANY_PENDING or each.unread >= LONG), None
     ):
-        text += f" Its group {shown(behind.name)} has {behind.pending:,} pending and {behind.unread:,} unread entries."
+        text += (
+            f" Its group {shown(behind.name)} has {behind.pending:,} pending and "
+            f"{number_of(behind.unread, 'unread entry', 'unread entries')}."
+        )
         step = Step(
             f"Make the group {shown(behind.name)} process and XACK its entries before {name} is trimmed"
         )

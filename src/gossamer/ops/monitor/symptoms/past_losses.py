@@ -6,6 +6,7 @@ import math
 from dataclasses import dataclass, field
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.monitor.client_list import FLUSHES
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample
 from gossamer.ops.monitor.slow_log import slow_commands
@@ -59,7 +60,7 @@ def past_flush(server: Server) -> Loss | None:
     if not (commands := tuple(name for name in FLUSHES if successes(node, [name]) > 0)):
         return None
     times, sign = successes(node, commands), sign_of_missing_keys(node)
-    ran = f"{' and '.join(map(command_text, commands))} ran {'once' if times == 1 else f'{times:,} times'}"
+    ran = f"{' and '.join(map(command_text, commands))} ran {'once' if times == 1 else number_of(times, 'time')}"
     at, who = max(dated_flushes(server), default=(0.0, ""))
     if at and node.at - at > REPORTED_S:
         if times == 1:
@@ -85,7 +86,7 @@ def past_flush(server: Server) -> Loss | None:
         and has_few_keys_for_its_writes(node, writes_per_key)
         and not rewrites_its_keys(server)
     ):
-        sign = f"It has {node.info.key_count():,} keys, far fewer than were written."
+        sign = f"It has {number_of(node.info.key_count(), 'key')}, far fewer than were written."
     if not at and removes_its_keys(node, 2 if age_s <= RECENT_S else 10):
         sign = ""
     if not sign and age_s > RECENT_S:
@@ -140,7 +141,10 @@ def empty_start(server: Server) -> Loss | None:
     node, uptime_s = server.node, server.node.number("uptime_in_seconds")
     if uptime_s is None or uptime_s > REPORTED_S or not has_started_empty(node):
         return None
-    why = f"It started {duration(max(1, uptime_s))} ago without data, and has {node.info.key_count():,} keys."
+    why = (
+        f"It started {duration(max(1, uptime_s))} ago without data, "
+        f"and has {number_of(node.info.key_count(), 'key')}."
+    )
     others = [each for each in server.window.latest.nodes if each.system == node.system and each is not node]
     if sign := sign_in_replicas(node, others) or sign_in_shards(node, others):
         return Loss(EMPTIED, CAME_BACK_EMPTY, f"{why} {sign}", node.at - uptime_s)
@@ -172,8 +176,10 @@ def stale_start(server: Server) -> Loss | None:
     if writes <= 0:
         return None
     why = (
-        f"It started {duration(max(1, uptime_s))} ago from a snapshot with {loaded:,} keys, and has no AOF. Its "
-        f"replica {replica} had received {writes:,} writes before that, and has dropped its data to copy the primary."
+        f"It started {duration(max(1, uptime_s))} ago from a snapshot with {number_of(loaded, 'key')}, "
+        "and has no AOF. Its "
+        f"replica {replica} had received {number_of(writes, 'write')} before that, "
+        "and has dropped its data to copy the primary."
     )
     text, at = "The primary has come back with an old snapshot", node.at - uptime_s
     if 0 < count(node, "second_repl_offset") < writes * WRITE_MIN_BYTES:
@@ -235,5 +241,5 @@ def sign_in_shards(primary: NodeSample, others: list[NodeSample]) -> str:
         count(node, "uptime_in_seconds") > count(primary, "uptime_in_seconds") + 2 for node in peers
     )
     if is_youngest and 2 * slots[0] >= max(slots) and least >= max(MANY_KEYS, 10 * primary.info.key_count()):
-        return f"Each of the other shards has {least:,} keys or more."
+        return f"Each of the other shards has {number_of(least, 'key')} or more."
     return ""

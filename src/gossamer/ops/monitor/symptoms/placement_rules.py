@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, Alert, typed
 from gossamer.ops.monitor.key_survey import survey_of
 from gossamer.ops.monitor.samples import NodeSample
@@ -33,7 +34,7 @@ def imbalance(server: Server, least: int) -> tuple[str, Step] | None:
     most = max((each.info.known_key_count() or 0 for each in others), default=keys)
     if keys <= most * UNEVEN_TIMES:
         return None
-    text = f"It has {keys:,} keys, and no other primary more than {most:,}"
+    text = f"It has {number_of(keys, 'key')}, and no other primary more than {most:,}"
     if (slots := slot_count(server.node)) >= 2 * max(map(slot_count, others)):
         command = typed("cluster", "rebalance", server.node.address, "--dry-run")
         return f"{text}: it owns {slots:,} of the 16,384 slots.", Step("See how to spread the slots", command)
@@ -60,7 +61,8 @@ def wrong_database(server: Server) -> Iterator[Alert]:
         places = ", ".join(f"{count:,} in database {number}" for number, count in list(counts.items())[:4])
         yield server.alert(
             NOTICE, "wrong-database", "No read finds its key, as when clients select the wrong database",
-            f"All {misses:,.0f} reads have missed {server.span}, and nothing was written. Keys: {places}.",
+            f"All {number_of(misses, 'read has', 'reads have')} missed {server.span}, and nothing was written. "
+            f"Keys: {places}.",
             [Step("Give readers and writers the same database number and key prefix")],
             who=server.senders(server.time_us),
         )  # fmt: skip
@@ -72,7 +74,7 @@ def sentinel_clients(server: Server) -> Iterator[Alert]:
     if errors >= REPEATED and server.rate(errors) >= 3 and not server.growth("acl_access_denied_auth"):
         yield server.alert(
             NOTICE, "sentinel-clients", "A Sentinel refuses requests, as when clients take it for a data server",
-            f"It has sent {errors:,.0f} errors {server.span}. It knows no commands for keys.",
+            f"It has sent {number_of(errors, 'error')} {server.span}. It knows no commands for keys.",
             [Step("Turn the clients' Sentinel mode on, with the primary's name and the Sentinels' password")],
         )  # fmt: skip
 

@@ -7,8 +7,9 @@ from collections.abc import Iterator
 from typing import Final
 
 from gossamer.config.group import MEMBERS_MIN
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.group_links import BrokenLink, broken_links, survives_failure
-from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command, size, typed
+from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command, typed
 from gossamer.ops.monitor.cluster_views import cluster_view
 from gossamer.ops.monitor.samples import NodeSample
 from gossamer.ops.monitor.steps import REJOIN, SAVE, Step
@@ -83,7 +84,9 @@ def is_lasting(system: SystemWindow, link: BrokenLink) -> bool:
 def quorum(system: SystemWindow, node: NodeSample) -> Iterator[Alert]:
     status = node.status.quorum
     offline = ", ".join(f"{member.address} is {member.state}" for member in status.offline())
-    members = f"{status.online} of {len(status.members)} members are online" + (offline and f": {offline}")
+    members = f"{status.online} of {number_of(len(status.members), 'member is', 'members are')} online" + (
+        offline and f": {offline}"
+    )
     silent = [each.address for each in system.shards[node.shard] if not each.fields]
     seed = min(each.address for each in system.shards[node.shard] if each.fields)
     membership = Membership(node, system.window.latest)
@@ -164,7 +167,7 @@ def quorum(system: SystemWindow, node: NodeSample) -> Iterator[Alert]:
                 *completing(system, membership),
             )
         if status.lag_ms >= COMMIT_LAG_MS:
-            why = f"a reply has waited for {status.lag_ms} ms, and {size(status.lag_bytes)} are not committed"
+            why = f"a reply has waited for {status.lag_ms} ms, and {size_text(status.lag_bytes)} are not committed"
             if silent:
                 why += f". No answer comes from {listed(silent)}"
             yield alert(WARNING, "lag", "Commits are slow", why, Step("Check the members' disks and network"))

@@ -8,9 +8,10 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.base.compat import RELEASES, series_of
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.monitor.acl_log import denials
-from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command, size
+from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command
 from gossamer.ops.monitor.samples import DEAD, PRIMARY, REPLICA, NodeSample, Sample, version_of
 from gossamer.ops.monitor.setting_changes import all_settings
 from gossamer.ops.monitor.steps import SAVE, Step
@@ -110,7 +111,7 @@ def broken_link(system: SystemWindow, node: NodeSample) -> Alert | None:
         return Alert(severity, kind, node.address, text, why, unlinked_since(node), steps=steps)
 
     if status.refusal and not status.is_syncing:
-        keys = "keys" if (count := node.info.known_key_count()) is None else f"{count:,} keys"
+        keys = "keys" if (count := node.info.known_key_count()) is None else number_of(count, "key")
         return alert(
             CRITICAL, "sync-refused",
             f"safe-start-guard keeps its {keys}, and refuses the data of {status.primary}: "
@@ -289,12 +290,22 @@ def loop_alert(node: NodeSample, upstream: NodeSample) -> Alert:
         limit = buffer_limit(upstream)
         wanted_mb = max(512, (4 * limit) >> 20)
         cause = (
-            f"The primary has closed {overflows:.0f} connections at their" if overflows else "The usual cause is the"
-        ) + " client-output-buffer-limit" + (f", which is {size(limit)} for replicas." if limit else ".")  # fmt: skip
+            (
+                f"The primary has closed {number_of(overflows, 'connection at its', 'connections at their')}"
+                if overflows
+                else "The usual cause is the"
+            )
+            + " client-output-buffer-limit"
+            + (f", which is {size_text(limit)} for replicas." if limit else ".")
+        )
         raised = cli_command(
             upstream.address, "CONFIG", "SET", "client-output-buffer-limit", f"replica {wanted_mb}mb 0 0"
         )
-        steps = [Step(f"If the primary has {wanted_mb} MB of memory to spare, raise the limit", raised)]
+        steps = [
+            Step(
+                f"If the primary has {size_text(wanted_mb << 20)} of memory to spare, raise the limit", raised
+            )
+        ]
     elif short:
         cause = f"repl-timeout is only {timeouts[short[0]]} s on {short[0]}."
         steps = [*on_each(short, "Raise the timeout", "CONFIG", "SET", "repl-timeout", 300)]
@@ -302,7 +313,8 @@ def loop_alert(node: NodeSample, upstream: NodeSample) -> Alert:
         steps = [Step(f"Let {node.address} store and load the snapshot; {SEE_THE_LOG}")]
     return Alert(
         WARNING, "sync-loop", node.address, "The replica's full synchronization keeps failing",
-        f"{upstream.address} has begun {total:.0f} full synchronizations. {cause}".rstrip(), unlinked_since(node),
+        f"{upstream.address} has begun {number_of(total, 'full synchronization')}. {cause}".rstrip(),
+        unlinked_since(node),
         steps=tuple(steps), leads_to=("output-limit", "client-buffers"),
     )  # fmt: skip
 
@@ -333,7 +345,7 @@ def stalled(system: SystemWindow, node: NodeSample) -> Alert | None:
         or node.at - (since := max(unchanged[0], ahead[0])) < STALL_MIN_S
     ):
         return None
-    why = f"It lacks {size((upstream.status.known_offset or 0) - offset)}, and reads return stale data."
+    why = f"It lacks {size_text((upstream.status.known_offset or 0) - offset)}, and reads return stale data."
     is_paused = node.info.get("paused_actions") not in (None, "none")
     if is_paused or (node.number("slave_read_repl_offset") or 0) > offset:
         why += " It receives the writes but does not apply them, as during CLIENT PAUSE."

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.monitor.alert import NOTICE, WARNING, Alert
 from gossamer.ops.monitor.samples import REPLICA, NodeSample
 from gossamer.ops.monitor.steps import Step
@@ -40,7 +41,8 @@ def unheard(system: SystemWindow) -> Iterator[Alert]:
             yield Alert(
                 NOTICE if system.has_new_role(node.shard) else WARNING, "replica-publish", node.address,
                 "Clients publish on a replica, where nobody subscribes",
-                f"At least {own:,} messages have reached nobody: the subscribers are on {primary.address}.",
+                f"At least {number_of(own, 'message has', 'messages have')} reached nobody: "
+                f"the subscribers are on {primary.address}.",
                 who=system.senders(node, ["publish"]),
                 steps=(Step(f"Point the publishers at {primary.address}, the primary, and have them reconnect"),),
             )  # fmt: skip

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.replication import HEARD_WITHIN_S
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command, typed
 from gossamer.ops.monitor.client_list import clients_of
@@ -98,7 +99,7 @@ def abandoned(system: SystemWindow, primaries: Sequence[NodeSample], where: str)
             return Alert(
                 CRITICAL, "two-primaries", where, "Clients write to a primary that was replaced",
                 f"The Sentinels do not reach {node.address}, and have promoted {kept.address}. The former has just "
-                f"made {changes:,.0f} changes. Once they reach it again, it loses all since it was cut off. "
+                f"made {number_of(changes, 'change')}. Once they reach it again, it loses all since it was cut off. "
                 "min-replicas-to-write 1 limits such a loss.",
                 system.now - silent_s[node.address],
                 who=system.senders(node, of_application(system.window.counted(node, "cmdstat_", "calls"))),
@@ -262,7 +263,8 @@ def too_few_replicas(system: SystemWindow) -> Iterator[Alert]:
         yield Alert(
             NOTICE if system.has_new_role(node.shard) else CRITICAL, "min-replicas", node.address,
             "The primary refuses all writes, because it has too few replicas",
-            f"min-replicas-to-write is {needed or 'not met'}, and {good} replicas are online and within "
+            f"min-replicas-to-write is {needed or 'not met'}, "
+            f"and {number_of(good, 'replica is', 'replicas are')} online and within "
             f"min-replicas-max-lag.{missing_replicas(system, node, lag_max_s or 10)}{suffering}",
             max([*lost, *(node.at - each for each in late_s)], default=0.0),
             steps=(bringing_back(node), without_replicas), explains=("NOREPLICAS",), leads_to=("down",),
@@ -287,7 +289,9 @@ def waits(system: SystemWindow) -> Iterator[Alert]:
         if (is_long or is_alone or is_in_vain) and not system.has_new_role(node.shard):
             yield Alert(
                 WARNING, "wait", node.address, "WAIT asks for more replicas than acknowledge the writes",
-                f"{heard} of {len(node.status.entries)} connected replicas acknowledge."
+                f"{heard} of "
+                f"{number_of(len(node.status.entries), 'connected replica')} "
+                f"{'acknowledges' if heard == 1 else 'acknowledge'}."
                 f"{missing_replicas(system, node, HEARD_WITHIN_S)} Each WAIT lasts until its timeout.",
                 who=f"WAIT from {waiting[0].label}" if waiting else system.senders(node, ["wait"]),
                 steps=(bringing_back(node), Step("Lower the number that WAIT asks for", is_alternative=True)),
@@ -352,10 +356,10 @@ def own_writes(system: SystemWindow, node: NodeSample) -> str:
         and not has_saved
         and own > 2 * sent + (apart[0] + apart[-1]) / CHANGE_MIN_BYTES
     ):
-        return f"it has just made {own:,.0f} changes, and its primary {sent:,.0f}"
+        return f"it has just made {number_of(own, 'change')}, and its primary {sent:,.0f}"
     keys, expected = node.info.known_key_count(), upstream.info.known_key_count()
     if keys is not None and expected is not None and keys > expected + apart[-1] / CHANGE_MIN_BYTES:
-        return f"it has {keys:,} keys, and its primary {expected:,}"
+        return f"it has {number_of(keys, 'key')}, and its primary {expected:,}"
     return ""
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from gossamer.base.info import is_numbered
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.common.discovery import HELLO_CHANNEL
 from gossamer.ops.monitor.acl_log import denials
@@ -371,7 +372,10 @@ def quorum(system: SystemWindow) -> Iterator[Alert]:
         steps += resetting_sentinels(list(system.nodes.values()))
     elif views:
         known, needed = len(views[0].peers) + 1, views[0].primary.fields.get("quorum")
-        why += f". The quorum is {needed}, but only {known} Sentinels know each other"
+        why += (
+            f". The quorum is {needed}, "
+            f"but only {number_of(known, 'Sentinel is known', 'Sentinels know each other')}"
+        )
         steps = [
             Step(
                 "Start more Sentinels. If they run, check that each has its own `sentinel myid` and this primary"

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from gossamer.ops.monitor.alert import NOTICE, WARNING, Alert, size
+from gossamer.ops.common.amounts import number_of, size_text
+from gossamer.ops.monitor.alert import NOTICE, WARNING, Alert
 from gossamer.ops.monitor.latency_events import LatencyEvent, latency_events
 from gossamer.ops.monitor.round_trips import NOTICEABLE_MS
 from gossamer.ops.monitor.steps import Step
@@ -83,7 +84,7 @@ def outside_commands(server: Server, waits: Waits) -> Iterator[Alert]:
         are_large = expiry_s * 1000 >= expired > 0
         yield server.alert(
             WARNING, "mass-expiry", "Large keys expire" if are_large else "Many keys expire at once",
-            f"Removing {expired:,.0f} keys took {duration(expiry_s)} {server.span}.{waits.sentence}",
+            f"Removing {number_of(expired, 'key')} took {duration(expiry_s)} {server.span}.{waits.sentence}",
             steps_for(server, "expire-del" if are_large else "expire-cycle"), leads_to=["cpu", "stalls"],
         )  # fmt: skip
     recorded = recorded_stall(server, [each for each in events if each not in on_disk], new)
@@ -104,7 +105,7 @@ def slow_disk(server: Server, waits: Waits, events: Sequence[LatencyEvent]) -> I
     severity, why, steps = WARNING, events_text(events), [FASTER_DISK]
     is_quorum = bool(server.node.status.quorum.state)
     if delayed := server.growth("aof_delayed_fsync"):
-        why = why or f"{delayed:.0f} fsyncs took more than two seconds {server.span}."
+        why = why or f"{number_of(delayed, 'fsync')} took more than two seconds {server.span}."
     elif not why:
         if not waits.waits_for_disk or (waits.blocked_share < WAITING_SHARE and not waits.wait_ms):
             return
@@ -147,8 +148,8 @@ def eviction(server: Server, waits: Waits) -> Alert | None:
         return None
     return server.alert(
         WARNING if waits.wait_ms else NOTICE, "stalls", "Eviction delays the clients",
-        f"It has evicted {evicted:,.0f} keys {server.span}, and was above its maxmemory of "
-        f"{size(server.number('maxmemory'))} for {duration(over_s)}.{waits.sentence}",
+        f"It has evicted {number_of(evicted, 'key')} {server.span}, and was above its maxmemory of "
+        f"{size_text(server.number('maxmemory'))} for {duration(over_s)}.{waits.sentence}",
         steps_for(server, "eviction-cycle"), leads_to=["cpu", "starved"],
     )  # fmt: skip
 
@@ -166,7 +167,7 @@ def forks(server: Server) -> Alert | None:
     is_frequent = total >= REPEATED and period_s <= FREQUENT_FORK_S
     if not (count or (is_frequent and server.number("rdb_bgsave_in_progress"))):
         return None
-    why = f"The last fork of its {size(used)} took {duration(fork_us / 1e6)}."
+    why = f"The last fork of its {size_text(used)} took {duration(fork_us / 1e6)}."
     if is_frequent:
         why += f" It forks about every {duration(period_s)}."
     requested = [name for name in ("bgsave", "bgrewriteaof", "psync", "sync") if name in server.calls]

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Reply, pairs, text_of
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import TargetError, parse_address
@@ -181,7 +182,11 @@ class SystemWindow:
         """A sentence, after a space, about the errors that clients get; empty if they get none."""
         count = sum(self.errors(node, *codes) for node in nodes)
         seconds = max(1.0, self.now - self.window.samples[0].at)
-        return f" Clients got {count:,} {' or '.join(codes)} errors in {seconds:.0f} s." if count else ""
+        return (
+            f" Clients got {number_of(count, ' or '.join(codes) + ' error')} in {seconds:.0f} s."
+            if count
+            else ""
+        )
 
     def refused_commands(self, node: NodeSample) -> list[str]:
         return list(of_application(self.window.counted(node, "cmdstat_", "rejected_calls")))
