@@ -46,6 +46,8 @@ def measure(case: Case, commands: dict[str, list[str]], turns: int) -> tuple[pro
         for server, command in commands.items()
         for policy in case.policies_of(server)
     }
+    if case.policy.endswith("lrm"):
+        contenders[SUBJECT] += ["--compat", "redis:8.8"]
     (row,), servers = production.measure(contenders, replace(case.load, name=case.name), [PIPELINE], turns)
     return row, servers
 

@@ -100,7 +100,11 @@ OPTIONS: Final = (
     option(
         "--memkeys-samples N", "the same, sampling N elements of each", needs="dbsize scan type memory|usage"
     ),
-    option("--hotkeys", "find the most used keys; needs an LFU policy", needs="dbsize scan object|freq"),
+    option(
+        "--hotkeys",
+        "find the most used keys; needs an LFU or weighted policy",
+        needs="dbsize scan object|freq",
+    ),
     option("--hotkeys-count N", "the same, listing N keys (default: 16)", needs="dbsize scan object|freq"),
     option("--keystats", "report the keys' memory use and lengths", needs=f"{LENGTHS} memory|usage"),
     option("--keystats-samples N", "the same, sampling N elements of each", needs=f"{LENGTHS} memory|usage"),

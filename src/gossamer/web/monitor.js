@@ -515,6 +515,7 @@ const COLUMNS = [
   ["Latency", "latency_us", (row) => micros(row.latency_us)],
   ["Evictions/s", "evicted", (row) => short(row.evicted)],
   ["Hit rate", "hit_percent", (row) => percent(row.hit_percent)],
+  ["Misses by eviction", "evicted_miss_percent", (row) => percent(row.evicted_miss_percent)],
   [
     "Memory",
     "memory_bytes",
@@ -527,6 +528,10 @@ const COLUMNS = [
   ["Version", "version", (row) => row.version || row.problem],
   ["Quorum", "quorum", (row) => row.quorum],
 ];
+const OPTIONAL_COLUMNS = {
+  evicted_miss_percent: (row) => typeof row.evicted_misses === "number",
+  quorum: (row) => row.quorum,
+};
 const TEXTS = new Set(["address", "role", "state", "slot_count", "version", "quorum"]);
 let sorting = { name: "", down: false },
   latest = null,
@@ -588,8 +593,11 @@ function drawRows() {
       `${row.address} ${row.role} ${stateOf(row)} shard${row.shard} ${row.version} ${row.system}`.toLowerCase();
     wanted[i].hidden = !words.every((word) => text.includes(word));
   });
-  const hasQuorum = rows.some((row) => row.quorum);
-  for (const line of [by("titles"), ...wanted]) line.lastChild.hidden = !hasQuorum;
+  for (const [name, appliesTo] of Object.entries(OPTIONAL_COLUMNS)) {
+    const position = COLUMNS.findIndex((column) => column[1] === name);
+    const isShown = rows.some(appliesTo);
+    for (const line of [by("titles"), ...wanted]) line.children[position].hidden = !isShown;
+  }
   setChildren(by("rows"), wanted);
   for (const address of lines.keys()) if (!rows.some((row) => row.address === address)) lines.delete(address);
 }

@@ -1,7 +1,7 @@
 """Finds the biggest and the hottest keys, by scanning the keyspace slowly.
 
 Owns the scan and the findings. Sizes come from replicas (MEMORY USAGE), to keep load off the primaries; a
-primary is asked only if its shard has no replica. Only primaries know which keys are hot. With an LFU policy,
+primary is asked only if its shard has no replica. Only primaries know which keys are hot. With LFU or weighted,
 they are asked by OBJECT FREQ. Otherwise the hottest slots are found by processor time, if the server counts it
 (CLUSTER SLOT-STATS). Must not know who uses the findings.
 
@@ -33,7 +33,7 @@ SLOTS_EVERY: Final = 10  # slot statistics are read on every tenth step
 BATCH_KEYS: Final = 100  # so few that a server runs their pipeline without other clients in between
 COMMANDS: Final = "total_commands_processed"
 NO_LFU: Final = (
-    "Sampling finds hot keys only with an LFU maxmemory-policy; --hot-keys measures them without one."
+    "Sampling finds hot keys only with an LFU or weighted maxmemory-policy; --hot-keys needs neither."
 )
 MEASURES: Final = {"size": ("MEMORY", "USAGE"), "heat": ("OBJECT", "FREQ")}
 
@@ -70,7 +70,8 @@ class KeySampler:
             measured = next((node for node in members if node.role == REPLICA), members[0])
             self.wanted["size", measured.address] = measured
             for node in members:
-                if node.role == PRIMARY and "lfu" in (node.info.get("maxmemory_policy") or ""):
+                policy = node.info.get("maxmemory_policy") or ""
+                if node.role == PRIMARY and policy.endswith(("lfu", "weighted")):
                     self.wanted["heat", node.address] = node
                 elif node.role == PRIMARY and node.slots and self.steps % SLOTS_EVERY == 0:
                     if self.slots.get(node.address) != []:

@@ -90,7 +90,7 @@ COUNTERS: Final = names(
     dump_payload_sanitizations total_reads_processed total_writes_processed io_threaded_reads_processed
     io_threaded_writes_processed acl_access_denied_auth=acl_access_denied_auth_total
     acl_access_denied_cmd=acl_access_denied_cmd_total acl_access_denied_key=acl_access_denied_key_total
-    acl_access_denied_channel=acl_access_denied_channel_total
+    acl_access_denied_channel=acl_access_denied_channel_total keyspace_misses_evicted=keyspace_misses_evicted_total
     """
 )
 WORDS: Final = {"ok": 1.0, "up": 1.0, "err": 0.0, "fail": 0.0, "down": 0.0}

@@ -132,6 +132,8 @@ VERBOSE_COLUMNS: Final = tuple(
     "time us sy cl bcl rej/s mem rss frag keys cmd/s cmd exp/s exp evt/s evt hit%/s hit/s hit mis/s mis aofcs aofbs "
     "chsv psch psp".split()
 )
+EVICTED_MISSES: Final = "keyspace_misses_evicted"
+EVICTED_MISS_COLUMN: Final = "mis-evt%"  # exists only while a server reports that field
 PROBES: Final = (*server_rules.PROBES, *system_rules.PROBES, ALL_SETTINGS)
 OWN_ERRORS: Final = OWN + "errorstat_"
 SLOWEST_S: Final = 10.0
@@ -204,6 +206,13 @@ class Readings:
         now, before = map(harmless_errors, (node, self.before[node.address]))
         return max(0.0, rate - max(0.0, now - before) / self.elapsed[node.address])
 
+    def evicted_miss_percent(self, nodes: list[NodeSample]) -> Number:
+        """The share of the misses that were for recently evicted keys, on those of the servers that tell."""
+        nodes = [node for node in nodes if self.rate(node, EVICTED_MISSES) is not None]
+        evicted = total(self.rate(node, EVICTED_MISSES) for node in nodes)
+        misses = total(self.rate(node, "keyspace_misses") for node in nodes)
+        return min(100.0, 100 * evicted / misses) if misses and evicted is not None else None
+
     def columns(self, sample: Sample) -> dict[str, Number]:
         """The columns of redis-stat over all servers that hold data."""
         nodes = [node for node in sample.nodes if node.fields and node.role != SENTINEL]
@@ -221,6 +230,8 @@ class Readings:
             columns[label] = None if seconds is None else round(seconds * 100)
         columns["keys"] = total(map(keys_of, holders(nodes)))
         columns["hit%/s"] = percent(columns["hit/s"], columns["mis/s"])
+        if reporting := [node for node in nodes if EVICTED_MISSES in node.fields]:
+            columns[EVICTED_MISS_COLUMN] = self.evicted_miss_percent(reporting)
         sizes = [(node.number("mem_fragmentation_ratio"), node.number("used_memory")) for node in nodes]
         weighted = total(None if ratio is None or used is None else ratio * used for ratio, used in sizes)
         columns["frag"] = (
@@ -240,6 +251,8 @@ class Readings:
         row.hits = self.rate(node, "keyspace_hits")
         row.misses = self.rate(node, "keyspace_misses")
         row.hit_percent = percent(row.hits, row.misses)
+        row.evicted_misses = self.rate(node, EVICTED_MISSES)
+        row.evicted_miss_percent = self.evicted_miss_percent([node])
         row.expired = self.rate(node, "expired_keys")
         row.evicted = self.rate(node, "evicted_keys")
         row.input_bytes = self.rate(node, "total_net_input_bytes")

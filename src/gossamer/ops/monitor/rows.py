@@ -46,3 +46,6 @@ class Row:
     problem: str = ""
     # With `durability quorum`: a primary's members, term and commit lag, or whether a replica is a member.
     quorum: str = ""
+    # With a weighted policy: the misses per second that were for recently evicted keys, and their share of all.
+    evicted_misses: Number = None
+    evicted_miss_percent: Number = None

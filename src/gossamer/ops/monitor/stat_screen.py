@@ -89,6 +89,7 @@ COLUMNS: Final[tuple[tuple[str, Callable[[Row], str], Callable[[Row], Any]], ...
         lambda row: -(row.lag_bytes or 0),
     ),
     ("cpu%", lambda row: share(row.cpu_percent), lambda row: -(row.cpu_percent or 0)),
+    ("mis-evt%", lambda row: share(row.evicted_miss_percent), lambda row: -(row.evicted_miss_percent or 0)),
     ("slots", lambda row: row.slots, lambda row: -row.slot_count),
     ("version", lambda row: row.version or row.problem, lambda row: row.version),
     ("quorum", lambda row: row.quorum, lambda row: row.quorum),

@@ -76,6 +76,10 @@ def memory(server: Server) -> Iterator[Alert]:
             f": {evicted:,.0f} {server.span}." if evicted else "."
         )
         why += f" {hits * 100 / (hits + misses):.0f} % of the reads find their key." if misses else ""
+        if misses and (of_evicted := server.window.growth(node, "keyspace_misses_evicted")) is not None:
+            why += (
+                f" {min(100, of_evicted * 100 / misses):.0f} % of the misses are for recently evicted keys."
+            )
         if evicted and user and not user.is_cache and user.size > limit * CROWDED_SHARE:
             text = "Keys are evicted, because little memory is left for them"
         elif evicted * 2 >= misses >= LOOKUPS and hits < (hits + misses) * LOW_HIT_RATE:
