@@ -39,7 +39,7 @@ ARGS ?=
 # Lints and formats the JavaScript (biome.json).
 biome = $(if $(CI)$(shell command -v npx),npx --yes @biomejs/biome@2.6.11 $(1),@echo "gossamer: skipping the JavaScript, which needs npm")
 
-SOURCES := $(shell find src buildtools -name '*.py' -o -name '*.pyi' -o -name '*.dat' -o -name '*.c' -o -name '*.h' -o -name '*.json' -o -name '*.lua' -o -name '*.html' -o -name '*.css' -o -name '*.js' -o -name py.typed) setup.py pyproject.toml
+SOURCES := $(shell find src buildtools -name '*.py' -o -name '*.pyi' -o -name '*.dat' -o -name '*.c' -o -name '*.h' -o -name '*.json' -o -name '*.lua' -o -name '*.html' -o -name '*.css' -o -name '*.js' -o -path '*/texts/*' -o -path '*/shells/*' -o -name py.typed) setup.py pyproject.toml
 # Another choice of mode or compiler flags is another install.
 WANTED := $(STAMPS)/wanted-$(shell echo '$(GOSSAMER_COMPILE) $(GOSSAMER_CFLAGS) $(CC)' | cksum | cut -d' ' -f1)
 

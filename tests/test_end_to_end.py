@@ -188,6 +188,12 @@ def test_the_monitor_and_the_browser_show_a_server(server, tmp_path):
         assert browse.names() == ["greeting", "queue"]
 
 
+def test_completion_and_man_pages_come_with_the_package(tmp_path):
+    assert "__complete" in tool("completion bash")
+    tool(f"man {tmp_path}")
+    assert "targets.toml" in (tmp_path / "man1/gossamer-targets.1").read_text()
+
+
 def test_a_link_runs_under_the_name_of_redis_cli(server, tmp_path):
     tool(f"link {tmp_path}")
     command = [tmp_path / "redis-cli", "-p", str(server.port), "get", "greeting"]

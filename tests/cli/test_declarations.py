@@ -51,7 +51,7 @@ def test_the_help_has_the_options_and_examples_that_parse(name, capsys):
     assert all(option.name in text for option in subcommand.own_options() if not option.is_positional)
     for example in subcommand.examples:
         assert example in text and example.startswith(f"gossamer {name}")
-        words = shlex.split(example)[1:]
+        words = shlex.split(example.partition(" >")[0])[1:]
         if name == "acl":
             assert run_tool(words)[1].startswith("ACL SETUSER ")
         else:

@@ -14,7 +14,8 @@ from itertools import takewhile
 import pytest
 
 import gossamer
-from cli.recommendations import SUBCOMMANDS, commands_in, messages
+from cli.recommendations import commands_in, messages
+from gossamer.cli.help.contents import all_pages
 from ops.backup.released import STORES
 from support.servers import PACKAGE_ROOT, free_port, wait_until
 from support.tools.data_path import at, do, fails, succeeds, tool
@@ -240,7 +241,7 @@ def test_every_option_that_a_message_names_exists(texts):
         "--help",
         *(text for place, text in texts if "cli" in place and re.fullmatch(r"--[\w-]+", text)),
     }
-    declared |= {flag for each in SUBCOMMANDS.values() for flag in re.findall(r"--[a-z][\w-]*", each.help())}
+    declared |= {flag for page in all_pages() for flag in re.findall(r"--[a-z][\w-]*", page.text())}
     advice = re.compile(r"\b(?:[Pp]ass|[Uu]se|add|with|or)(?: --[a-z][\w-]*)+|[;(] ?--[a-z][\w-]*")
     named = {
         flag

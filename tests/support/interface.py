@@ -13,8 +13,7 @@ import yaml
 
 import gossamer
 from gossamer import fakeredis
-from gossamer.cli.main import SERVERS
-from gossamer.cli.tools import all_subcommands
+from gossamer.cli.tools import SERVERS, all_subcommands
 from gossamer.config.directives import DIRECTIVES
 from gossamer.ops.monitor import metrics
 

@@ -22,8 +22,8 @@ from unittest import mock
 import redis
 
 import gossamer
-from gossamer.cli.main import SERVERS, main
-from gossamer.cli.tools import all_subcommands
+from gossamer.cli.main import main
+from gossamer.cli.tools import SERVERS, all_subcommands
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.standby.status import read_status
@@ -67,6 +67,8 @@ check-rdb merged.rdb
 check-aof torn.aof --fix --yes
 acl backup
 link bin
+completion bash
+man pages
 failover {group} --yes --dry-run
 quorum status {group}
 quorum add {group} {spare} --yes --dry-run

@@ -1,6 +1,6 @@
 """The `gossamer` command: finds the subcommand and hands it the rest of the line.
 
-Owns: the server subcommands, --version, --help.
+Owns: the start of servers, --version, and which help is meant.
 Must not know what a subcommand does. It imports nothing heavy, and only the subcommand that runs: a server
 must start quickly.
 """
@@ -12,7 +12,7 @@ import gc
 import os
 import sys
 
-from gossamer.cli.tools import TOOLS, module_of, subcommands_of
+from gossamer.cli.tools import COMMANDS, SERVERS, TOOLS, module_of, subcommands_of
 from gossamer.ops.common.console import drop_output
 from gossamer.system.kind import IS_WINDOWS, refusal
 
@@ -21,13 +21,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Final
 
-# These subcommands run servers. Unlike the tools (tools.py), they take no address of a server to work on.
-SERVERS: Final = {
-    "serve": "start a server; accepts the arguments of redis-server: [file.conf] [--directive value ...] [-]",
-    "sentinel": "start a Sentinel; accepts the arguments of redis-sentinel: sentinel.conf [--directive value ...]",
-    "test-server": "start an empty server for a test in any language; it exits with its parent process",
-    "pod": "the main process of a Kubernetes pod: a server, a Sentinel or a cluster's agent",
-}
 # The ends of the options, commands and directives that take a password.
 PASSWORD_WORDS: Final = ("pass", "password", "auth", "auth2", "setuser")
 # These tools keep batches of thousands of objects, which the garbage collector would by default scan repeatedly.
@@ -67,14 +60,17 @@ def dispatch(argv: list[str] | None) -> int:
             return status
     words = sys.argv[1:] if argv is None else argv
     first = words[0] if words else "--help"
-    if first in ("--version", "-v"):
-        print(version_text())
+    if first in ("--version", "-v") or words == ["--verbose", "--version"]:
+        print(version_text("--verbose" in words))
         return 0
-    if first == "help" and words[1:]:
-        return dispatch([*words[1:], "--help"])
     if first in ("--help", "-h", "help"):
-        print(help_text())
-        return 0
+        return show_help([word for word in words[1:] if word not in ("--help", "-h", "help")])
+    if first == "__complete" and words[1:]:
+        from gossamer.cli.completion.protocol import answer
+
+        return answer(words[1])
+    if asks_server_for_help(first, words[1:]):
+        return show_help([first])
     if first == "serve" and "--sentinel" in words:
         first = "sentinel"
     if argv is None and first in TOOLS and first != "cli":  # a health check imports as little as possible
@@ -88,11 +84,35 @@ def dispatch(argv: list[str] | None) -> int:
     subcommand = load_shell() if first == "cli" and argv is None else find(first)
     if subcommand is None:
         kind = "option" if first.startswith("-") else "subcommand"
-        print(f"gossamer: no such {kind}: {first}\n\n{help_text()}", file=sys.stderr)
+        print(f"gossamer: no such {kind}: {first}; gossamer --help lists them", file=sys.stderr)
         return 2
     if argv is None and first in TOOLS:
         hide_passwords(words[1:], first)
     return subcommand(words[1:])
+
+
+def asks_server_for_help(name: str, words: list[str]) -> bool:
+    """Servers read their own arguments, and know nothing of the help."""
+    return name in SERVERS and name != "pod" and (words[:1] == ["-h"] or "--help" in words)
+
+
+def show_help(names: list[str]) -> int:
+    """`gossamer help [TOPIC | SUBCOMMAND]`."""
+    from gossamer.cli.help.contents import program_page, tool_page, topic_page
+    from gossamer.cli.help.topics import TOPICS
+
+    if not names:
+        page = program_page()
+    elif names[0] in TOPICS:
+        page = topic_page(names[0])
+    elif names[0] in COMMANDS:
+        named = [each for each in subcommands_of(names[0]) if each.name == " ".join(names[:2])]
+        page = named[0].page() if named and names[1:] else tool_page(names[0])
+    else:
+        print("gossamer help: no such subcommand or topic; gossamer --help lists them", file=sys.stderr)
+        return 2
+    print(page.text())
+    return 0
 
 
 def hide_passwords(words: list[str], tool: str) -> None:
@@ -137,6 +157,8 @@ def run_as_link(program: str, words: list[str]) -> int | None:
     if asks_for_version:
         print(version_line(program, words, compat))
         return 0
+    if asks_server_for_help(name, words):
+        return show_help([name])
     if name == "serve" and "--sentinel" in words:
         name = "sentinel"
     if name == "serve":
@@ -185,45 +207,30 @@ def find(name: str) -> Callable[[list[str]], int] | None:
 
         return run_sentinel
     if name == "test-server":
-        from gossamer.cli.test_server import test_server
+        from gossamer.testing.process.child import run_test_server
 
-        return test_server
-    if name not in TOOLS and name != "pod":
+        return run_test_server
+    if name not in COMMANDS:
         return None
     from gossamer.cli.runner import run_tool
 
-    if name == "pod":
-        from gossamer.cli.pod import SUBCOMMANDS
-
-        return lambda argv: run_tool(name, SUBCOMMANDS, argv)
     return getattr(module_of(name), "main", lambda argv: run_tool(name, subcommands_of(name), argv))
 
 
-def version_text() -> str:
-    """The version, the build mode, and which parts are compiled."""
+def version_text(lists_modules: bool) -> str:
+    """The version and the build mode."""
     from gossamer import __version__
     from gossamer.base import build
     from gossamer.base.free_threading import FREE_THREADED
 
     lines = [f"gossamer {__version__}"]
     if build.compiled():
-        lines += ["compiled: yes", *(f"  {name}" for name in build.HOT_MODULES)]
+        lines.append("compiled: yes")
+        if lists_modules:
+            lines += [f"  {name}" for name in build.HOT_MODULES]
     else:
         lines.append("compiled: no (interpreted)")
         if FREE_THREADED:
             lines.append("  a free-threaded Python cannot run the compiled modules")
     lines.append(f"python {sys.version.split()[0]}")
     return "\n".join(lines)
-
-
-def help_text() -> str:
-    summaries = SERVERS | {name: summary for name, (_, summary) in TOOLS.items()}
-    width = max(map(len, summaries))
-    listed = "\n".join(f"  {name:{width}}  {text}" for name, text in summaries.items())
-    return (
-        "Usage: gossamer <subcommand> [arguments]\n\n"
-        f"Subcommands:\n{listed}\n\n"
-        "  gossamer <subcommand> --help  its options, with examples\n"
-        "  gossamer --version            version and build mode\n"
-        "  gossamer --help               this text"
-    )

@@ -64,6 +64,7 @@ class Option:
     it is for options that select neither data nor what happens to it, such as a timeout.
 
     `means` is one of `Means`. If a positional argument has words of several kinds, it describes the first.
+    `suggest` lists values for completion, where `choices` would be too strict.
     """
 
     def __init__(
@@ -77,6 +78,7 @@ class Option:
         combine: Callable[[Any, Any], object] | None = None,
         overridable: bool = False,
         means: str = "",
+        suggest: Sequence[str] = (),
         **settings: Any,
     ) -> None:
         self.flags = flags
@@ -87,12 +89,14 @@ class Option:
         self.harmless = harmless
         self.needs = needs
         self.means = means
+        self.suggest = suggest
         self.combine = combine
         self.overridable = overridable
         self.settings = {**settings, "help": help}
         self.is_positional = not self.name.startswith("-")
         self.takes_value = settings.get("action", "store") in ("store", "append", "extend")
         self.has_one_value = not self.is_positional and settings.get("action", "store") in COLLECTING_ACTIONS
+        self.has_optional_value = not self.is_positional and settings.get("nargs") == "?"  # only after `=`
 
     def default(self) -> object:
         by_action = {"store_true": False, "store_false": True, "append": [], "extend": []}
@@ -115,8 +119,6 @@ class Option:
             override["action"] = COLLECTING_ACTIONS[self.settings.get("action", "store")]
         elif self.settings.get("action") == "negatable":
             override["action"] = argparse.BooleanOptionalAction
-        if not self.settings["help"]:
-            override["help"] = argparse.SUPPRESS
         add_argument(*self.flags, **(self.settings | override))
 
     def one_value(self, values: Sequence[object], arguments: Arguments) -> object:
@@ -138,9 +140,27 @@ class Option:
             return bool(values.get(self.dest) == self.settings["const"])
         return self.dest in values and not self.is_positional
 
+    def placeholder(self) -> str:
+        """What stands for its value in the help."""
+        choices = () if self.is_positional else self.settings.get("choices", ())
+        return self.settings.get("metavar") or "|".join(choices) or self.dest.upper()
+
+    def spellings(self) -> tuple[str, ...]:
+        is_negatable = self.settings.get("action") == "negatable"
+        return (*self.flags, f"--no-{self.name[2:]}") if is_negatable else self.flags
+
+    def term(self) -> str:
+        """How the help lists it, such as `-n, --db DB`."""
+        if self.is_positional:
+            return self.placeholder()
+        flags = ", ".join(self.spellings())
+        if self.has_optional_value:
+            return f"{flags}[={self.placeholder()}]"
+        return f"{flags} {self.placeholder()}" if self.takes_value else flags
+
     def usage(self) -> str:
         """Its part of the usage line; empty for an optional flag."""
-        value = self.settings.get("metavar", self.dest.upper())
+        value = self.placeholder()
         if not self.is_positional:
             return f"{self.name} {value}" if self.settings.get("required") else ""
         return {"+": "{}...", "*": "[{}...]", "?": "[{}]"}.get(self.settings.get("nargs", ""), "{}").format(
@@ -167,6 +187,10 @@ class Option:
         if not self.harmless:
             raise UsageError(f"{self.name} cannot be used {where}")
         arguments.warn(f"{self.name} has no effect {where}")
+
+
+def help_rows(options: Sequence[Option]) -> list[tuple[str, str]]:
+    return [(option.term(), option.settings["help"]) for option in options if option.settings["help"]]
 
 
 def flag(*flags: str, help: str, **settings: Any) -> Option:

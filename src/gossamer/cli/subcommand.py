@@ -9,17 +9,16 @@ from __future__ import annotations
 import os
 
 from gossamer.cli.connection import CONNECTION_OPTIONS
-from gossamer.cli.options import DRY_RUN, Arguments, Option, UsageError
+from gossamer.cli.options import DRY_RUN, Arguments, Option, UsageError, help_rows
 from gossamer.ops.common.light_dataclasses import dataclass
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
-    from typing import Any, ClassVar, Final
+    from typing import Any, ClassVar
 
+    from gossamer.cli.help.page import Page, Section
     from gossamer.cli.parser import Parser
-
-HELP_WIDTH: Final = 100
 
 
 class Writes(int):
@@ -71,33 +70,38 @@ class Subcommand:
     def all_options(self) -> list[Option]:
         return self.own_options() + self.connection_options()
 
-    def parser(self) -> Parser:
-        import argparse
-        import textwrap
+    def usage_line(self) -> str:
+        required = " ".join(filter(None, (option.usage() for option in self.options)))
+        options = "" if "[--" in self.usage else " [options]"
+        return f"gossamer {self.name}{options} {self.usage or required}".rstrip()
 
+    def parser(self) -> Parser:
         from gossamer.cli.parser import Parser
 
-        examples = "".join(f"  {example}\n" for example in self.examples)
-        paragraphs = [f"{self.summary[0].upper()}{self.summary[1:]}.", self.details]
-        required = " ".join(filter(None, (option.usage() for option in self.options)))
-        parser = Parser(
-            prog=f"gossamer {self.name}",
-            usage=f"gossamer {self.name} [options] {self.usage or required}".rstrip(),
-            description="\n\n".join(textwrap.fill(text, HELP_WIDTH) for text in paragraphs if text),
-            epilog=f"examples:\n{examples}\nexit status: {self.exit_status}",
-            formatter_class=lambda prog: argparse.RawDescriptionHelpFormatter(prog, 2, 32, HELP_WIDTH),
-            allow_abbrev=False,
-            add_help=False,
-        )
-        for option in self.own_options():
+        parser = Parser(f"gossamer {self.name}", self.usage_line(), allow_abbrev=False, add_help=False)
+        for option in self.all_options():
             option.add_to(parser.add_argument)
-        group = parser.add_argument_group("connection options")
-        for option in self.connection_options():
-            option.add_to(group.add_argument)
         return parser
 
+    def page(self, *more: Section) -> Page:
+        """Its help. `more` follows the options."""
+        from gossamer.cli.help.page import Page, Section
+        from gossamer.cli.help.topics import pointers
+
+        own = self.own_options()
+        sections = [
+            Section(text=self.details),
+            Section("examples", lines=self.examples),
+            Section("arguments", rows=help_rows([each for each in own if each.is_positional])),
+            Section("options", rows=help_rows([each for each in own if not each.is_positional])),
+            *more,
+            Section("exit status", self.exit_status),
+            pointers(self.name, bool(self.needs)),
+        ]
+        return Page(f"gossamer {self.name}", self.summary, self.usage_line(), sections)
+
     def help(self) -> str:
-        return self.parser().format_help().rstrip()
+        return self.page().text()
 
     def parse(self, argv: Sequence[str]) -> Arguments:
         """Parse the arguments after the subcommand's name. Raises UsageError."""

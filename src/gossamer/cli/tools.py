@@ -1,4 +1,4 @@
-"""The list of tools. Each is imported only when it is asked for: a server must start quickly."""
+"""The list of subcommands. Each is imported only when it is asked for: a server must start quickly."""
 
 from __future__ import annotations
 
@@ -33,13 +33,26 @@ TOOLS: Final = {
     "check-aof": ("check", "check an append-only file, and fix a truncated one"),
     "acl": ("acl", "print the least-privileged ACL user for a subcommand"),
     "link": ("link", "create links named redis-server, redis-cli and so on"),
+    "completion": ("installing", "print the completion script for bash, zsh or fish"),
+    "man": ("installing", "write the man pages"),
 }
+# These run servers. Unlike the tools, they take no address of a server to work on.
+SERVERS: Final = {
+    "serve": ("servers", "start a server; accepts the files and arguments of redis-server"),
+    "sentinel": ("servers", "start a Sentinel; accepts the files and arguments of redis-sentinel"),
+    "test-server": (
+        "servers",
+        "start an empty server for a test in any language; it exits with its parent process",
+    ),
+    "pod": ("pod", "the main process of a Kubernetes pod: a server, a Sentinel or a cluster's agent"),
+}
+COMMANDS: Final = SERVERS | TOOLS
 
 
 def module_of(tool: str) -> ModuleType:
     import importlib
 
-    return importlib.import_module(f"gossamer.cli.{TOOLS[tool][0]}")
+    return importlib.import_module(f"gossamer.cli.{COMMANDS[tool][0]}")
 
 
 def subcommands_of(tool: str) -> list[Subcommand]:
@@ -47,5 +60,5 @@ def subcommands_of(tool: str) -> list[Subcommand]:
 
 
 def all_subcommands() -> dict[str, Subcommand]:
-    """Every declaration, by name. This imports all tools."""
+    """The declarations of the tools, by name. This imports all tools."""
     return {each.name: each for tool in TOOLS for each in subcommands_of(tool)}

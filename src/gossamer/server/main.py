@@ -43,22 +43,6 @@ from gossamer.system.resources import resident_bytes
 from gossamer.system.sandbox import probe_system_calls
 from gossamer.system.system_log import SystemLog
 
-HELP: Final = """Usage: gossamer serve [file.conf] [--directive value ...] [-]
-
-Starts a server. It takes the configuration files and directives of redis-server; `-` as the first or the
-last argument reads directives from standard input. An argument that begins with -- is a directive, and the
-arguments up to the next one are its values.
-
-  gossamer serve                                    port 6379, data in the current directory
-  gossamer serve /etc/redis/redis.conf --port 7000
-  gossamer serve --save 60 1000 --save 300 10 --appendonly yes
-  gossamer serve --compat valkey:8.0                redis:7.0, :7.2 (the default), :7.4, :8.0, :8.8; valkey:8.0, :9.1
-  echo 'maxmemory 100mb' | gossamer serve -
-  gossamer serve sentinel.conf --sentinel           a Sentinel, as gossamer sentinel is
-
-  -v, --version   version and build mode
-  -h, --help      this text"""
-
 REFUSED: Final = {
     "--test-memory": "memory is not tested here; memtester and memtest86+ do it well",
     "--check-system": "the system is not checked here; what matters is logged at the start",
@@ -71,9 +55,6 @@ def run(argv: list[str], compat: Compat = REDIS_72, host: Host | None = None) ->
     first = argv[0] if argv else ""
     if first in ("-v", "--version"):
         print(f"Gossamer server v={__version__} mode={build.mode()} bits={64 if sys.maxsize > 2**32 else 32}")
-        return 0
-    if first in ("-h", "--help"):
-        print(HELP)
         return 0
     for word in argv:
         if word in REFUSED:

@@ -57,6 +57,7 @@ WRITING = [
     "check-rdb {torn_dump} --salvage out.rdb",
     "check-aof {torn_aof} --fix --yes",
     "link bin",
+    "man pages",
     "cluster create <{node}> {node} {node} --yes",
     "cluster join --dns {node} --shards 1 --once",
     "cluster add-node {node} <{cluster}>",

@@ -25,19 +25,6 @@ from gossamer.server.sentinel.twins import refuse_twin
 from gossamer.system.resources import resident_bytes
 
 ROLE_LETTER: Final = "X"
-HELP: Final = """Usage: gossamer sentinel sentinel.conf [--directive value ...]
-   or: gossamer serve sentinel.conf --sentinel [--directive value ...]
-
-Starts a Sentinel: it monitors servers, and promotes a replica when a primary is down. It takes the
-file and the options of redis-sentinel, and keeps what it learns in that file, which it must be able to write.
-
-  gossamer sentinel /etc/redis/sentinel.conf
-  gossamer sentinel ./sentinel.conf --port 26380
-
-  -v, --version   version and build mode
-  -h, --help      this text
-
-docs/reference/sentinel.md tells how to set one up."""
 
 
 def run(argv: list[str], compat: Compat = REDIS_72) -> int:
@@ -45,9 +32,6 @@ def run(argv: list[str], compat: Compat = REDIS_72) -> int:
     first = argv[0] if argv else ""
     if first in ("-v", "--version"):
         print(f"Gossamer sentinel v={__version__} mode={build.mode()}")
-        return 0
-    if first in ("-h", "--help"):
-        print(HELP)
         return 0
     log = Log()
     log.role = ROLE_LETTER

@@ -1,0 +1,1 @@
+"""Help texts and man pages, both made from the declarations of the subcommands."""

@@ -1,0 +1,80 @@
+"""The pages that belong to no single subcommand: the program's own, those of tools with several, and the topics."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gossamer.cli.help.page import Page, Section
+from gossamer.cli.help.topics import REFERENCE, TASKS, TOPICS, paragraphs_of, pointers
+from gossamer.cli.tools import COMMANDS, subcommands_of
+
+GROUPS: Final = {
+    "run servers": "serve sentinel test-server pod",
+    "query and monitor": "cli stat browse doctor",
+    "administer": "config keys failover quorum cluster acl",
+    "back up and copy": "backup restore compare standby",
+    "work with files": "rdb check-rdb check-aof",
+    "set up this machine": "completion man link",
+}
+EXAMPLES: Final = (
+    "gossamer serve",
+    "gossamer cli SET greeting hello",
+    "gossamer doctor 10.0.0.1:6379",
+)
+
+
+def program_page() -> Page:
+    groups = [
+        Section(title, rows=[(name, COMMANDS[name][1]) for name in names.split()])
+        for title, names in GROUPS.items()
+    ]
+    options = [
+        ("--help", "after any subcommand: its options and examples"),
+        ("--version", "the version and the build mode; with --verbose, also the compiled modules"),
+    ]
+    return Page(
+        "gossamer",
+        "a Redis-compatible server, and tools for Redis, Valkey and Gossamer",
+        "gossamer SUBCOMMAND [options] [ARGUMENT...]",
+        [
+            *groups,
+            Section("tasks (gossamer help TASK)", rows=list(TASKS.items())),
+            Section("topics (gossamer help TOPIC)", rows=list(REFERENCE.items())),
+            Section("examples", lines=EXAMPLES),
+            Section("options", rows=options),
+        ],
+    )
+
+
+def tool_page(tool: str) -> Page:
+    """The help of `gossamer TOOL`, which lists its subcommands if it has any."""
+    by_name = {each.name: each for each in subcommands_of(tool)}
+    default = by_name.pop(tool, None)
+    rows = [(f"gossamer {name}", each.summary) for name, each in by_name.items()]
+    listed = Section("subcommands (each has --help)", rows=rows)
+    if default is not None:
+        return default.page(listed)
+    examples = Section("examples", lines=[each.examples[0] for each in by_name.values()][:5])
+    sections = [listed, examples, pointers(tool, any(each.needs for each in by_name.values()))]
+    return Page(f"gossamer {tool}", COMMANDS[tool][1], f"gossamer {tool} SUBCOMMAND [options] ...", sections)
+
+
+def topic_page(topic: str) -> Page:
+    sections = paragraphs_of(topic)
+    if topic == "connection":
+        from gossamer.cli.connection import CONNECTION_OPTIONS
+        from gossamer.cli.options import help_rows
+
+        sections.insert(0, Section("options", rows=help_rows(CONNECTION_OPTIONS)))
+    elif topic == "directives":
+        from gossamer.cli.help.directives import descriptions
+
+        sections.append(Section("directives", rows=sorted(descriptions().items())))
+    return Page(f"gossamer {topic}", TOPICS[topic], "", sections)
+
+
+def all_pages() -> list[Page]:
+    pages = [program_page()]
+    for tool in COMMANDS:
+        pages += [tool_page(tool), *(each.page() for each in subcommands_of(tool) if each.name != tool)]
+    return [*pages, *map(topic_page, TOPICS)]
