@@ -16,6 +16,8 @@ import redis
 from buildtools.toolchain import reason_not_to_compile
 from support.forked_python import SERVER, forked_python
 from support.servers import ServerProcess, free_port, server_environment, wait_until
+from support.tools.first_advice import follow_first_advice
+from support.tools.manager import run_tool
 
 pytestmark = [
     pytest.mark.processes,
@@ -32,7 +34,7 @@ cp installed venv/bin/new && mv venv/bin/new venv/bin/gossamer && touch venv/.st
 """
 # Fails to serve while the file `broken` exists.
 INSTALLED = """#!/bin/sh
-[ "$2" = --port ] && [ -e broken ] && exit 1
+[ "$3" = --port ] && [ -e broken ] && exit 1
 [ "$1" = serve ] && exec {for_servers} -m gossamer "$@"
 exec {python} -m gossamer "$@"
 """
@@ -42,6 +44,7 @@ LIBRARY = "#!lua name=library\nredis.register_function('answer', function() retu
 class Clone:
     def __init__(self, directory, for_servers):
         self.directory, self.port, self.runs = directory, free_port(3), []
+        self.data = "data"
         for name in ("bin", ".stamps"):
             (directory / "venv" / name).mkdir(parents=True)
         installed = INSTALLED.format(python=sys.executable, for_servers=shlex.join(for_servers))
@@ -63,7 +66,7 @@ class Clone:
 
     def up(self, *options):
         """Returns when the compilation has begun, or the command has ended."""
-        place = ["--venv", "venv", "--make", "./make", "--data", "data", "--port", str(self.port)]
+        place = ["--venv", "venv", "--make", "./make", "--data", self.data, "--port", str(self.port)]
         run = self.run(sys.executable, TOOLS / "up.py", *place, *options)
         self.output = ""
         while (line := run.stdout.readline()) not in ("", "compiling\n"):
@@ -75,7 +78,7 @@ class Clone:
         return run.returncode
 
     def down(self):
-        return self.run(TOOLS / "down", str(self.port), "data").communicate()[0]
+        return self.run(TOOLS / "down", str(self.port), self.data).communicate()[0]
 
     def client(self, offset=0, **login):
         return redis.Redis(
@@ -174,6 +177,26 @@ def test_a_server_outlasts_every_failure_and_is_replaced_with_all_that_it_holds(
     assert client.info()["process_id"] == pid
 
 
+def test_the_doctors_advice_succeeds_and_outlasts_the_switch_a_restart_and_a_move(clone):
+    run = clone.up()
+    clone.client().set("key", 1)
+    follow_first_advice(clone.port)
+    client = clone.client(password="word")
+    client.config_set("save", "100 1")
+    client.acl_setuser("former", enabled=True)
+    client.config_rewrite()
+    client.config_set("save", "200 2")
+    client.acl_deluser("former")
+    assert clone.finish(run) == 0 and "stopped" in clone.down(), clone.output
+    (clone.directory / "data").rename(clone.directory / "moved")
+    clone.data = "moved"
+    assert clone.finish(clone.up()) == 0 and "has a password" in clone.output, clone.output
+    client = clone.client(password="word")
+    assert client.config_get("maxmemory", "save") == {"maxmemory": str(77 << 20), "save": "200 2"}
+    assert (client.get("key"), client.acl_users()) == (b"1", ["default"])
+    assert (clone.directory / "moved/gossamer.conf").stat().st_mode & 0o077 == 0
+
+
 def test_a_server_that_was_stopped_during_the_compilation_stays_stopped(clone):
     run = clone.up()
     assert "stopped" in clone.down()
@@ -188,15 +211,18 @@ def test_the_copy_of_the_sources_stays_while_another_server_runs_from_it(clone):
     assert clone.finish(clone.up()) == 0 and clone.leftovers() == []
 
 
-def test_a_cluster_with_a_password_is_replaced_and_stopped(clone):
+def test_a_cluster_with_a_password_is_replaced_stopped_and_started_again(clone):
     run = clone.up("--cluster", "--shards", "3")
     assert "INTERPRETED" in clone.output, clone.output
     clone.client().set("b", 1)
-    for offset in range(3):
-        clone.client(offset).config_set("requirepass", "word")
+    follow_first_advice(clone.port)
     assert clone.finish(run) == 0 and "now running" in clone.output, clone.output
     assert clone.client(password="word").dbsize() == 1 and clone.leftovers() == []
     assert clone.down().count("stopped (pid") == 3 and not list(clone.directory.glob("data/cluster/*/pid"))
+    assert clone.finish(clone.up("--cluster", "--shards", "3")) == 0, clone.output
+    assert clone.client(password="word").get("b") == b"1"
+    assert clone.client(2, password="word").config_get("maxmemory") == {"maxmemory": str(77 << 20)}
+    assert "3 of 3" in run_tool(["cluster", "down", "--dir", str(clone.directory / "data/cluster")])[1]
 
 
 @pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
@@ -213,14 +239,20 @@ def test_a_group_is_replaced_member_by_member_and_starts_again(clone):
     assert clone.finish(clone.up("--group", "2")) == 2
     run = clone.up("--group", "3")
     assert "3 of 3 members online" in clone.output, clone.output
-    clone.client().config_set("maxmemory", "77mb")
+    clone.client().config_set("timeout", "900")
     clone.client().execute_command("ACL SETUSER reader on >word ~* +@read")
     with writing(clone.client(1)) as acknowledged:
         assert clone.finish(run) == 0 and "now running" in clone.output, clone.output
+    follow_first_advice(clone.port)
     assert clone.leftovers() == [] and clone.down().count("stopped") == 3
-    assert clone.finish(clone.up("--group", "3")) == 0 and "3 of 3 members online" in clone.output
+    assert clone.finish(clone.up("--group", "3")) == 0 and "has a password" in clone.output
+    status = ["quorum", "status", f"word@127.0.0.1:{clone.port}"]
+    wait_until(lambda: "3 of 3 members online" in run_tool(status)[1])
     assert clone.client(2, username="reader", password="word").smembers("written") >= acknowledged
-    assert clone.client(2).config_get("maxmemory") == {"maxmemory": str(77 << 20)}
+    assert clone.client(2, password="word").config_get("maxmemory", "timeout") == {
+        "maxmemory": str(77 << 20),
+        "timeout": "900",
+    }
 
 
 def test_a_server_that_make_up_did_not_start_is_left_alone(clone):

@@ -33,7 +33,7 @@ class Settings:
 
     port: int
     arguments: list[str]
-    directives: str = ""  # for standard input, where passwords are not visible; in Latin-1
+    directives: str = ""  # in Latin-1; only from a predecessor that had no configuration file
 
 
 class Handover:

@@ -16,10 +16,9 @@ from typing import cast
 
 from handover import Handover, Settings, Status
 
-from gossamer.base.info import info_fields, is_numbered, number_in, subfields
-from gossamer.base.quoting import quote_if_needed
+from gossamer.base.info import info_fields, is_numbered, subfields
 from gossamer.cli.main import load_server
-from gossamer.config.shared import is_shared
+from gossamer.config.file import GENERATED_MARK, present_content, rewrite
 from gossamer.engine.observation.info import info_text
 from gossamer.persistence.aof_rewrite import FIRST_REWRITE
 from gossamer.persistence.persistence import Persistence
@@ -34,6 +33,7 @@ class Predecessor:
         self.server = server
         self.config = config = server.config
         self.first_values, self.first_users = dict(config.values), self.users()
+        self.first_content = present_content(config)
         self.files = Handover(Path(os.fsdecode(config.settings.pidfile)))
         self.is_leaving = False
         self.refusals = 0
@@ -99,6 +99,7 @@ class Predecessor:
             return self.save_data(save, force)
         partial = Path(f"{self.files.settings_file}.partial")
         try:
+            self.write_configuration()
             with open(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
                 json.dump(asdict(self.settings()), file)
             needs_snapshot = not self.config.settings.appendonly  # even if the user has turned `save` off
@@ -107,36 +108,33 @@ class Predecessor:
             partial.replace(self.files.settings_file)
             return True
         except OSError as error:
-            self.server.log.warning(f"Can't write {partial}: {error.strerror}")
+            self.server.log.warning(f"Can't save the settings: {error}")
             return False
         finally:
             with suppress(OSError):
                 partial.unlink()
 
-    def settings(self) -> Settings:
-        """The command line, with the directives and users that have changed since the start in place of its own."""
+    def write_configuration(self) -> None:
+        """As CONFIG REWRITE does. If nothing has changed, the file stays as the user wrote it."""
         config = self.config
-        assert config.origin is not None
-        changed = {name for name, value in config.values.items() if value != self.first_values[name]}
-        changed |= {line.split()[0].decode() for line in config.origin[2].splitlines()}  # by a predecessor
-        if config.is_role_elected or config.settings.cluster_enabled:
-            changed.discard("replicaof")
-        has_new_users = self.users() != self.first_users or bool(changed & {"user", "requirepass"})
-        if number_in(self.replication_info(), "group_shared_version"):
-            # The group keeps these itself. It would take their absence at the next start for an edit, and undo them.
-            changed, has_new_users = {name for name in changed if not is_shared(name)}, False
-        lines = [
-            b"%s %s" % (directive.name.encode(), row)
-            for directive in config.directives
-            if directive.name in changed
-            for row in directive.rows(config.values[directive.name], config.compat)
-        ]
-        if has_new_users:
-            lines += [b" ".join(map(quote_if_needed, user.split(b" "))) for user in self.users()]
-        options = [word for word in sys.argv[1:] if word != "-"]  # `make up` gives each exactly one value
-        pairs = zip(options[::2], options[1::2], strict=True)
+        content = present_content(config)
+        was_rewritten = content != self.first_content and GENERATED_MARK in content
+        if self.changed() or self.users() != self.first_users or was_rewritten:
+            rewrite(config)
+            if listener := self.server.engine.shared_changes.listener:
+                listener.on_config_rewritten()
+
+    def changed(self) -> set[str]:
+        config = self.config
+        names = {name for name, value in config.values.items() if value != self.first_values[name]}
+        return names - {"replicaof"} if config.is_role_elected or config.settings.cluster_enabled else names
+
+    def settings(self) -> Settings:
+        """The command line, without the directives that have changed: it would override the file."""
+        file, *options = sys.argv[1:]  # `make up` gives each option exactly one value
+        pairs, changed = zip(options[::2], options[1::2], strict=True), self.changed()
         kept = [word for pair in pairs if pair[0].removeprefix("--") not in changed for word in pair]
-        return Settings(config.settings.port, kept, b"\n".join(lines).decode("latin-1"))
+        return Settings(self.config.settings.port, [file, *kept])
 
 
 class ReplaceableHost(Host):

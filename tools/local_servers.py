@@ -1,6 +1,7 @@
 """The servers of `make up`: starts one, a group or a cluster, and replaces those that run interpreted."""
 
 import os
+import re
 import shlex
 import signal
 import socket
@@ -14,6 +15,7 @@ from handover import Handover, Settings, read_status
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 WAIT_SECONDS = 120
+CONFIGURATION = "gossamer.conf"
 
 
 class Failed(Exception):
@@ -107,12 +109,32 @@ class Node:
         lines = self.log.read_text(errors="replace").splitlines()[-20:] if self.log.exists() else []
         return Failed("\n".join([f"{what}; the end of {self.log}:", *lines]))
 
+    def prepare_configuration(self, first_lines: str) -> Path:
+        """Creates the file, or removes the paths that CONFIG REWRITE has added: the directory may have moved."""
+        path = self.pid_file.with_name(CONFIGURATION).resolve()
+        old = path.read_bytes() if path.exists() else None
+        if old is None:
+            new = b"# `gossamer config set` saves its changes here.\n" + first_lines.encode("latin-1")
+        else:
+            new = re.sub(rb"(?m)^(dir|logfile|pidfile) .*\n", b"", old)
+        if new != old:
+            partial = path.with_suffix(".partial")
+            with open(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+                file.write(new)
+                file.flush()
+                os.fsync(file.fileno())
+            partial.replace(path)
+        return path
+
     def start(self, program: Sequence[str], settings: Settings) -> None:
         """Returns when the server has loaded its data. The command itself returns when it listens."""
-        command = [*program, *settings.arguments, *(["-"] if settings.directives else [])]
+        options = settings.arguments
+        if options[0].startswith("--"):
+            options = [str(self.prepare_configuration(settings.directives)), *options]
         with uninterrupted():
-            directives = settings.directives.encode("latin-1")
-            done = subprocess.run(command, input=directives, start_new_session=True, check=False)
+            done = subprocess.run(
+                [*program, *options], stdin=subprocess.DEVNULL, start_new_session=True, check=False
+            )
         while done.returncode == 0 and self.pid():
             reply = ask(settings.port, "PING")
             if reply != "" and not (reply or "").startswith("-LOADING") and self.pid():
@@ -208,7 +230,7 @@ class Single:
         """Starts what does not run yet, with this program or else the installed one."""
         (node,) = self.nodes()
         if not node.is_own():
-            say(f"starting on port {self.port}, persistence (RDB) in {self.data.absolute()}")
+            say(f"starting on port {self.port}, with its data and settings in {self.data.absolute()}")
             self.start_node(node, server)
             say(f"up: Gossamer, pid {node.pid()}")
             if (file := self.data / "redis.conf").exists():
@@ -237,6 +259,8 @@ class Single:
 
     def describe(self) -> None:
         self.say_how_to_connect()
+        if needs_login(ask(self.port, "PING")):
+            say("the server has a password: pass it with -a, or in REDISCLI_AUTH")
         say(f"data in {self.data}/, log in {self.data}/gossamer-{self.port}.log; stop with: {self.down()}")
 
     def down(self) -> str:
@@ -315,13 +339,6 @@ class Cluster(Single):
         return True  # `gossamer cluster up` checks them
 
     def start(self, server: Path | None) -> None:
-        nodes = self.nodes()
-        if (
-            nodes
-            and all(node.is_own() for node in nodes)
-            and any(needs_login(ask(n.port, "PING")) for n in nodes)
-        ):
-            return  # `gossamer cluster up` would take these nodes for absent
         command = [self.gossamer, "cluster", "up", "--dir", self.data / "cluster", "--port", self.port]
         command += [*self.options, *(["--server", server] if server else [])]
         with uninterrupted():

@@ -1,12 +1,13 @@
 """`up` and `down`: start and stop a whole cluster on this machine with one command.
 
 Owns the directory of the cluster, in which each node has a subdirectory named after its port. If the
-directory already has nodes, `up` starts these again with their data. Must not know the server's internals: it
-only starts programs.
+directory already has nodes, `up` starts these again with their data and settings. Must not know the server's
+internals: it only starts programs.
 """
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -15,6 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from gossamer.base.quoting import split_arguments
 from gossamer.ops.cluster.create import PRIMARIES_MIN, CreateOptions, refuse_few_replicas, run_create
 from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.cluster.view import join_member, open_view
@@ -23,8 +25,9 @@ from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.session import Session, Stop
-from gossamer.ops.common.targets import PORT_MAX, Address
+from gossamer.ops.common.targets import PORT_MAX, Access, Address
 from gossamer.ops.common.waiting import wait_for
+from gossamer.ops.common.whole_file import WholeFile
 
 HOST: Final = "127.0.0.1"
 BUS_OFFSET: Final = 10000
@@ -33,6 +36,8 @@ STOP_TIMEOUT_S: Final = 60.0
 HEAL_TIMEOUT_S: Final = 60.0
 TRIES: Final = 3
 QUORUM_MARKER: Final = "durability-quorum"
+CONFIGURATION: Final = "gossamer.conf"
+NEEDS_LOGIN: Final = "needs a login"
 
 
 def run_up(
@@ -58,16 +63,16 @@ def run_up(
     for port in ports:
         start_node(program, directory / str(port), port, directives)
     addresses = [Address(HOST, port) for port in ports]
-    for address in addresses:
-        if not wait_for(lambda a=address: process_at(a) != "", START_TIMEOUT_S):  # type: ignore[misc]
-            raise Stop(
-                f"[ERR] Port {address.port} does not answer; see {directory / str(address.port) / 'log'}"
-            )
-    options.seeds, options.yes = addresses, True
-    layout = replace(layout, durability="")  # the nodes got it as an argument
-    first = join_member(session, addresses[0])
-    first.connection.close()
-    status = run_create(session, layout) if len(first.known) == 1 else wait_until_ok(session)
+    logins = [wait_for_node(directory / str(port)) for port in ports]
+    if logins[0] is None or any(each != logins[0] for each in logins):
+        session.print_line("[WARNING] The cluster was not checked: its nodes' files have no common password.")
+        status = 0
+    else:
+        options.seeds, options.access, options.yes = addresses, logins[0], True
+        layout = replace(layout, durability="")  # the nodes have it in their files
+        first = join_member(session, addresses[0])
+        first.connection.close()
+        status = run_create(session, layout) if len(first.known) == 1 else wait_until_ok(session)
     nodes = " ".join(map(str, addresses[:shards]))
     session.print_line(
         f"[OK] Up: {nodes}\nconnect:  gossamer cli -c -p {ports[0]}\nstop:     gossamer cluster down --dir {directory}"
@@ -76,7 +81,7 @@ def run_up(
 
 
 def durability_directives(layout: CreateOptions, directory: Path, is_new: bool, server: str) -> list[str]:
-    """The server arguments for the durability that the cluster was created with. A marker file records `quorum`."""
+    """The directives for the durability that the cluster was created with. A marker file records `quorum`."""
     marker, wanted = directory / QUORUM_MARKER, layout.durability
     if is_new and wanted == "quorum":
         refuse_few_replicas(layout.replicas)
@@ -90,13 +95,13 @@ def durability_directives(layout: CreateOptions, directory: Path, is_new: bool, 
     present = "quorum" if marker.exists() else "async"
     if wanted not in ("", present):
         raise Stop(f"[ERR] The cluster in {directory} has durability {present}; choose another --dir.")
-    return ["--appendonly", "yes", "--durability", "quorum"] if present == "quorum" else []
+    return ["appendonly yes", "durability quorum"] if present == "quorum" else []
 
 
 def start_node(program: Sequence[str], directory: Path, port: int, directives: Sequence[str] = ()) -> None:
     """Start one node in the background, unless it already runs."""
-    if pid := process_at(Address(HOST, port)):
-        if pid != pid_in(directory):
+    if pid := ask_node(directory)[0]:
+        if pid not in (pid_in(directory), NEEDS_LOGIN):
             raise Stop(f"[ERR] Port {port} is taken by another server; choose others with --port.")
         return
     check_change(f"start a node on port {port} in {directory}")
@@ -105,19 +110,63 @@ def start_node(program: Sequence[str], directory: Path, port: int, directives: S
     path = directory.resolve()
     words = ["--port", port, "--bind", HOST, "--dir", path, "--cluster-enabled", "yes", "--cluster-port", bus]
     words += ["--daemonize", "yes", "--pidfile", path / "pid", "--logfile", path / "log"]
-    words += ["--repl-diskless-sync-delay", 0, *directives]
-    done = subprocess.run([*program, *map(str, words)], stdin=subprocess.DEVNULL, check=False)
+    file = prepare_configuration(path, ["repl-diskless-sync-delay 0", *directives])
+    done = subprocess.run([*program, str(file), *map(str, words)], stdin=subprocess.DEVNULL, check=False)
     if done.returncode != 0:
         raise Stop(f"[ERR] The node for port {port} did not start; see {path / 'log'}")
 
 
-def process_at(address: Address) -> str:
-    """The process id of the server that answers at an address; empty if none does."""
-    try:
-        with Connection(address, timeout_s=1.0) as connection:
-            return info_of(connection, "server").get("process_id") or "unknown"
-    except (Unreachable, Refused):
-        return ""
+def prepare_configuration(directory: Path, first_lines: Sequence[str]) -> Path:
+    """Create a node's file, or remove the paths that CONFIG REWRITE has added: the directory may have moved."""
+    path = directory / CONFIGURATION
+    old = path.read_bytes() if path.exists() else None
+    if old is None:
+        new = "".join(f"{line}\n" for line in first_lines).encode()
+    else:
+        new = re.sub(rb"(?m)^(dir|logfile|pidfile) .*\n", b"", old)
+    if new != old:
+        with WholeFile(path, 0o600) as file:
+            file.write(new)
+    return path
+
+
+def saved_logins(directory: Path) -> list[Access]:
+    """The password in the file of a node that runs. Without a pid file, another server may have its port."""
+    path = directory / CONFIGURATION
+    lines = path.read_bytes().splitlines() if path.exists() and pid_in(directory) else []
+    return [
+        Access(password=words[1].decode(errors="surrogateescape"))
+        for words in map(split_arguments, lines)
+        if words and len(words) == 2 and words[0].lower() == b"requirepass"
+    ]
+
+
+def ask_node(directory: Path) -> tuple[str, Access | None]:
+    """The process id of the server on a node's port, and its login. The id is empty if no server answers."""
+    for access in [Access(), *saved_logins(directory)]:
+        try:
+            with Connection(Address(HOST, int(directory.name)), access, timeout_s=1.0) as connection:
+                return info_of(connection, "server").get("process_id") or "unknown", access
+        except Refused as error:
+            if error.code() not in ("NOAUTH", "NOPERM", "WRONGPASS"):
+                return "", None
+        except Unreachable:
+            return "", None
+    return NEEDS_LOGIN if pid_in(directory) else "unknown", None
+
+
+def wait_for_node(directory: Path) -> Access | None:
+    """Returns its login, if that is known."""
+    access: Access | None = None
+
+    def answers() -> bool:
+        nonlocal access
+        pid, access = ask_node(directory)
+        return bool(pid)
+
+    if not wait_for(answers, START_TIMEOUT_S):
+        raise Stop(f"[ERR] Port {directory.name} does not answer; see {directory / 'log'}")
+    return access
 
 
 def pid_in(directory: Path) -> str:
@@ -138,10 +187,10 @@ def wait_until_ok(session: Session) -> int:
     return 0 if wait_for(is_whole, HEAL_TIMEOUT_S) else 1
 
 
-def ask_to_end(address: Address) -> None:
+def ask_to_end(address: Address, access: Access) -> None:
     """Repeat SHUTDOWN until it succeeds: a primary waits for replicas, and may lose its role meanwhile."""
     for _ in range(TRIES):
-        with suppress(Unreachable), Connection(address, timeout_s=STOP_TIMEOUT_S) as connection:
+        with suppress(Unreachable), Connection(address, access, timeout_s=STOP_TIMEOUT_S) as connection:
             with suppress(Refused):
                 connection.call("SHUTDOWN")
             continue
@@ -153,12 +202,16 @@ def run_down(session: Session, directory: Path) -> int:
     ports = sorted(int(path.name) for path in directory.glob("*") if path.name.isdigit())
     stopped = 0
     for port in reversed(ports):  # replicas first, so that none of them takes over
-        address = Address(HOST, port)
-        pid = process_at(address)
-        if not pid or pid != pid_in(directory / str(port)):
+        node = directory / str(port)
+        pid, access = ask_node(node)
+        if pid == NEEDS_LOGIN:
+            session.print_error(
+                f"Port {port} needs a password that its {CONFIGURATION} lacks: send SIGTERM to process {pid_in(node)}."
+            )
+        if access is None or pid != pid_in(node):
             continue
-        ask_to_end(address)
-        if not wait_for(lambda a=address: process_at(a) == "", STOP_TIMEOUT_S):  # type: ignore[misc]
+        ask_to_end(Address(HOST, port), access)
+        if not wait_for(lambda n=node: ask_node(n)[0] == "", STOP_TIMEOUT_S):  # type: ignore[misc]
             raise Stop(f"[ERR] Port {port} still answers; see {directory / str(port) / 'log'}")
         stopped += 1
     session.print_line(
