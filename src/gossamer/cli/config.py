@@ -37,7 +37,8 @@ def config_set(arguments: Arguments) -> int:
         raise UsageError("a directive is given twice")
     target = target_of(arguments, arguments.target, writes=True)
     return run_session(
-        options_of(arguments), lambda session: run_set(session, target, wanted, arguments.allows_eviction)
+        options_of(arguments),
+        lambda session: run_set(session, target, wanted, arguments.allows_eviction, arguments.allows_unsaved),
     )
 
 
@@ -92,6 +93,12 @@ SUBCOMMANDS: Final = (
             TARGET,
             Option("settings", metavar="NAME VALUE", nargs="+", help="directives and their new values"),
             ALLOW_EVICTION,
+            flag(
+                "--allow-unsaved",
+                dest="allows_unsaved",
+                help="succeed although a server has no configuration file",
+                harmless=True,
+            ),
             WAIT,
             YES,
             JSON,
@@ -110,7 +117,7 @@ SUBCOMMANDS: Final = (
         [
             TARGET,
             Option(
-                "file", help="a member's configuration file; or an ACL file, named *.acl, for the users alone"
+                "file", help="a member's configuration file; or a file of `user` lines, for the users alone"
             ),
             Option("--aclfile", metavar="PATH", default="", help="read this in place of the file's aclfile"),
             flag("--remove-password", help="accept a file that gives full access without a password"),

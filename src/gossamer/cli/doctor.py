@@ -65,6 +65,6 @@ SUBCOMMANDS: Final = (
         Writes.NOTHING,
         ["gossamer doctor 10.0.0.1:6379", "gossamer doctor @orders --quiet --ignore no-maxmemory,same-host"],
         needs=f"{DISCOVERY} cluster|info config|get acl|list command|info pubsub|channels {SYMPTOMS}",
-        exit_status="0 healthy; 1 no server answers; 2 usage error; 3 problems were found",
+        exit_status="0 healthy; 1 no server answers; 2 usage error; 3 failures or risks were found",
     ),
 )

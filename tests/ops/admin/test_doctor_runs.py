@@ -19,7 +19,8 @@ from gossamer.ops.monitor.feed import Feed, StatOptions
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.monitor_link import MonitorLink
 from gossamer.ops.monitor.readings import Readings
-from support.servers import free_port, wait_until
+from support.servers import ServerProcess, free_port, wait_until
+from support.tools.first_advice import follow_first_advice
 from support.tools.incidents import in_step
 from support.tools.manager import run_tool
 from support.tools.scenes import GOSSAMER, Scene
@@ -192,3 +193,12 @@ def test_the_monitors_user_cannot_read_passwords_and_is_denied_that_once(scene):
         reading = next(each for each in islice(readings, 3, None) if each.alerts)
     assert [alert.kind for alert in reading.alerts] == ["min-replicas"] and "settings" in reading.unchecked
     assert "rejected_calls=1," in scene.admin.info("commandstats")["cmdstat_config|get"]
+
+
+@pytest.mark.usefixtures("simulated")
+def test_a_new_server_has_risks_but_no_failure_and_the_advice_needs_no_configuration_file():
+    with ServerProcess("gossamer", ["--save", "3600 1", "--bind", "127.0.0.1"]) as server:
+        assert run_tool(["doctor", f"127.0.0.1:{server.port}"])[0] == 3
+        before, after = follow_first_advice(server.port)
+    assert before.endswith("[WARNING] 1 server: 0 failures, 1 risk, 2 notices.\n")
+    assert "--allow-unsaved" in before and "[OK] 1 server: 0 failures, 0 risks" in after

@@ -162,7 +162,13 @@ def with_either_password(connect: Connect, new_password: str) -> Connect:
     return connect_with_either
 
 
-def run_set(session: Session, target: Target, wanted: Settings, allows_eviction: bool = False) -> int:
+def run_set(
+    session: Session,
+    target: Target,
+    wanted: Settings,
+    allows_eviction: bool = False,
+    allows_unsaved: bool = False,
+) -> int:
     connect = session.connect
     if "requirepass" in wanted and target.access.user in ("", "default"):
         connect = with_either_password(connect, wanted["requirepass"])
@@ -209,7 +215,7 @@ def run_set(session: Session, target: Target, wanted: Settings, allows_eviction:
                 errors += certificates.errors
         # Rewrite the files even if nothing changed: an earlier run may have been killed at this point.
         unsaved = sum(
-            not write_file(session, server, plan[str(server)])
+            not write_file(session, server, plan[str(server)], allows_unsaved)
             for server in opened.servers
             if plan[str(server)]
         )
@@ -367,11 +373,18 @@ def undo(session: Session, server: InspectedServer, before: Settings) -> bool:
     return True
 
 
-def write_file(session: Session, server: InspectedServer, wanted: Settings) -> bool:
-    """Write the change to the configuration file, for the next start. Returns whether that succeeded."""
+def write_file(session: Session, server: InspectedServer, wanted: Settings, allows_unsaved: bool) -> bool:
+    """Write the change to the configuration file, for the next start. Returns False for an error."""
     if wanted.get("appendonly", "").lower() == "yes":
         wait_for_append_only_file(session, server)
-    return needs_no_file(server, wanted) or server.save_settings(session, "the change at its next restart")
+    if needs_no_file(server, wanted):
+        return True
+    if allows_unsaved and not server.info("server").get("config_file"):
+        warn(
+            session, [f"{server} has no configuration file, so it will lose the change at its next restart."]
+        )
+        return True
+    return server.save_settings(session, "the change at its next restart")
 
 
 def needs_no_file(server: InspectedServer, wanted: Settings) -> bool:

@@ -14,13 +14,12 @@ from typing import Final
 from gossamer.ops.admin.group_files import (
     report_undeclared,
 )
-from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries
 from gossamer.ops.common.session import Session, stop_on
 from gossamer.ops.common.targets import Target
 from gossamer.ops.diagnosis.doctor_evidence import Evidence, collect_evidence
 from gossamer.ops.diagnosis.doctor_gaps import gaps
-from gossamer.ops.diagnosis.doctor_output import print_gaps, print_incidents, print_risks
+from gossamer.ops.diagnosis.doctor_output import print_gaps, print_incidents, print_risks, summary
 from gossamer.ops.diagnosis.file_findings import FILE_KINDS
 from gossamer.ops.diagnosis.finding import Finding
 from gossamer.ops.diagnosis.limit_risks import LIMIT_KINDS, limit_risks, with_user_state
@@ -28,6 +27,7 @@ from gossamer.ops.diagnosis.quorum_findings import QUORUM_KINDS
 from gossamer.ops.diagnosis.server_risks import server_risks
 from gossamer.ops.diagnosis.system_risks import system_risks
 from gossamer.ops.diagnosis.twins import TWIN
+from gossamer.ops.diagnosis.unsaved_settings import adapted_risk, adapted_step
 from gossamer.ops.monitor.alert import NOTICE, SEVERITIES, Alert
 from gossamer.ops.monitor.patience import connect_briefly
 from gossamer.ops.monitor.plan import plans_of
@@ -95,12 +95,7 @@ def run_doctor(
             session.print_line(line)
         report_undeclared(session, evidence.files)
         count = len({node.address for node in evidence.reading.sample.nodes if node.role != SENTINEL})
-        noticed = len(findings) - len(serious)
-        mark = "[ERR]" if serious else "[OK]"
-        session.print_line(
-            f"{mark} {number_of(count, 'server')}: {number_of(len(serious), 'problem')}, "
-            f"{number_of(noticed, 'notice')}."
-        )
+        session.print_line(summary(count, findings, alerted))
     return UNHEALTHY if serious else 0
 
 
@@ -136,6 +131,8 @@ def with_evidence(alert: Alert, evidence: Evidence) -> Alert:
         each: replace(each, text=f"{each.text}. {FAILED_START}") for each in alert.steps if is_restart(each)
     }
     alert = replace(alert, steps=tuple(starts.get(each, each) for each in alert.steps))
+    nodes = evidence.reading.sample.nodes
+    alert = replace(alert, steps=tuple(adapted_step(each, alert.where, nodes) for each in alert.steps))
     if alert.where in evidence.without_config:
         steps = (
             replace(step, text=f"{step.text} ({NO_CONFIG})") if "config set" in step.command.lower() else step
@@ -181,6 +178,7 @@ def examine(evidence: Evidence) -> list[Finding]:
         *system_risks(discovered, evidence),
         *limit_risks(nodes, evidence.reading),
     ]
+    risks = [adapted_risk(each, nodes) for each in risks]
     endangered = endangered_places(evidence)
     risks = [
         replace(each, remedy=f"{SAVE_FIRST} {each.remedy}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -14,7 +14,7 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.session import Session
 from gossamer.ops.diagnosis.doctor_gaps import Gap
 from gossamer.ops.diagnosis.finding import Finding
-from gossamer.ops.monitor.alert import SEVERITIES, Alert
+from gossamer.ops.monitor.alert import CRITICAL, NOTICE, SEVERITIES, Alert
 from gossamer.ops.monitor.alert_groups import culprits, grouped, places
 from gossamer.ops.monitor.plan import Plan, PlannedStep, ServerFacts, numbered_steps
 from gossamer.ops.monitor.samples import ANSWERED
@@ -153,3 +153,18 @@ def print_risks(session: Session, findings: Sequence[Finding]) -> None:
             print_finding(session, finding)
             session.print_line(f"    -> {finding.remedy.removeprefix(SAVE_FIRST).lstrip()}")
         print_rest(session, [finding.where for finding in group[shown:]])
+
+
+def summary(servers: int, findings: Sequence[Finding], alerted: Collection[tuple[str, str]]) -> str:
+    """A failure is happening now: its kind and text are in `alerted`. A risk can cause one later."""
+    serious = [each for each in findings if each.severity != NOTICE]
+    risks = [each for each in serious if (each.kind, each.text) not in alerted]
+    failures = len(serious) - len(risks)
+    critical = sum(each.severity == CRITICAL for each in risks)
+    mark = "[ERR]" if failures or critical else "[WARNING]" if risks else "[OK]"
+    counts = [
+        number_of(failures, "failure"),
+        number_of(len(risks), "risk") + (f" ({critical} critical)" if critical else ""),
+        number_of(len(findings) - len(serious), "notice"),
+    ]
+    return f"{mark} {number_of(servers, 'server')}: {', '.join(counts)}."

@@ -34,7 +34,7 @@ def file_findings(members: Mapping[str, MemberFiles]) -> Iterator[Finding]:
                 "The group's values are in effect, and a restart applies only what was edited. A group that is "
                 "restored from a backup, or rolled back to 0.4.0, gets the values of the files.",
                 "If the files are right: `gossamer config apply TARGET FILE`. If the group is right, update them, "
-                "or send ACL SAVE to one member and CONFIG REWRITE to each.",
+                "or send CONFIG REWRITE to each member, and ACL SAVE to one if they have an aclfile.",
             )  # fmt: skip
         if not files.can_join:
             yield Finding(

@@ -51,10 +51,15 @@ def unchecked(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
         )  # fmt: skip
 
 
+def system_address(node: NodeSample, evidence: Evidence) -> str:
+    """The same address for all servers of a system, so that equal findings stay equal."""
+    return next(
+        each.address for each in evidence.reading.sample.nodes if each.system == node.system and each.fields
+    )
+
+
 def config_set(node: NodeSample, evidence: Evidence, *words: str) -> str:
-    """The command for the server's whole system. It names one server, so that equal findings stay equal."""
-    first = next(each for each in evidence.reading.sample.nodes if each.system == node.system and each.fields)
-    return typed("config", "set", first.address, *words)
+    return typed("config", "set", system_address(node, evidence), *words)
 
 
 def limits(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
@@ -107,17 +112,18 @@ def exposure(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
             "Check `bind` and `protected-mode`, or set `requirepass`.",
         )  # fmt: skip
         return
+    set_password = config_set(node, evidence, "masterauth", "PASSWORD", "requirepass", "PASSWORD")
     if is_closed:
         yield Finding(
             NOTICE, "no-password", node.address, "Every local user has full access",
             "No password is required. Other hosts cannot connect.",
-            "Set `requirepass`, or create ACL users: `gossamer acl SUBCOMMAND`.",
+            f"{set_password}, or create ACL users: `gossamer acl SUBCOMMAND`.",
         )  # fmt: skip
     else:
         yield Finding(
             CRITICAL, "no-password", node.address, "Anyone who can reach the server has full access",
             "No password is required, and other hosts can connect. Attackers scan for such servers.",
-            config_set(node, evidence, "masterauth", "PASSWORD", "requirepass", "PASSWORD") + ", and a firewall.",
+            f"{set_password}, and a firewall.",
         )  # fmt: skip
 
 

@@ -16,7 +16,7 @@ from gossamer.ops.diagnosis.finding import Finding
 from gossamer.ops.diagnosis.host_findings import crowded_primaries, shared_hosts
 from gossamer.ops.diagnosis.powerful_users import powerful_users
 from gossamer.ops.diagnosis.quorum_findings import quorum_findings
-from gossamer.ops.diagnosis.server_risks import at_least
+from gossamer.ops.diagnosis.server_risks import at_least, system_address
 from gossamer.ops.monitor.alert import NOTICE, WARNING, typed
 from gossamer.ops.monitor.readings import total
 from gossamer.ops.monitor.samples import ANSWERED, DEAD, PRIMARY, REPLICA, SENTINEL, NodeSample, version_of
@@ -80,10 +80,12 @@ def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) 
         if (kind == "cluster" and not node.slots) or node.status.guard_refuses_replicas:
             return
         serious = kind == "cluster"
+        add = typed("cluster", "add-node", "NEW_HOST:PORT", system_address(node, evidence), "--replica")
         yield Finding(
             WARNING if serious else NOTICE, "no-replica", node.address, "No replica could take over",
             "If this server fails, you lose its keys" + (" and its slots." if serious else "."),
-            "`gossamer cluster add-node --replica`" if serious else "Start a new, empty server with `replicaof`.",
+            f"Start an empty cluster node, and run {add}." if serious
+            else "Start a new, empty server with `replicaof`.",
         )  # fmt: skip
         return
     for replica in mine:
