@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import os
+import re
 
 from gossamer.base.clock import ManualClock
 from gossamer.base.errors import ConfigError
 from gossamer.base.text_files import plain_text
 from gossamer.config.config import Config, compat_named
 from gossamer.config.file import FileError, start
+from gossamer.config.hints import line_hints, spelling_hints
+from gossamer.config.shared import is_shared
+from gossamer.engine.access.managing import user_hints
 from gossamer.engine.dispatch.shared_changes import USER
+from gossamer.engine.engine import Engine
 from gossamer.ops.admin.config_apply import WantedState
 from gossamer.replication.group.file_values import values_in, without_line
 from gossamer.replication.group.shared_values import SharedValues
@@ -29,7 +34,8 @@ class LocalFiles(DetachedBackend):
         if not os.path.exists(os.path.join(self.directory, path)):
             path = os.path.join(self.home, path)
         path = os.path.join(self.directory, path)
-        self.contents[path] = self.files.read_file(path)
+        if path not in self.contents:  # a pipe can be read only once
+            self.contents[path] = self.files.read_file(path)
         return self.contents[path]
 
     def expand(self, pattern: bytes) -> list[bytes]:
@@ -40,37 +46,110 @@ class LocalFiles(DetachedBackend):
 
     def lines(self) -> list[list[bytes]]:
         """The words of each line that is no comment."""
-        lines = [line.split() for each in self.contents.values() for line in plain_text(each).split(b"\n")]
-        return [words for words in lines if words and not words[0].startswith(b"#")]
+        return [line.split() for each in self.contents.values() for line in numbered_lines(each).values()]
+
+
+def numbered_lines(content: bytes) -> dict[int, bytes]:
+    """The lines that are neither empty nor comments."""
+    lines = (line.strip() for line in plain_text(content).rstrip(b"\0").split(b"\n"))
+    return {number: line for number, line in enumerate(lines, 1) if line and not line.startswith(b"#")}
+
+
+def has_only_users(content: bytes) -> bool:
+    return all(line.split()[0].lower() == b"user" for line in numbered_lines(content).values())
+
+
+def has_acl_syntax(file: str, content: bytes) -> bool:
+    """In an ACL file, a quote is an ordinary character, and no rule begins with one."""
+    if file.lower().endswith((".acl", ".conf")):
+        return file.lower().endswith(".acl")
+    has_quotes = any(re.search(rb"\s[\"']", line) for line in numbered_lines(content).values())
+    return has_only_users(content) and not has_quotes
 
 
 def read_wanted(file: str, aclfile: str, compat: bytes) -> WantedState:
-    """A file whose name ends in .acl is an ACL file, and says nothing about the settings. Raises ConfigError."""
+    """A file that has only users says nothing about the settings. Raises ConfigError."""
     path = os.fsencode(os.path.abspath(file))
-    is_acl_file = file.lower().endswith(".acl")
     backend = LocalFiles(os.path.dirname(path))
-    argv = [b"--aclfile", path] if is_acl_file else [b"-"]
+    try:
+        content = backend.standard_input = backend.read_file(path)
+    except OSError as error:
+        raise ConfigError(f"cannot read {file}: {error.strerror}") from None
     if aclfile:
-        argv += [b"--aclfile", os.fsencode(os.path.abspath(aclfile))]
+        argv = [b"-", b"--aclfile", os.fsencode(os.path.abspath(aclfile))]
+    else:
+        argv = [b"--aclfile", path] if has_acl_syntax(file, content) else [b"-"]
     blank = Config(compat_named(compat))
     blank.settings.group_members = b"any"  # members have the command SENTINEL, which rules can name
     engine = assemble_engine(ManualClock(), blank)
     try:
-        if not is_acl_file:
-            backend.standard_input = backend.read_file(path)
         config = start([*argv, b"--compat", compat], backend)
-        entries = values_in(config, engine.acl)
-    except OSError as error:
-        raise ConfigError(f"cannot read {file}: {error.strerror}") from None
     except ConfigError as error:
-        raise ConfigError(
-            f"{file}: {without_line(error) if isinstance(error, FileError) else error}"
-        ) from None
+        raise ConfigError(f"{file}: {line_error(error) if isinstance(error, FileError) else error}") from None
+    try:
+        entries = values_in(config, engine.acl)
+    except ConfigError as error:
+        raise ConfigError(f"{file}: {user_error(str(error), config, backend, engine)}") from None
     if not backend.lines():
         raise ConfigError(f"{file} has no directive and no user")
-    if is_acl_file:
+    if has_only_users(content) and not aclfile:
         entries = {key: value for key, value in entries.items() if key.startswith(USER)}
     words = [word for each in [*[user[2] for user in config.users], *backend.lines()] for word in each]
     passwords = [config.settings.requirepass, *[word[1:] for word in words if word.startswith(b">")]]
     source = " and ".join([file, *[os.fsdecode(each) for each in backend.contents if each != path]])
-    return WantedState(source, entries, SharedValues(engine), passwords)
+    return WantedState(
+        source, entries, SharedValues(engine), passwords, unshared(config), doubtful_lines(backend)
+    )
+
+
+def line_error(error: FileError) -> str:
+    """With the server's hints. An unknown word that resembles no directive is not repeated: it may be a password."""
+    hints = [
+        hint
+        for hint in line_hints(error.line, error.compat)
+        if " is unknown" not in hint or re.match(r"'[a-z_-]+' is unknown; did", hint)
+    ]
+    return " ".join([without_line(error), *hints])
+
+
+def user_error(message: str, config: Config, backend: LocalFiles, engine: Engine) -> str:
+    """With the server's hints for the lines that the message names."""
+    if aclfile := config.settings.aclfile:
+        numbers = re.findall(re.escape(aclfile.decode(errors="replace")) + r":(\d+)", message)
+        lines = list(numbered_lines(backend.read_file(aclfile)).items()) if numbers else []
+    else:
+        numbers = re.findall(r"^line (\d+)", message)
+        lines = [(number, line) for number, line, _ in config.users]
+    hints = [
+        f"Line {number}: {hint}"
+        for number, line in lines
+        if str(number) in numbers
+        for hint in user_hints(engine, line)
+    ]
+    # A wrong separator joins a rule to the next one, which may be a password.
+    message = re.sub(r"(?<=\S)[^ -~]+[<>][^ ]*", "...", message)
+    return " ".join([f"{message.rstrip('.')}.", *hints])
+
+
+def doubtful_lines(backend: LocalFiles) -> list[str]:
+    """A server accepts an invisible character as a part of a name, password or pattern."""
+    return [
+        f"{os.fsdecode(path)}, line {number}: {hint}"
+        for path, content in backend.contents.items()
+        for number, line in numbered_lines(content).items()
+        for hint in spelling_hints(bytes(byte for byte in line if byte > 127))
+    ]
+
+
+def unshared(config: Config) -> dict[bytes, bytes]:
+    """The file's values of the directives that each member has for itself."""
+    values = {
+        each.name.encode(): each.spell(config.values[each.name])
+        for each in config.directives
+        if each.name in config.given_names
+        and not is_shared(each.name)
+        and each.name not in ("aclfile", "compat")
+    }
+    return values | {
+        words[0].lower(): words[1] for _, _, words in [*config.renamed_commands, *config.modules]
+    }

@@ -92,7 +92,7 @@ def test_apply_makes_the_group_equal_to_the_file_once(group, tmp_path):
         "bob": {
             "action": "deleted",
             "gains": [],
-            "loses": ["login", "the commands get", "reading the keys *", "writing the keys *"],
+            "loses": ["login", "the commands get", "the keys ~*"],
         },
         "new": {
             "action": "created",
@@ -110,6 +110,28 @@ def test_apply_makes_the_group_equal_to_the_file_once(group, tmp_path):
     group.call("CONFIG SET maxmemory 2gb")
     group.restart(group.followers()[0], crash=True)
     assert group.setting("maxmemory") == str(2 << 30)
+
+
+def test_a_file_of_users_leaves_the_settings_alone_whatever_its_name(group, tmp_path):
+    group.call("CONFIG SET maxmemory 1gb")
+    for name, rule in (("users.txt", ">it's"), ("users.conf", '">it\'s"'), ("users", '">it\'s"')):
+        (tmp_path / name).write_text(f"# ours\n{ADMIN}\n{CLOSED}\nuser {name} on {rule} ~app:* +@read\n")
+        status, _, text = tool(group, f"config apply TARGET {tmp_path / name} --yes")
+        assert (status, group.setting("maxmemory")) == (0, str(1 << 30)), text
+        assert group.logins(f"{name} it's")
+        assert "~app:* -@all +@read" in text and "writing" not in text
+
+
+def test_apply_names_invisible_spaces_and_the_lines_that_it_ignores(group, tmp_path):
+    file = tmp_path / "users.acl"
+    for rules, expected in (("on\xa0~*", 1), ("+get\xa0>secret", 1), (">secret\xa0~*", 0)):
+        file.write_text(f"user app {rules}\n{ADMIN}\n{CLOSED}\n", "utf-8")
+        status, document, text = tool(group, f"config apply TARGET {file} --dry-run")
+        assert status == expected and "ine 1: The line has a non-breaking" in text + str(document)
+    file = tmp_path / "server.conf"
+    file.write_text(f"{ADMIN}\n{USERS}\nloglevel debug\ndatabases 16\nport {group.nodes[0].port}\n")
+    _, document, text = tool(group, f"config apply TARGET {file} --dry-run")
+    assert document["ignored"] == ["loglevel"] and "has its own: loglevel." in text
 
 
 def test_apply_evicts_keys_only_with_consent(group):
@@ -139,11 +161,16 @@ def test_apply_refuses_a_file_that_it_cannot_use_or_check_or_that_opens_the_grou
         "# nothing\n": "has no directive and no user",
         "maxmemory 1gb\nrequirepass 'first-secret\n": "line 2: Unbalanced quotes",
         "user app on first-secret\n": "line 1: the user app",
+        "maxmemroy 1gb\n": "did you mean 'maxmemory'?",
+        "maxmemory 1gb # enough\n": "A comment cannot follow",
+        "requirepass=secret\n": "not with '='",
+        "requirepass\xa0secret\n": "non-breaking",
+        "user app on\xa0>first-secret\n": "non-breaking",
         "aclfile missing.acl\n": "cannot read missing.acl",
         f"{ADMIN}\n": "full access without a password",
         f"user default on #{hashed(b'pw').decode()} ~* &* +@all\n": "Log in as an administrator that the file keeps",
     }.items():
-        file.write_text(text)
+        file.write_text(text, "utf-8")
         status, document, _ = tool(group, f"config apply TARGET {file} --yes")
         assert status == 1 and reason in document["error"]
     assert group.on_all("ACL", "LIST") == before

@@ -10,9 +10,16 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.replication.group.user_rights import Grants
 
 COMMANDS_SHOWN: Final = 8
-KINDS: Final = (
-    (b"%R~", "reading the keys"), (b"%W~", "writing the keys"), (b"&", "the channels"), (b"db=", "the databases"),
-)  # fmt: skip
+KINDS: Final = ((b"&", "the channels"), (b"db=", "the databases"))
+DEFAULT_RULES: Final = ("sanitize-payload", "resetchannels", "alldbs")
+
+
+def rules_of(user: User) -> str:
+    """As in ACL LIST, but without the hashes of passwords and the rules that every new user has."""
+    words = user.text().decode(errors="replace").split(" ")
+    return " ".join(
+        "(password)" if word.startswith("#") else word for word in words if word not in DEFAULT_RULES
+    )
 
 
 def can_log_in(user: User | None) -> bool:
@@ -45,9 +52,13 @@ def in_words(grants: Collection[bytes]) -> list[str]:
 
     found = []
     if commands := [each.removesuffix("|*") for each in named(b"+")]:
-        more = len(commands) - COMMANDS_SHOWN
+        is_short = len(commands) <= COMMANDS_SHOWN
         found.append(
-            f"the commands {' '.join(commands[:COMMANDS_SHOWN])}" + (f" and {more} more" * (more > 0))
+            f"the commands {' '.join(commands)}" if is_short else number_of(len(commands), "command")
         )
+    read, written = set(named(b"%R~")), set(named(b"%W~"))
+    patterns = (("~", read & written), ("%R~", read - written), ("%W~", written - read))
+    if keys := [prefix + glob for prefix, globs in patterns for glob in sorted(globs)]:
+        found.append(f"the keys {' '.join(keys)}")
     found += [f"{text} {' '.join(names)}" for prefix, text in KINDS if (names := named(prefix))]
     return found + [f"the selector ({each}" for each in named(b"(")]

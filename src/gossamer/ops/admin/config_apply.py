@@ -8,13 +8,14 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
+from fnmatch import fnmatchcase
 from typing import Final
 
 from gossamer.base.errors import ConfigError
 from gossamer.engine.access.users import DEFAULT_USER, User
 from gossamer.engine.dispatch.shared_changes import SETTING, USER
-from gossamer.ops.admin.access_changes import access_beyond
-from gossamer.ops.admin.config import check_losses, shown, warn
+from gossamer.ops.admin.access_changes import access_beyond, rules_of
+from gossamer.ops.admin.config import OWN, check_losses, shown, warn
 from gossamer.ops.admin.config_losses import Losses
 from gossamer.ops.admin.group_files import member_files, report_files
 from gossamer.ops.common.amounts import number_of
@@ -45,9 +46,11 @@ class WantedState:
     """What a file gives a server with the group's `compat`."""
 
     source: str  # the files, for messages
-    entries: Entries  # all users; all shared settings too, unless the file is an ACL file
+    entries: Entries  # all users; all shared settings too, unless the file has only users
     values: SharedValues  # of an engine that parses the rules
     passwords: list[bytes]  # those that the file has in clear text
+    unshared: Entries  # by name: its directives that each member has for itself
+    warnings: list[str]
 
     def user(self, key: bytes, entries: Entries) -> User | None:
         rules = entries.get(key)
@@ -75,6 +78,8 @@ def run_apply(
         before = {str(server): state_of(server, wanted) for server in opened.servers}
         keys = keys_to_change(primary, wanted, before)
         preview(session, wanted, keys, [before[str(server)].entries for server in opened.servers])
+        report_ignored(session, wanted, opened.servers)
+        warn(session, wanted.warnings)
         settings = (texts_of(each, keys) for each in (before[str(primary)].entries, wanted.entries))
         check_losses(session, [Losses(primary, *settings)], allows_eviction)
         if not removes_password:
@@ -195,12 +200,33 @@ def preview(session: Session, wanted: WantedState, keys: list[bytes], members: l
         losses = list(dict.fromkeys(text for each in befores for text in access_beyond(each, after)))
         users[name] = {"action": action, "gains": gains, "loses": losses}
         session.print_line(f"user {name} is {action}")
+        for rules in dict.fromkeys(rules_of(each) for each in befores if each):
+            session.print_line(f"  old rules: {rules}")
+        if after:
+            session.print_line(f"  new rules: {rules_of(after)}")
         for verb, texts in (("gains", gains), ("loses", losses)):
             if texts:
                 session.print_line(f"  {verb} {'; '.join(texts)}")
     session.document |= {"settings": settings, "users": users}
     if not keys:
         session.print_line(f"No change: the group has the {scope_of(wanted)} of {wanted.source}.")
+
+
+def report_ignored(session: Session, wanted: WantedState, servers: Sequence[InspectedServer]) -> None:
+    """Name the unshared directives that are not in effect. One such as `port` needs to match only one member."""
+    members = [settings_of(server, list(wanted.unshared)) for server in servers]
+    ignored = []
+    for name, value in sorted(wanted.unshared.items()):
+        matches = [each.get(name) == value for each in members]
+        is_own = any(fnmatchcase(name.decode(), pattern) for pattern in OWN)
+        if not (any(matches) if is_own else all(matches)):
+            ignored.append(name.decode())
+    session.document["ignored"] = ignored
+    if ignored:
+        session.print_line(
+            f"Not applied, because each member has its own: {', '.join(ignored)}. "
+            "Use `gossamer config set`, or restart each member with its edited file."
+        )
 
 
 def texts_of(entries: Entries, keys: list[bytes]) -> dict[str, str]:
