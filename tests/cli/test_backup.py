@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import sys
 from datetime import datetime
 from pathlib import Path
 
@@ -10,6 +11,7 @@ import pytest
 
 from gossamer.cli.main import main
 from gossamer.cli.values import duration_s, moment_ms
+from ops.backup.released import STORES
 
 
 @pytest.mark.parametrize(
@@ -67,3 +69,10 @@ def test_an_unreachable_server_is_named(tmp_path: Path, capsys: pytest.CaptureFi
     assert main(["backup", "127.0.0.1:1", str(tmp_path)]) == 1
     assert "127.0.0.1:1" in capsys.readouterr().err
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_missing_library_is_no_verdict_on_the_backup(monkeypatch, capsys):
+    monkeypatch.setitem(sys.modules, "zstandard", None)
+    assert main(["backup", "verify", str(STORES / "cluster-archive")]) == 1
+    errors = capsys.readouterr().err
+    assert "zstandard>=" in errors and "FAILED" not in errors and "textual" not in errors

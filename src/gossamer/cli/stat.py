@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from gossamer import __version__
-from gossamer.base.extras import needs_extra
 from gossamer.cli.connection import (
     DEFAULT_TARGET,
     DISCOVERY,
@@ -26,6 +25,7 @@ from gossamer.cli.runner import run
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import DECIMAL, DURATION_PART, duration_s, number
 from gossamer.ops.admin import failover
+from gossamer.ops.common.libraries import needs_library
 from gossamer.ops.common.targets import TargetError
 
 if TYPE_CHECKING:
@@ -85,7 +85,7 @@ def show(arguments: Arguments, options: StatOptions) -> int:
         try:
             from gossamer.ops.monitor import stat_screen
         except ImportError:
-            arguments.warn(f"the full-screen view {needs_extra('ops')}")
+            arguments.warn(f"the full-screen view {needs_library('textual')}")
         else:
             for name in sorted(arguments.given & {"--verbose", "--style"}):
                 arguments.warn(f"{name} has no effect without --lines")

@@ -81,7 +81,6 @@ def test_a_cluster_grows_is_balanced_restarted_and_forgets_dead_nodes(
     assert "[OK] 50 keys in 4 masters." in run(["info", at[2]])[1]
     rebalanced = run(["rebalance", at[0], "--by", "keys", "--threshold", "5"])
     assert rebalanced[0] == 0, rebalanced
-    (tmp_path / "backup").mkdir()
     assert run(["backup", at[0], str(tmp_path / "backup")])[0] == 0
     assert len(list((tmp_path / "backup").glob("redis-node-*.rdb"))) == 4
 

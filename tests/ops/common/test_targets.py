@@ -1,5 +1,7 @@
 """The syntax of targets."""
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -15,6 +17,7 @@ from gossamer.ops.common.targets import (
     parse_address,
     parse_target,
 )
+from support.servers import server_environment
 
 
 @pytest.mark.parametrize(
@@ -251,3 +254,18 @@ def test_several_addresses_need_no_url():
     assert parse_target("a:1,[::1]:2,b").seeds == (Address("a", 1), Address("::1", 2), Address("b"))
     with pytest.raises(TargetError, match="empty"):
         parse_target("a:1,")
+
+
+@pytest.mark.processes
+@pytest.mark.skipif(sys.platform == "win32", reason="has no ASCII locale")
+def test_commands_and_paths_need_not_be_ascii_in_an_ascii_locale(tmp_path):
+    (tmp_path / "clé").write_text("sécret", "utf-8")
+    text = "[a]\nseeds = ['h']\npassword-command = 'cat clé'\nsentinel-password-file = 'clé'"
+    (tmp_path / "names").write_text(text, "utf-8")
+    code = (
+        "from gossamer.ops.common.targets import parse_target\n"
+        "access = parse_target('@a').access\n"
+        "assert access.password == access.sentinel_password == 's\\xe9cret'"
+    )
+    environment = server_environment() | {"LC_ALL": "C", "PYTHONUTF8": "0", "GOSSAMER_TARGETS": "names"}
+    subprocess.run([sys.executable, "-c", code], cwd=tmp_path, env=environment, check=True)

@@ -28,6 +28,7 @@ from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.locations import Kind, locate
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS, warn_of_clocks
 from gossamer.ops.data.sides import Side, common_shard, live_side
+from gossamer.ops.stores.encryption import require_libraries
 from gossamer.ops.stores.stores import Store, StoreError
 from gossamer.rdb.transfer.conversion import Losses
 
@@ -38,6 +39,7 @@ def run_verify(word: str, choice: Choice, show_progress: bool | None) -> int:
     store, backups = backups_at(word, choice.key, choice.system)
     if not backups:
         raise StoreError(f"{store.location}: no backup")
+    require_libraries(choice.key)  # their absence says nothing about the backup
     states = states_of(store, backups)
     manifests = dict.fromkeys([newest_snapshot(states).backup.name, states[-1].backup.name])
     status = max(verify_one(store, b, choice, show_progress) for b in backups if b.name in manifests)

@@ -106,6 +106,7 @@ def run_backup(session: Session, directory: Path) -> int:
         findings = check(session, view)
         if session.options.dry_run:
             return 0
+        directory.mkdir(parents=True, exist_ok=True)
         saved = {member.node_id: member.slots() for member in view.primaries()}
         missing = view.uncovered()
         for member in view.primaries():

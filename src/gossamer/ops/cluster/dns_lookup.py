@@ -11,8 +11,8 @@ import ipaddress
 import socket
 from typing import TYPE_CHECKING, Final
 
-from gossamer.base.extras import needs_extra
 from gossamer.ops.common import runtime
+from gossamer.ops.common.libraries import needs_library
 from gossamer.ops.common.targets import DEFAULT_PORT, Address, TargetError, parse_address
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ class Lookup:
         try:
             from dns.resolver import NoResolverConfiguration, Resolver
         except ImportError:
-            raise TargetError(f"an SRV record or --resolver {needs_extra('ops')}") from None
+            raise TargetError(f"an SRV record or --resolver {needs_library('dnspython')}") from None
         try:
             resolver = Resolver()  # --resolver replaces the servers, but not the search domains
         except NoResolverConfiguration:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from gossamer.base.extras import needs_extra
+from gossamer.ops.common.libraries import needs_library
 
 OUTPUT_MAX_BYTES: Final = 2 << 20
 STEP_BYTES: Final = 32  # of input; zstd expands that to about 1 MiB at most
@@ -23,7 +23,7 @@ def decompress(data: bytes, notes: list[str]) -> tuple[str, bytes, bool] | None:
         try:
             import zstandard
         except ImportError:
-            notes.append(f"This is zstd, which {needs_extra('ops')}")
+            notes.append(f"This is zstd, which {needs_library('zstandard')}")
             return None
         return read_frames(
             "zstd", data, zstandard.ZstdDecompressor().decompressobj, zstandard.ZstdError, notes

@@ -492,6 +492,7 @@ def named_target(name: str, path: Path, access: Access) -> Target:
         raise TargetError(f"no target {name} in {path}{known}")
     entry, where = entries[name], f"{path}: [{name}]"
     check_entry(entry, where)
+    entry |= {key: system_text(value) for key, value in entry.items() if key.endswith(("-file", "-command"))}
     sentinel = entry.get("sentinel", "")
     access = replace(
         access,
@@ -500,15 +501,25 @@ def named_target(name: str, path: Path, access: Access) -> Target:
         sentinel_user=access.sentinel_user or entry.get("sentinel-user", ""),
         sentinel_password=access.sentinel_password or secret_of(entry, "sentinel-password", where),
         tls=tls_of(entry, access.tls, where),
-        via=access.via or entry.get("via", ""),
+        via=access.via or system_text(entry.get("via", "")),
         allowed_peers=access.allowed_peers or " ".join(map(str, entry.get("allowed-peers", []))),
         read_only=access.read_only or entry.get("read-only", False),
     )
     port = SENTINEL_PORT if sentinel else DEFAULT_PORT
     seeds = tuple(
-        Address("", 0, seed) if seed[0] == "/" else parse_address(seed, port) for seed in entry["seeds"]
+        Address("", 0, system_text(seed)) if seed[0] == "/" else parse_address(seed, port)
+        for seed in entry["seeds"]
     )
     return with_database(Target(seeds, access, sentinel_name=sentinel, name=name), str(entry.get("db", "")))
+
+
+def system_text(text: str) -> str:
+    """A path or command of the targets file. If the locale cannot encode it, the system gets the file's own bytes."""
+    try:
+        os.fsencode(text)
+    except UnicodeEncodeError:
+        return os.fsdecode(text.encode())
+    return text
 
 
 def check_entry(entry: dict[str, Any], where: str) -> None:
@@ -589,7 +600,7 @@ def output_of(command: str, where: str) -> str:
         done = subprocess.run(
             command, shell=True, stdout=subprocess.PIPE, check=True, timeout=PASSWORD_COMMAND_TIMEOUT_S
         )
-    except (OSError, subprocess.SubprocessError) as error:
+    except (OSError, ValueError, subprocess.SubprocessError) as error:
         raise TargetError(f"{where}: the password command failed: {error}") from None
     return password_in(done.stdout, where)
 

@@ -146,7 +146,7 @@ def decompressor(head: bytes, file: RawFile) -> Readable | None:
     try:
         import zstandard
     except ImportError:
-        raise SourceError(str(ExtraMissing("a zstd-compressed file"))) from None
+        raise SourceError(str(ExtraMissing("a zstd-compressed file", "zstandard"))) from None
     reader: Readable = zstandard.ZstdDecompressor().stream_reader(file, read_across_frames=True)
     return reader
 

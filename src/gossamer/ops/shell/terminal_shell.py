@@ -12,10 +12,10 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from gossamer.base.extras import EXTRAS, install_command
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word
 from gossamer.ops.common.console import printable
+from gossamer.ops.common.libraries import needs_library
 from gossamer.ops.shell.reply_text import INTEGER, STANDARD, STRING
 from gossamer.ops.shell.shell import Failed, Shell, ShellOptions, print_error
 from gossamer.system.signals import INTERRUPT_CHECK_S
@@ -135,7 +135,7 @@ def run_terminal(options: ShellOptions) -> int:
             read_line = line_reader(shell.find_completions)
             shell.write(b"\r" if os.environ.get("TERM") == "dumb" else b"\r\x1b[K")
             return read_lines(shell, read_line, read_answer)
-    print_error(f"\nCompletion and help need prompt_toolkit: {install_command(EXTRAS['ops'])}")
+    print_error(f"\nCompletion {needs_library('prompt_toolkit')}")
     return read_lines(shell, input, input)
 
 

@@ -60,7 +60,7 @@ def cipher(key: bytes, salt: bytes) -> Any:
     try:
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
     except ImportError:
-        raise StoreError(str(ExtraMissing("encryption"))) from None
+        raise StoreError(str(ExtraMissing("encryption", "cryptography"))) from None
     return AESGCM(hmac.new(key, salt, hashlib.sha256).digest())
 
 
@@ -72,8 +72,15 @@ def zstd() -> Any:
     try:
         import zstandard
     except ImportError:
-        raise StoreError(str(ExtraMissing("zstd compression"))) from None
+        raise StoreError(str(ExtraMissing("zstd compression", "zstandard"))) from None
     return zstandard
+
+
+def require_libraries(key: bytes | None) -> None:
+    """Raises StoreError if this installation cannot read a store's files."""
+    zstd()
+    if key is not None:
+        cipher(key, b"")
 
 
 class SealedWriter:

@@ -26,7 +26,8 @@ from functools import partial
 from typing import IO, Any, Final, TypeVar
 from urllib.parse import unquote, urlsplit
 
-from gossamer.base.extras import install_command, needs_extra
+from gossamer.base.extras import install_command
+from gossamer.ops.common.libraries import needs_library
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.stores.object_errors import translated
 from gossamer.ops.stores.retries import PAUSE_MAX_S, Retries, TemporaryFailure
@@ -54,8 +55,8 @@ T = TypeVar("T")
 class ExtraMissing(Exception):
     """A necessary library is not installed; the text says how to install it."""
 
-    def __init__(self, what: str) -> None:
-        super().__init__(f"{what} {needs_extra('ops')}")
+    def __init__(self, what: str, library: str) -> None:
+        super().__init__(f"{what} {needs_library(library)}")
 
 
 def is_object_url(text: str) -> bool:
@@ -75,7 +76,7 @@ def open_store(url: str, uploads: bool = False, retry_s: float = 0.0) -> tuple[A
     try:
         import obstore.store
     except ImportError:
-        raise ExtraMissing(url.partition("://")[0] + "://") from None
+        raise ExtraMissing(url.partition("://")[0] + "://", "obstore") from None
     library: Any = obstore.store
     parts = urlsplit(url)
     if not parts.netloc:

@@ -14,7 +14,6 @@ import re
 from contextlib import suppress
 from typing import Any, Final
 
-from gossamer.base.extras import needs_extra
 from gossamer.ops.browse.decoders import java, php
 from gossamer.ops.browse.decoders.pickles import Call, pickle_structure
 from gossamer.ops.browse.decoders.protobuf import protobuf_structure
@@ -32,6 +31,7 @@ from gossamer.ops.browse.decoders.structures import (
 from gossamer.ops.browse.decoders.wrappers import COMPRESSED, decompressed, from_base64
 from gossamer.ops.browse.text import Document, cell, escape, plain_text
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.libraries import needs_library
 
 TEXT_MAX_BYTES: Final = 64 << 10
 TREE_MAX_CHARACTERS: Final = 4 << 20
@@ -161,7 +161,7 @@ def parse_msgpack(data: bytes, notes: list[str]) -> tuple[str, object] | None:
     try:
         import msgpack
     except ImportError:
-        notes.append(f"This may be MessagePack, which {needs_extra('ops')}")
+        notes.append(f"This may be MessagePack, which {needs_library('msgpack')}")
         return None
     try:
         # Unpacking allocates each array at its declared length, so first check that the items are there.
