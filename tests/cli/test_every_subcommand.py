@@ -1,4 +1,6 @@
-"""Every declared subcommand, run for real: under --dry-run, against a read-only target, and as its ACL user."""
+"""Every declared subcommand, run for real: under --dry-run, unconfirmed, interrupted, against a read-only target, and
+as its ACL user. test_conventions.py has the failures that need no system.
+"""
 
 import os
 import re
@@ -7,14 +9,17 @@ import signal
 import subprocess
 import sys
 import tempfile
+from unittest import mock
 
 import pytest
 
-from gossamer.cli.subcommand import Writes
+from gossamer.cli.subcommand import Json, Writes
 from gossamer.cli.tools import all_subcommands
+from gossamer.ops.common import guard
 from gossamer.ops.standby.records import ANCHOR, record_key
 from support.fork_server import ForkServer
 from support.servers import PACKAGE_ROOT, server_environment, wait_until
+from support.tools.manager import run_json
 from support.tools.tool_runs import READING, WRITING, Stage, succeed
 from support.web.browse import Api, cell, port_in
 
@@ -162,6 +167,32 @@ def run_as_its_user(stage, line):
     assert (denied, status) == ([], FINDS_PROBLEMS.get(subcommand.name, 0)), output + logs_of(stage)
 
 
+class InterruptingWatch(guard.ChangeWatch):
+    """Ctrl-C at the last moment at which the runner says that nothing was changed."""
+
+    def __setattr__(self, name, value):
+        if (name, value) == ("has_changed", True):
+            raise KeyboardInterrupt
+        super().__setattr__(name, value)
+
+
+def check_early_ends(stage, line, before):
+    name = subcommand_of(line).name
+    words = shlex.split(re.sub("[<>]", "", line).removeprefix(name))
+    if "--yes" in words and name not in ("cluster fix", "cluster forget"):  # these have nothing to ask here
+        status, document, errors = run_json(name, [word for word in words if word != "--yes"])
+        assert status == (0 if name == "cluster create" else 1), errors
+        assert (document["error_kind"], document["may_have_changed"]) == ("unconfirmed", False), errors
+        assert "Nothing was changed. To proceed, answer yes or pass --yes." in errors
+    with mock.patch.object(guard, "ChangeWatch", InterruptingWatch):
+        status, document, errors = run_json(name, ["-y", *words])
+    assert (status, document["error_kind"], document["may_have_changed"]) == (130, "interrupted", False)
+    assert errors.endswith(f"gossamer {name}: interrupted. Nothing was changed.\n")
+    files, *rest = stage.state()
+    files = {path: data for path, data in files.items() if data is not False or path in before[0]}
+    assert [files, *rest] == before  # apart from new empty directories, such as that of the journals
+
+
 def test_every_subcommand_that_writes_or_connects_has_a_line():
     def names(lines):
         return {subcommand_of(line).name for line in lines}
@@ -189,12 +220,15 @@ def test_a_writing_subcommand_obeys_both_guards_and_works_as_its_user(stage, tem
 
     status, output = run(stage, line, "--dry-run")
     assert stage.state() == before
-    assert status == 0 and output, output
+    assert status == 0 and "Dry run: nothing was changed." in output, output
 
     if target:
         status, output = run(stage, line.replace(target[0], "@prod"))
         assert stage.state() == before
         assert status != 0 and "read-only" in output, output
+
+    if subcommand_of(line).json == Json.DOCUMENT and " -c " not in line:
+        check_early_ends(stage, line, before)
 
     run_as_its_user(stage, line)
     assert stage.state() != before, "this line changes nothing, so it proves nothing about the guards"

@@ -27,7 +27,13 @@ CLIENT_ADMINISTRATION: Final = [
 
 def main(argv: list[str]) -> int:
     """Run `gossamer acl`. Options of the named subcommand (`acl restore --follow`) are passed on as positionals."""
-    own = {"--help", "--", *(option.name for option in SUBCOMMANDS[0].options)}
+    own = {"--help", "--", *(option.name for option in SUBCOMMANDS[0].options)} - {"--json"}
+    if argv[:1] == ["--json"]:
+        own.add("--json")
+    elif "--json" in argv:
+        print_error(
+            "gossamer acl: note: --json counts as an option of the named subcommand, unless it comes first"
+        )
     argv = [word[1:] if re.fullmatch("-[^-h]", word) else word for word in argv]
     return run(
         SUBCOMMANDS[0], [word if word.partition("=")[0] in own else word.removeprefix("--") for word in argv]
@@ -103,9 +109,11 @@ def acl(arguments: Arguments) -> None:
     for word in (user, *arguments.allow):
         if not re.fullmatch(r"""[^\s"']+""", word):
             raise UsageError(f"names of users and commands have no spaces or quotes: {word}")
-    print(
-        f"ACL SETUSER {user} on >{secrets.token_hex(24)} ~* resetchannels {rules_of(needs + arguments.allow)}"
-    )
+    password, rules = secrets.token_hex(24), f"~* resetchannels {rules_of(needs + arguments.allow)}"
+    command = f"ACL SETUSER {user} on >{password} {rules}"
+    arguments.outcome.document.update(user=user, password=password, rules=rules, command=command)
+    if not arguments.json:  # the password does not belong on standard error
+        print(command)
 
 
 SUBCOMMANDS: Final = (
@@ -130,6 +138,7 @@ SUBCOMMANDS: Final = (
                 "--bless", help="also keep keys' protection from eviction; older servers refuse these rules"
             ),
             flag("--sentinel", help="print the user for the Sentinels instead"),
+            flag("--json", help="print one JSON document; it must be the first argument"),
         ],
         Writes.NOTHING,
         ["gossamer acl backup", "gossamer acl restore --follow", "gossamer acl cluster call --allow dbsize"],

@@ -7,8 +7,9 @@ from typing import Final
 
 from gossamer.cli.connection import DISCOVERY, READ_SNAPSHOT, TARGET_HELP, target_of
 from gossamer.cli.options import PROGRESS, Arguments, Means, Option, UsageError, flag
+from gossamer.cli.runner import print_message
 from gossamer.cli.signals import event_on
-from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.cli.subcommand import Json, Subcommand, Writes
 from gossamer.cli.values import duration_s, not_empty
 from gossamer.ops.common.targets import LocationError
 
@@ -75,13 +76,17 @@ def run_backup(arguments: Arguments) -> int:
         arguments.allow_loss,
     )
     options.shows_progress = arguments.progress
-    return jobs.run_backup(target_of(arguments, arguments.source), arguments.store, options)
+    return jobs.run_backup(
+        target_of(arguments, arguments.source), arguments.store, options, arguments.outcome.document
+    )
 
 
 def check(arguments: Arguments) -> int:
     from gossamer.ops.backup import jobs
 
-    return jobs.check(target_of(arguments, arguments.source), arguments.store, key_of(arguments))
+    return jobs.check(
+        target_of(arguments, arguments.source), arguments.store, key_of(arguments), arguments.outcome.document
+    )
 
 
 def follow(arguments: Arguments) -> int:
@@ -95,7 +100,13 @@ def follow(arguments: Arguments) -> int:
     source = target_of(arguments, arguments.source)
     with event_on("SIGTERM", "SIGINT") as stop:
         return jobs.follow_until(
-            stop, source, arguments.store, options, arguments.every, arguments.backup_every
+            stop,
+            source,
+            arguments.store,
+            options,
+            arguments.every,
+            arguments.backup_every,
+            print_message if arguments.json else jobs.report,
         )
 
 
@@ -104,6 +115,7 @@ def list_backups(arguments: Arguments) -> int:
 
     form = "json" if arguments.json else "metrics" if arguments.metrics else "text"
     return jobs.list_all(
+        arguments.outcome,
         arguments.store,
         key_of(arguments),
         arguments.max_age,
@@ -122,7 +134,7 @@ def prune(arguments: Arguments) -> int:
     options = BackupOptions(
         key_of(arguments), arguments.keep, False, arguments.system, arguments.allow_shrink
     )
-    return jobs.prune(arguments.store, options)
+    return jobs.prune(arguments.store, options, arguments.outcome.document)
 
 
 def verify(arguments: Arguments) -> int:
@@ -130,7 +142,7 @@ def verify(arguments: Arguments) -> int:
     from gossamer.ops.backup.origins import Choice
 
     choice = Choice(key_of(arguments), system=arguments.system, replay_server=arguments.replay_server)
-    return restore_jobs.run_verify(arguments.store, choice, arguments.progress)
+    return restore_jobs.run_verify(arguments.store, choice, arguments.progress, arguments.outcome.document)
 
 
 SOURCE: Final = Option("source", means=Means.SERVER, help=f"any server of the system: {TARGET_HELP}")
@@ -195,6 +207,7 @@ SUBCOMMANDS: Final = (
         ["gossamer backup 10.0.0.1:6379 /var/backups/redis --keep daily=7,weekly=4"],
         needs=SNAPSHOT_COMMANDS,
         exit_status=RETENTION_STATUS,
+        if_interrupted="The store may have an unfinished backup, which no restore uses. Run the same command again.",
         failures=failures,
     ),
     Subcommand(
@@ -206,6 +219,7 @@ SUBCOMMANDS: Final = (
         ["gossamer backup check @orders s3://backups/orders"],
         needs=SNAPSHOT_COMMANDS,
         exit_status=CHECK_STATUS,
+        if_interrupted="No backup was made or removed, but a test file may be left in the store.",
         failures=failures,
     ),
     Subcommand(
@@ -236,6 +250,7 @@ SUBCOMMANDS: Final = (
         Writes.FILES,
         ["gossamer backup follow @orders s3://backups/orders --keep daily=7"],
         needs=f"{SNAPSHOT_COMMANDS} psync cluster|info",
+        json=Json.LINES,
         failures=failures,
     ),
     Subcommand(
@@ -251,7 +266,6 @@ SUBCOMMANDS: Final = (
                 help="exit with 3 if the newest is older",
                 overridable=True,
             ),
-            flag("--json", help="print JSON"),
             flag("--metrics", help="print Prometheus metrics", not_with="--json"),
             SYSTEM,
             KEY_FILE,

@@ -14,7 +14,7 @@ from gossamer.cli.options import Arguments, Means, Option, UsageError, flag
 from gossamer.cli.restore import WRITE_COMMANDS, point_in_time
 from gossamer.cli.signals import event_on
 from gossamer.cli.stat import port
-from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.cli.subcommand import Json, Subcommand, Writes
 from gossamer.cli.values import not_empty, number
 from gossamer.ops.admin import failover
 from gossamer.ops.common.console import print_error
@@ -168,6 +168,8 @@ OPTIONS: Final = (
     flag(
         "--allow-actions",
         help="allow changes: edit, rename, delete, restore, writes in the console, failovers",
+        json=Json.NONE,
+        if_interrupted="",
         needs=f"{WRITE_COMMANDS} @write watch multi exec publish {failover.COMMANDS} {FIND_SENTINELS}",
     ),
     Option(
@@ -237,6 +239,8 @@ SUBCOMMANDS: Final = (
             "gossamer browse /var/backups/redis --to '2026-11-22 07:00:00'",
             "gossamer browse @orders --backup /var/backups/redis --allow-actions",
         ],
+        json=Json.NONE,
+        if_interrupted="",
         needs=f"{DISCOVERY} @read ping select asking client|no-touch command|getkeys cluster|info slowlog|len "
         f"{SYMPTOMS} subscribe psubscribe ssubscribe &*",
         details="The page is read-only without --allow-actions. Its password is printed at the start, or taken "

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from gossamer.cli.options import PROGRESS, YES, Arguments, Option, UsageError, flag
+from gossamer.cli.options import PROGRESS, Arguments, Option, UsageError, flag
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import positive
 
@@ -18,7 +18,7 @@ def check_rdb(arguments: Arguments) -> int:
         from gossamer.ops.files import redis_output
 
         return redis_output.check_rdb(arguments.files, arguments.progress)
-    return tool.run(arguments.files, arguments.salvage, arguments.progress)
+    return tool.run(arguments.files, arguments.salvage, arguments.progress, arguments.outcome)
 
 
 def check_aof(arguments: Arguments) -> int:
@@ -30,6 +30,7 @@ def check_aof(arguments: Arguments) -> int:
         arguments.yes or arguments.dry_run,
         not arguments.no_backup,
         arguments.keep_unverified,
+        arguments.outcome,
     )
     if arguments.redis_output:
         from gossamer.ops.files import redis_output
@@ -51,13 +52,19 @@ SUBCOMMANDS: Final = (
                 default="",
                 help="write the intact keys before the damage to a new file",
             ),
-            flag("--redis-output", help="print the lines of redis-check-rdb, unless --salvage is given"),
+            flag(
+                "--redis-output",
+                help="print the lines of redis-check-rdb, unless --salvage is given",
+                not_with="--json",
+            ),
             PROGRESS,
         ],
         Writes.FILES,
         ["gossamer check-rdb dump.rdb", "gossamer check-rdb dump.rdb --salvage rescued.rdb"],
         details="Reports what a file holds, or what is damaged and how many keys precede it. Never changes the file.",
         exit_status="0 all files are valid; 1 one is damaged or unreadable",
+        if_interrupted="The checked file is unchanged. The new one may be incomplete: remove it, and run the command "
+        "again.",
         usage_status=1,
     ),
     Subcommand(
@@ -90,8 +97,8 @@ SUBCOMMANDS: Final = (
             flag(
                 "--redis-output",
                 help="print the lines of redis-check-aof; like it, truncate to a timestamp without asking",
+                not_with="--json",
             ),
-            YES,
             PROGRESS,
         ],
         Writes.FILES,

@@ -16,12 +16,12 @@ from gossamer.cli import cluster_options as option
 from gossamer.cli.backup import SCAN_COMMANDS
 from gossamer.cli.cluster_syntax import WRONG_NUMBER, Line, run_cluster
 from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, FIND_SENTINELS, READ_SNAPSHOT
-from gossamer.cli.options import YES, Arguments, Option
+from gossamer.cli.options import Arguments, Option
 from gossamer.cli.restore import WRITE_COMMANDS
-from gossamer.cli.session import JSON, WAIT, Job, fields_of, run_session
-from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.cli.session import WAIT, Job, fields_of
+from gossamer.cli.subcommand import REPEAT, Subcommand, Writes
 from gossamer.ops.common import runtime
-from gossamer.ops.common.session import Stop
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Access, target_of_text
 
 CHECKS: Final = f"{DISCOVERY} cluster|info time"
@@ -211,15 +211,16 @@ def declare(
     example: str,
     writes: Writes = Writes.SERVERS,
     needs: str = CHANGES,
+    if_interrupted: str = REPEAT,
 ) -> Subcommand:
     """Declare a subcommand. `usage` is its name and positional arguments; `example` is what follows the name."""
     name, _, positionals = usage.partition(" ")
 
     def run(arguments: Arguments) -> int:
         line = Line(arguments)
-        return run_session(line.options, lambda session: job_of(line)(session))
+        return job_of(line)(Session(line.options))
 
-    shared = [YES, option.DRY_RUN, JSON, option.VALKEY] if writes else [JSON, option.VALKEY]
+    shared = [option.DRY_RUN, option.VALKEY] if writes else [option.VALKEY]
     return Subcommand(
         f"cluster {name}",
         summary,
@@ -231,6 +232,8 @@ def declare(
         usage=positionals,
         exit_status="0 success; 1 error",
         usage_status=1,
+        has_redis_cli_errors=True,
+        if_interrupted=if_interrupted,
     )
 
 
@@ -343,6 +346,7 @@ SUBCOMMANDS: Final = (
         option.CALL,
         "--only-primaries 10.0.0.1:7000 DBSIZE",
         needs=DISCOVERY,
+        if_interrupted="The command has run on the nodes that have answered, and perhaps on the next one.",
     ),
     declare(
         "set-timeout HOST:PORT MILLISECONDS",

@@ -14,7 +14,7 @@ from typing import Final
 from gossamer.cli.cluster_options import WITHOUT_EFFECT
 from gossamer.cli.connection import CONNECTION_OPTIONS, access_of, target_of
 from gossamer.cli.options import Arguments, Option, UsageError
-from gossamer.cli.runner import ERROR, execute, overview
+from gossamer.cli.runner import ERROR, execute, overview, print_refusal
 from gossamer.cli.session import fields_of, options_of
 from gossamer.cli.subcommand import Subcommand
 from gossamer.ops.cluster.plan import MigrationOptions
@@ -25,7 +25,7 @@ from gossamer.ops.common.targets import Address, access_from_environment, with_s
 WRONG_NUMBER: Final = "[ERR] Wrong number of arguments for specified --cluster sub command"
 AFTER_CALL: Final = ("--only-", "--dry-run", "--simulate")  # still options at the end of a called command
 # Every subcommand accepts these options: one that does not declare them never prompts and changes nothing anyway.
-ALWAYS_MET: Final = ("--yes", "--dry-run", "--simulate", "--no-auth-warning")
+ALWAYS_MET: Final = ("--yes", "-y", "--dry-run", "--simulate", "--no-auth-warning")
 HELP: Final = """\
 usage: gossamer cluster SUBCOMMAND [options] ...
 
@@ -47,6 +47,7 @@ def run_cluster(subcommands: Sequence[Subcommand], argv: list[str]) -> int:
         return 0
     except UsageError as error:
         print_error(without_passwords(str(error)))
+        print_refusal(str(error), argv)
         return ERROR
     return execute(subcommand, arguments)
 

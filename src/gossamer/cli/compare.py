@@ -21,8 +21,9 @@ def compare(arguments: Arguments) -> int:
     locations = (arguments.source, arguments.target)
     options = options_of(arguments, *map(locate, locations))
     progress = Progress(sys.stderr, arguments.progress)
+    document = arguments.outcome.document if arguments.json else None
     return run_compare(
-        locations, access_of(arguments), options, arguments.rechecks, arguments.json, progress, arguments.list
+        locations, access_of(arguments), options, arguments.rechecks, document, progress, arguments.list
     )
 
 
@@ -49,7 +50,6 @@ SUBCOMMANDS: Final = (
                 help="how often keys that differ are read again from live sides (default: 4)",
                 overridable=True,
             ),
-            flag("--json", help="print JSON"),
             flag(
                 "--list",
                 help="print every key that differs; the summary goes to standard error",

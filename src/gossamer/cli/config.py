@@ -7,8 +7,8 @@ from functools import partial
 from typing import Final
 
 from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
-from gossamer.cli.options import YES, Arguments, Means, Option, UsageError, flag
-from gossamer.cli.session import JSON, WAIT, options_of, run_session
+from gossamer.cli.options import Arguments, Means, Option, UsageError, flag
+from gossamer.cli.session import WAIT, session_of
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import size_bytes
 from gossamer.ops.admin.config import run_diff, run_get, run_set
@@ -16,7 +16,7 @@ from gossamer.ops.admin.config import run_diff, run_get, run_set
 
 def config_get(arguments: Arguments) -> int:
     target = target_of(arguments, arguments.target)
-    return run_session(options_of(arguments), lambda session: run_get(session, target, arguments.patterns))
+    return run_get(session_of(arguments), target, arguments.patterns)
 
 
 def plain_value(name: str, value: str) -> str:
@@ -36,15 +36,12 @@ def config_set(arguments: Arguments) -> int:
     if len(wanted) != len(names):
         raise UsageError("a directive is given twice")
     target = target_of(arguments, arguments.target, writes=True)
-    return run_session(
-        options_of(arguments),
-        lambda session: run_set(session, target, wanted, arguments.allows_eviction, arguments.allows_unsaved),
-    )
+    return run_set(session_of(arguments), target, wanted, arguments.allows_eviction, arguments.allows_unsaved)
 
 
 def config_diff(arguments: Arguments) -> int:
     targets = [target_of(arguments, text) for text in arguments.targets]
-    return run_session(options_of(arguments), lambda session: run_diff(session, targets, arguments.all))
+    return run_diff(session_of(arguments), targets, arguments.all)
 
 
 def config_apply(arguments: Arguments) -> int:
@@ -55,11 +52,8 @@ def config_apply(arguments: Arguments) -> int:
         raise UsageError("--aclfile needs a configuration file, and FILE is an ACL file")
     target = target_of(arguments, arguments.target, writes=True)
     read_file = partial(read_wanted, arguments.file, arguments.aclfile)
-    return run_session(
-        options_of(arguments),
-        lambda session: run_apply(
-            session, target, read_file, arguments.remove_password, arguments.allows_eviction
-        ),
+    return run_apply(
+        session_of(arguments), target, read_file, arguments.remove_password, arguments.allows_eviction
     )
 
 
@@ -79,7 +73,6 @@ SUBCOMMANDS: Final = (
         [
             TARGET,
             Option("patterns", metavar="PATTERN", nargs="+", help="such as maxmemory or 'repl-*'"),
-            JSON,
         ],
         Writes.NOTHING,
         ["gossamer config get @orders 'maxmemory*'"],
@@ -100,8 +93,6 @@ SUBCOMMANDS: Final = (
                 harmless=True,
             ),
             WAIT,
-            YES,
-            JSON,
         ],
         Writes.SERVERS,
         ["gossamer config set @orders maxmemory 2gb appendonly yes"],
@@ -123,8 +114,6 @@ SUBCOMMANDS: Final = (
             flag("--remove-password", help="accept a file that gives full access without a password"),
             ALLOW_EVICTION,
             WAIT,
-            YES,
-            JSON,
         ],
         Writes.SERVERS,
         [
@@ -143,7 +132,6 @@ SUBCOMMANDS: Final = (
         [
             Option("targets", means=Means.SERVER, metavar="TARGET", nargs="+", help=TARGET_HELP),
             flag("--all", help="include per-server directives: ports, files, addresses"),
-            JSON,
         ],
         Writes.NOTHING,
         ["gossamer config diff @orders @staging"],

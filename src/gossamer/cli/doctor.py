@@ -15,9 +15,8 @@ from gossamer.cli.connection import (
 )
 from gossamer.cli.key_encoding import KEY_ENCODING
 from gossamer.cli.options import Arguments, Means, Option, flag
-from gossamer.cli.session import JSON, options_of, run_session
+from gossamer.cli.session import session_of
 from gossamer.cli.subcommand import Subcommand, Writes
-from gossamer.ops.common.session import Session
 from gossamer.ops.diagnosis.doctor import KINDS, run_doctor
 
 
@@ -25,17 +24,9 @@ def doctor(arguments: Arguments) -> int:
     ignored = ",".join(arguments.ignore).replace(",", " ").split()
     for kind in sorted(set(ignored) - set(KINDS)):
         arguments.warn(f"--ignore {kind} has no effect: the kinds are {', '.join(KINDS)}")
-
-    def job(session: Session) -> int:
-        session.document.update(findings=[], plans=[], unchecked=[])
-        try:
-            targets = [target_of(arguments, text) for text in arguments.targets or [DEFAULT_TARGET]]
-            return run_doctor(session, targets, ignored, arguments.quiet, arguments.standby)
-        except Exception as error:
-            session.document["error"] = str(error)
-            raise
-
-    return run_session(options_of(arguments), job)
+    arguments.outcome.document.update(findings=[], plans=[], unchecked=[])
+    targets = [target_of(arguments, text) for text in arguments.targets or [DEFAULT_TARGET]]
+    return run_doctor(session_of(arguments), targets, ignored, arguments.quiet, arguments.standby)
 
 
 SUBCOMMANDS: Final = (
@@ -60,7 +51,6 @@ SUBCOMMANDS: Final = (
             flag("--quiet", help="print only warnings and critical findings, for cron"),
             flag("--standby", help=STANDBY_HELP, needs=STANDBY_STATUS),
             KEY_ENCODING,
-            JSON,
         ],
         Writes.NOTHING,
         ["gossamer doctor 10.0.0.1:6379", "gossamer doctor @orders --quiet --ignore no-maxmemory,same-host"],

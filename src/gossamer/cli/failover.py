@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
-from gossamer.cli.options import YES, Arguments, Means, Option, UsageError, flag
-from gossamer.cli.session import JSON, WAIT, options_of, run_session
+from gossamer.cli.options import Arguments, Means, Option, UsageError, flag
+from gossamer.cli.session import WAIT, session_of
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.ops.admin.failover import COMMANDS, FailoverRequest, run_failover
 from gossamer.ops.common.targets import parse_address
@@ -22,7 +22,7 @@ def failover(arguments: Arguments) -> int:
         arguments.force,
         arguments.allow_loss,
     )
-    return run_session(options_of(arguments), lambda session: run_failover(session, target, request))
+    return run_failover(session_of(arguments), target, request)
 
 
 SUBCOMMANDS: Final = (
@@ -51,11 +51,11 @@ SUBCOMMANDS: Final = (
                 "--allow-loss", help="with --force: do without votes, although silent servers may still run"
             ),
             WAIT,
-            YES,
-            JSON,
         ],
         Writes.SERVERS,
         ["gossamer failover @orders --to 10.0.0.2:6379", "gossamer failover 10.0.0.1:7000 --step-down --yes"],
+        if_interrupted="The roles may have changed. `gossamer doctor` shows them; if the failover is unfinished, "
+        "run the same command again.",
         needs=f"{DISCOVERY} {COMMANDS}",
         details="Works with plain replication, group-members, Sentinel and Cluster. The other replicas follow the new "
         "primary.",

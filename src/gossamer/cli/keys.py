@@ -8,8 +8,8 @@ from functools import partial
 from typing import Final
 
 from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, FIND_SENTINELS, TARGET_HELP, target_of
-from gossamer.cli.options import YES, Arguments, Means, Option, UsageError, flag
-from gossamer.cli.session import JSON, WAIT, options_of, run_session
+from gossamer.cli.options import Arguments, Means, Option, UsageError, flag
+from gossamer.cli.session import WAIT, session_of
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import duration_s, number
 from gossamer.ops.admin.keys import KeysJob, run_keys
@@ -55,7 +55,7 @@ def keys(action: str, arguments: Arguments) -> int:
     )
     if action == "expire":
         job = replace(job, ttl_ms=round(arguments.ttl_s * 1000), extends=arguments.extend)
-    return run_session(options_of(arguments), lambda session: run_keys(session, target, job))
+    return run_keys(session_of(arguments), target, job)
 
 
 OPTIONS: Final = (
@@ -69,7 +69,6 @@ OPTIONS: Final = (
     Option("-n", "--db", type=number, help="the database (default: the target's, or 0)"),
     flag("--all-databases", help="every database"),
     flag("--full-speed", help="do not pause between batches"),
-    JSON,
 )
 SCANS: Final = f"{DISCOVERY} dbsize scan select"
 USAGE: Final = "[TARGET] PATTERN"
@@ -89,7 +88,7 @@ SUBCOMMANDS: Final = (
         "keys delete",
         "delete the matching keys on all primaries",
         partial(keys, "delete"),
-        [*OPTIONS, WAIT, YES],
+        [*OPTIONS, WAIT],
         Writes.SERVERS,
         ["gossamer keys delete @orders 'session:*' --dry-run"],
         needs=f"{SCANS} {FIND_SENTINELS} unlink wait",
@@ -113,7 +112,6 @@ SUBCOMMANDS: Final = (
             ),
             flag("--extend", help="also lengthen shorter TTLs"),
             WAIT,
-            YES,
         ],
         Writes.SERVERS,
         ["gossamer keys expire @orders 'cache:*' --in 7d"],

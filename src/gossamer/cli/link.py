@@ -19,9 +19,12 @@ def link(arguments: Arguments) -> None:
         raise OSError(f"{program} does not exist: install the package first")
     check_change(f"create links to {program} in {directory}")
     directory.mkdir(parents=True, exist_ok=True)
+    links: list[str] = []
+    arguments.outcome.document.update(program=str(program), links=links)
     for role in roles.SUBCOMMANDS:
         link_path = directory / f"{'valkey' if arguments.valkey else 'redis'}-{role}{program.suffix}"
         if link_program(program, link_path):
+            links.append(str(link_path))
             print(link_path)
 
 

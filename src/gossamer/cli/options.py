@@ -8,6 +8,7 @@ A repeated option accumulates, or is refused if its values differ, or gets a war
 from __future__ import annotations
 
 from gossamer.ops.common.console import print_error
+from gossamer.ops.common.outcome import Outcome
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -38,6 +39,7 @@ class Arguments:
         self.writes_servers = writes_servers
         self.given: frozenset[str] = frozenset()  # the options on the command line, under all their flags
         self.dry_run = False
+        self.outcome = Outcome()
 
     if TYPE_CHECKING:
 
@@ -198,8 +200,17 @@ def flag(*flags: str, help: str, **settings: Any) -> Option:
     return Option(*flags, help=help, action="store_true", **settings)
 
 
+def check_output(arguments: Arguments, path: str) -> None:
+    """Raise UsageError if both a file and the JSON document would go to standard output."""
+    if path in ("-", "/dev/stdout") and arguments.json:
+        raise UsageError(f"--json cannot be used with {path} as the output; name a file")
+
+
 DRY_RUN: Final = flag("--dry-run", help="show what would be done, and change nothing")
-YES: Final = flag("--yes", help="do not ask for confirmation", harmless=True)
+YES: Final = flag("-y", "--yes", help="answer yes to any question", harmless=True)
+JSON_HELP: Final = "print one JSON document; other output goes to standard error"
+JSON: Final = flag("--json", help=JSON_HELP)
+JSON_LINES: Final = flag("--json", help="print each message as a JSON object on a line")
 PROGRESS: Final = Option(
     "--progress",
     action="negatable",

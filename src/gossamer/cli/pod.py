@@ -13,9 +13,8 @@ from typing import Final
 
 from gossamer.cli.options import Arguments, Option, UsageError, flag
 from gossamer.cli.signals import event_on
-from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.cli.subcommand import Json, Subcommand, Writes
 from gossamer.cli.values import duration_s
-from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import DEFAULT_PORT, SENTINEL_PORT, parse_address
 from gossamer.ops.kubernetes.release import Pods, Release, ReleaseError
 from gossamer.ops.kubernetes.supervisor import Pod
@@ -146,7 +145,9 @@ SUBCOMMANDS: Final = tuple(
         Writes.NOTHING,
         [f"gossamer pod {run.__name__} {EXAMPLE} {example}"],
         details="The Helm chart runs this command; see docs/reference/kubernetes.md.",
-        failures=lambda: (ReleaseError, Stop),
+        failures=lambda: (ReleaseError,),
+        json=Json.NONE,
+        if_interrupted="",
     )
     for run, summary, options, example in (
         (

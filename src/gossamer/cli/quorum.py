@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
-from gossamer.cli.options import YES, Arguments, Means, Option, flag
-from gossamer.cli.session import JSON, WAIT, options_of, run_session
+from gossamer.cli.options import Arguments, Means, Option, flag
+from gossamer.cli.session import WAIT, session_of
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.ops.admin.quorum import run_add, run_force, run_remove, run_status
 from gossamer.ops.common.targets import parse_address
@@ -14,31 +14,28 @@ from gossamer.ops.common.targets import parse_address
 
 def status(arguments: Arguments) -> int:
     target = target_of(arguments, arguments.target)
-    return run_session(options_of(arguments), lambda session: run_status(session, target))
+    return run_status(session_of(arguments), target)
 
 
 def add(arguments: Arguments) -> int:
     target, address = target_of(arguments, arguments.target, writes=True), parse_address(arguments.member)
-    return run_session(options_of(arguments), lambda session: run_add(session, target, address))
+    return run_add(session_of(arguments), target, address)
 
 
 def remove(arguments: Arguments) -> int:
     target = target_of(arguments, arguments.target, writes=True)
-    return run_session(options_of(arguments), lambda session: run_remove(session, target, arguments.member))
+    return run_remove(session_of(arguments), target, arguments.member)
 
 
 def force(arguments: Arguments) -> int:
     target = target_of(arguments, arguments.target, writes=True)
-    return run_session(options_of(arguments), lambda session: run_force(session, target))
+    return run_force(session_of(arguments), target)
 
 
 def clone(arguments: Arguments) -> int:
     from gossamer.ops.admin.clone import run_clone
 
-    return run_session(
-        options_of(arguments),
-        lambda session: run_clone(session, arguments.directories, arguments.keep_settings),
-    )
+    return run_clone(session_of(arguments), arguments.directories, arguments.keep_settings)
 
 
 TARGET: Final = Option("target", means=Means.SERVER, help=TARGET_HELP)
@@ -47,7 +44,7 @@ SUBCOMMANDS: Final = (
         "quorum status",
         "show the members, term and commit lag of each shard",
         status,
-        [TARGET, JSON],
+        [TARGET],
         Writes.NOTHING,
         ["gossamer quorum status @orders"],
         needs=DISCOVERY,
@@ -61,8 +58,6 @@ SUBCOMMANDS: Final = (
             TARGET,
             Option("member", means=Means.SERVER, help="its HOST:PORT, as the other members reach it"),
             WAIT,
-            YES,
-            JSON,
         ],
         Writes.SERVERS,
         ["gossamer quorum add @orders 10.0.0.4:6379"],
@@ -77,8 +72,6 @@ SUBCOMMANDS: Final = (
             TARGET,
             Option("member", means=Means.SERVER, help="its HOST:PORT or ID, as `quorum status` shows them"),
             WAIT,
-            YES,
-            JSON,
         ],
         Writes.SERVERS,
         ["gossamer quorum remove @orders 10.0.0.4:6379"],
@@ -88,7 +81,7 @@ SUBCOMMANDS: Final = (
         "quorum force",
         "continue with the survivors when a majority is gone for good",
         force,
-        [TARGET, WAIT, YES, JSON],
+        [TARGET, WAIT],
         Writes.SERVERS,
         ["gossamer quorum force 10.0.0.3:6379 --dry-run"],
         needs=f"{DISCOVERY} replconf replicaof config|rewrite cluster|failover",
@@ -104,8 +97,6 @@ SUBCOMMANDS: Final = (
                 "--keep-settings",
                 help="keep the group's users, passwords, shared settings and scripts, as when it moves",
             ),
-            YES,
-            JSON,
         ],
         Writes.FILES,
         [

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from gossamer.cli.backup import SNAPSHOT_COMMANDS
 from gossamer.cli.connection import access_of
 from gossamer.cli.key_encoding import KEY_ENCODING
-from gossamer.cli.options import PROGRESS, Arguments, Means, Option, UsageError, flag
+from gossamer.cli.options import JSON_HELP, PROGRESS, Arguments, Means, Option, UsageError, check_output, flag
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import number, size_bytes
 from gossamer.ops.common.amounts import number_of
@@ -139,7 +139,8 @@ def report(arguments: Arguments) -> None:
             selection, os.fsencode(arguments.separators), arguments.top, arguments.sizes_of
         )
         shown = arguments.by or SHOWN_BY_DEFAULT
-        rdb_tool.report(sources, request, shown, arguments.json, arguments.html, progress, arguments.jobs)
+        document = arguments.outcome.document if arguments.json else None
+        rdb_tool.report(sources, request, shown, document, arguments.html, progress, arguments.jobs)
         return
     for name, command in ONLY_FOR_COMMAND.items():
         if name in arguments.given and arguments.command != command:
@@ -175,6 +176,7 @@ def diff(arguments: Arguments) -> None:
         arguments.top,
         "json" if arguments.json else "csv" if arguments.csv else "text",
         Progress(sys.stderr, arguments.progress),
+        arguments.outcome.document,
     )
     selection.warn_if_empty()
 
@@ -183,8 +185,15 @@ def write_options(arguments: Arguments, is_strict: bool) -> WriteOptions:
     from gossamer.ops.common.progress import Progress
     from gossamer.ops.files.rdb_files import ANY_LOSS, BOOKKEEPING, DOWNGRADES, WriteOptions
 
+    check_output(arguments, arguments.output)
     accepted = ANY_LOSS if arguments.allow_loss else (BOOKKEEPING,) if is_strict else DOWNGRADES
-    return WriteOptions(arguments.to, arguments.force, accepted, Progress(sys.stderr, arguments.progress))
+    return WriteOptions(
+        arguments.to,
+        arguments.force,
+        accepted,
+        Progress(sys.stderr, arguments.progress),
+        arguments.outcome.document,
+    )
 
 
 def convert(arguments: Arguments) -> None:
@@ -278,7 +287,7 @@ REPORT_OPTIONS: Final = (
         action="append",
         help="only this section of the report; repeatable",
     ),
-    report_option("--json", action="store_true", help="print the report as JSON"),
+    report_option("--json", action="store_true", help=JSON_HELP),
     report_option("--html", default="", metavar="FILE", help="write the report as one HTML file"),
     report_option(
         "--jobs",
@@ -377,7 +386,6 @@ SUBCOMMANDS: Final = (
             *SELECTION,
             *GROUPING,
             KEY_ENCODING,
-            flag("--json", help="print JSON"),
             flag("--csv", help="print a row for every changed key", not_with="--json"),
             PROGRESS,
         ],

@@ -16,7 +16,7 @@ from gossamer.cli.backup import (
     key_of,
 )
 from gossamer.cli.connection import FIND_SENTINELS, access_of, target_of
-from gossamer.cli.options import PROGRESS, Arguments, Means, Option, UsageError, flag
+from gossamer.cli.options import PROGRESS, Arguments, Means, Option, UsageError, check_output, flag
 from gossamer.cli.signals import event_on
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import moment_ms, not_empty, number, positive
@@ -91,6 +91,7 @@ def restore(arguments: Arguments) -> int:
     from gossamer.ops.data.locations import Kind, locate, locate_destination
 
     origin, destination = locate(arguments.backup), locate_destination(arguments.target)
+    check_output(arguments, arguments.target)
     options = options_of(arguments, origin, destination)
     options.replaces, options.allows_loss = arguments.replace or arguments.exact, arguments.allow_loss
     options.is_exact, options.removed_directory = arguments.exact, arguments.save_removed
@@ -107,7 +108,9 @@ def restore(arguments: Arguments) -> int:
         target = target_of(arguments, destination.text, writes=True, uses_database=True)
     options.target_word = shown_target(arguments.target, target)
     if not arguments.follow:
-        return run_restore(arguments.backup, target, access_of(arguments), options, progress)
+        return run_restore(
+            arguments.backup, target, access_of(arguments), options, progress, arguments.outcome
+        )
     if isinstance(target, str) or (origin.kind is not Kind.SERVER and os.path.exists(origin.text)):
         raise UsageError("--follow needs a live system on both sides")
     if options.ttl in ("drop", "drop-all"):
@@ -119,7 +122,9 @@ def restore(arguments: Arguments) -> int:
 
     source = target_of(arguments, origin.text, uses_database=True)
     with event_on("SIGTERM", "SIGINT") as stop, event_on("SIGUSR1") as switch:
-        LiveCopy(source, target, progress, report, options=options).run(stop, switch, arguments.hold)
+        copy = LiveCopy(source, target, progress, report, options=options)
+        copy.run(stop, switch, arguments.hold)
+    arguments.outcome.document["switched"] = bool(copy.pauses)
     return 0
 
 

@@ -1,24 +1,29 @@
-"""Runs a declared subcommand: selects it, parses its arguments, applies the dry run, and reports errors."""
+"""Runs a declared subcommand: selects it, parses its arguments, applies the dry run, and reports how it ended.
+
+Owns the exit status of a failure, and the JSON document. `failures.py` has the messages.
+"""
 
 from __future__ import annotations
 
 import sys
 
 from gossamer.cli.options import Arguments, UsageError
-from gossamer.cli.subcommand import Subcommand
+from gossamer.cli.subcommand import Json, Subcommand
 from gossamer.ops.common import guard
-from gossamer.ops.common.channel import Unreachable
-from gossamer.ops.common.console import drop_output, print_error
-from gossamer.ops.common.targets import LocationError, without_passwords
+from gossamer.ops.common.console import drop_output, print_error, print_json
+from gossamer.ops.common.targets import without_passwords
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from typing import Final
 
+    from gossamer.cli.failures import Failure
+
 ERROR: Final = 1
 USAGE: Final = 2
 INTERRUPTED: Final = 130  # the exit status that shells use
+DRY_RUN_END: Final = "Dry run: nothing was changed."
 
 
 def run_tool(tool: str, subcommands: Sequence[Subcommand], argv: list[str]) -> int:
@@ -39,6 +44,7 @@ def run_tool(tool: str, subcommands: Sequence[Subcommand], argv: list[str]) -> i
         return 0
     print_error(without_passwords(f"gossamer {tool}: no such subcommand: {argv[0]}"))
     print(f"\n{text}", file=sys.stderr)
+    print_refusal(f"no such subcommand: {argv[0]}", argv)
     return USAGE
 
 
@@ -69,50 +75,134 @@ def run(subcommand: Subcommand, argv: list[str]) -> int:
             raise UsageError(f"-h takes no value{hint}")
         arguments = subcommand.parse(argv)
     except UsageError as error:
-        return usage_error(subcommand, error)
+        failure = report_usage(subcommand, error, argv)
+        print_refusal(failure.text, argv, subcommand.json)
+        return subcommand.usage_status
     return execute(subcommand, arguments)
 
 
-def usage_error(subcommand: Subcommand, error: UsageError) -> int:
-    print_error(without_passwords(f"gossamer {subcommand.name}: {error}"))
+def report_usage(subcommand: Subcommand, error: UsageError, argv: Sequence[str] = ()) -> Failure:
+    from gossamer.cli.failures import usage_failure
+
+    failure = usage_failure(str(error), argv)
+    print_error(f"gossamer {subcommand.name}: {failure.text}")
     print(f"\n{subcommand.parser().format_usage()}Use --help to list the options.", file=sys.stderr)
-    return subcommand.usage_status
+    return failure
+
+
+def print_refusal(text: str, argv: list[str], form: str = Json.DOCUMENT) -> None:
+    """Print the JSON form of a usage error, if the command line that cannot be parsed asks for JSON."""
+    if form != Json.NONE and "--json" in before_separator(argv):
+        from gossamer.cli.failures import usage_failure
+
+        print_json(usage_failure(text, argv).fields() | {"may_have_changed": False}, form == Json.LINES)
 
 
 def execute(subcommand: Subcommand, arguments: Arguments) -> int:
-    """Run the subcommand with parsed arguments. Expected errors become one line on standard error."""
+    """Run the subcommand with parsed arguments, and print its JSON however it ends. Returns the exit status."""
+    execution = Execution(subcommand, arguments)
+    output = sys.stdout
     try:
-        if arguments.dry_run:
-            with guard.dry_run():
-                status = run_interruptibly(subcommand, arguments)
-        else:
-            status = run_interruptibly(subcommand, arguments)
-        sys.stdout.flush()
-        return status or 0
-    except guard.DryRunStop as stop:
-        print_error(without_passwords(f"Dry run: nothing was changed. The next step would {stop}"))
-        return 0
-    except KeyboardInterrupt:
-        print(file=sys.stderr)
-        return INTERRUPTED
+        try:
+            if execution.json_form == Json.DOCUMENT:
+                sys.stdout = sys.stderr
+            return execution.run()
+        finally:
+            if execution.json_form == Json.DOCUMENT:
+                sys.stdout = output
+            execution.print_document()
     except BrokenPipeError:
         drop_output()
         return ERROR
-    except UsageError as error:
-        return usage_error(subcommand, error)
-    except MemoryError:
-        print_error(f"{arguments.program}: out of memory; the largest value must fit into this process")
-        return ERROR
-    except expected_errors(subcommand) as error:
-        text = str(error)
-        if isinstance(error, Unreachable):
-            from gossamer.ops.common.outages import lack_of_quorum
 
-            text = lack_of_quorum(error) or text
-        if isinstance(error, OSError) and error.strerror:
-            text = f"{error.filename2 or error.filename or ''}: {error.strerror}".removeprefix(": ")
-        print_error(without_passwords(f"{arguments.program}: {text}"))
-        return ERROR
+
+class Execution:
+    """One run of a subcommand."""
+
+    def __init__(self, subcommand: Subcommand, arguments: Arguments) -> None:
+        self.subcommand = subcommand
+        self.arguments = arguments
+        self.outcome = arguments.outcome
+        self.json_form = subcommand.json_form(arguments)
+        reports_changes = bool(subcommand.if_interrupted) or self.json_form != Json.NONE
+        self.watch = guard.ChangeWatch(bool(subcommand.writes) and reports_changes)
+        self.failure: Failure | None = None
+
+    def run(self) -> int:
+        try:
+            with guard.dry_run() if self.arguments.dry_run else self.watch:
+                status = run_interruptibly(self.subcommand, self.arguments) or 0
+            sys.stdout.flush()
+        except guard.DryRunStop as stop:
+            self.outcome.document["next_step"] = step = without_passwords(str(stop))
+            print_error(f"{DRY_RUN_END} The next step would {step}")
+            return 0
+        except BrokenPipeError:
+            raise
+        except (Exception, KeyboardInterrupt, guard.ReadOnlyError) as error:
+            status_of_error = self.report(error)
+            if status_of_error is None:
+                raise
+            return status_of_error
+        self.conclude(status)
+        return status
+
+    def conclude(self, status: int) -> None:
+        if self.arguments.dry_run:
+            print_error(DRY_RUN_END)
+        if self.outcome.unconfirmed:
+            from gossamer.cli.failures import report_unconfirmed
+
+            self.failure = report_unconfirmed(
+                self.subcommand, self.outcome.unconfirmed, self.watch.has_changed
+            )
+        elif status == ERROR and self.json_form != Json.NONE:
+            from gossamer.cli.failures import printed_failure
+
+            self.failure = printed_failure(self.subcommand, self.outcome)
+
+    def report(self, error: BaseException) -> int | None:
+        """Returns the exit status; None for a bug of ours, which gets its traceback."""
+        from gossamer.cli import failures
+
+        subcommand = self.subcommand
+        if isinstance(error, KeyboardInterrupt):
+            self.failure = failures.report_interruption(subcommand, error, self.watch.has_changed)
+            return INTERRUPTED
+        if isinstance(error, UsageError):
+            self.failure = report_usage(subcommand, error)
+            return subcommand.usage_status
+        if isinstance(error, (*failures.EXPECTED, *subcommand.failures())):
+            if self.outcome.unconfirmed:  # the error may follow from the skipped step
+                self.conclude(ERROR)
+            self.failure = failures.report_error(
+                subcommand, error, self.outcome, "--valkey" in self.arguments.given
+            )
+            return ERROR
+        self.failure = failures.Failure("failed", f"{type(error).__name__}: {error}")
+        return None
+
+    def print_document(self) -> None:
+        document, entries = self.outcome.document, self.outcome.entries
+        if self.arguments.dry_run:
+            document["dry_run"] = True
+        if self.failure is not None:
+            document |= self.failure.fields() | {"may_have_changed": self.watch.has_changed}
+        if self.json_form == Json.DOCUMENT:
+            print_json(document if entries is None or self.failure else entries)
+        elif self.json_form == Json.LINES and document:
+            end = f"would {document['next_step']}" if "next_step" in document else DRY_RUN_END
+            print_message(str(document.get("error", end)), **document)
+
+
+def print_message(text: str, **fields: object) -> None:
+    """Print a message of a subcommand with `Json.LINES`."""
+    from gossamer.ops.common import runtime
+    from gossamer.ops.standby.status import moment_text
+
+    print_json(
+        {"time": moment_text(int(runtime.unix_time() * 1000)), "message": text, **fields}, is_one_line=True
+    )
 
 
 def run_interruptibly(subcommand: Subcommand, arguments: Arguments) -> int | None:
@@ -132,11 +222,3 @@ def run_in_encoding(subcommand: Subcommand, arguments: Arguments) -> int | None:
 
     with key_encoding(arguments.key_encoding):
         return subcommand.run(arguments)
-
-
-def expected_errors(subcommand: Subcommand) -> tuple[type[BaseException], ...]:
-    from gossamer.ops.common.client import Refused
-    from gossamer.ops.common.discovery import SeveralPrimaries
-
-    common = (guard.ReadOnlyError, LocationError, Unreachable, Refused, SeveralPrimaries, OSError)
-    return common + subcommand.failures()

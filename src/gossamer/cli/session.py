@@ -1,7 +1,4 @@
-"""Runs the subcommands of `cluster` and the administration tools, such as `doctor` and `failover`.
-
-Each is a `Job`: a function that prints and prompts through a `Session`, and returns the exit status.
-"""
+"""The `Session` of the subcommands of `cluster` and of the administration tools, such as `doctor` and `failover`."""
 
 from __future__ import annotations
 
@@ -9,12 +6,9 @@ from collections.abc import Callable
 from dataclasses import fields
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from gossamer.cli.options import Arguments, Option, flag
+from gossamer.cli.options import Arguments, Option
 from gossamer.cli.values import duration_s
-from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.guard import DryRunStop, ReadOnlyError
-from gossamer.ops.common.outages import lack_of_quorum
-from gossamer.ops.common.session import Session, SessionOptions, Stop
+from gossamer.ops.common.session import Session, SessionOptions
 
 if TYPE_CHECKING:
     from _typeshed import DataclassInstance
@@ -22,7 +16,6 @@ if TYPE_CHECKING:
 Job = Callable[[Session], int]
 Options = TypeVar("Options", bound="DataclassInstance")
 
-JSON: Final = flag("--json", help="print one JSON document; other output goes to standard error")
 WAIT: Final = Option(
     "--wait",
     dest="wait_s",
@@ -44,31 +37,5 @@ def options_of(arguments: Arguments) -> SessionOptions:
     return fields_of(SessionOptions, arguments)
 
 
-def run_session(options: SessionOptions, job: Job) -> int:
-    """Run the job and print its JSON document, however it ends. Returns the exit status."""
-    session = Session(options)
-    try:
-        return job(session)
-    except Stop as stop:
-        text = str(stop)
-        session.document["error"] = text.strip()
-        if text and stop.to_stderr:
-            session.print_error(text)
-        elif text:
-            session.print_line(text)
-    except Refused as error:
-        session.print_line(f"[ERR] {error.address}: {error.text}")
-    except Unreachable as error:
-        if outage := lack_of_quorum(error):
-            session.print_line(f"[ERR] {outage}")
-        else:
-            session.print_error_for(error)
-    except DryRunStop as stop:
-        session.document["next_step"] = str(stop)
-        raise
-    except ReadOnlyError as error:
-        session.document["error"] = str(error)
-        raise
-    finally:
-        session.finish()
-    return 1
+def session_of(arguments: Arguments) -> Session:
+    return Session(options_of(arguments))

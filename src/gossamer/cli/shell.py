@@ -15,7 +15,7 @@ from gossamer.cli.connection import DEFAULT_TARGET, TLS_OPTIONS, target_of
 from gossamer.cli.options import Arguments, UsageError
 from gossamer.cli.runner import execute
 from gossamer.cli.shell_options import MODES, OPTIONS, UNSUPPORTED
-from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.cli.subcommand import Json, Subcommand, Writes
 from gossamer.ops.common.channel import Unreachable
 from gossamer.ops.common.console import drop_output
 from gossamer.ops.common.light_dataclasses import replace
@@ -199,6 +199,7 @@ class Words:
             pushes[:1].lower() == "y",
             self.seconds("-t") or 60.0,
             client_name=self.values.get("--name", ""),
+            asks=not self.arguments.yes,
         )
 
     # -- the request ----------------------------------------------------------------------------------------
@@ -397,6 +398,8 @@ CLI: Final = Subcommand(
     f"`gossamer cluster ...`. The TLS options need --tls or rediss://. Not supported: {', '.join(UNSUPPORTED)}.",
     exit_status="0 success; 1 no connection, usage error, or an error reply with -e",
     usage_status=1,
+    json=Json.NONE,
+    if_interrupted="",
 )
 SUBCOMMANDS: Final = (CLI,)
 main: Final = cli

@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from typing import TYPE_CHECKING, Final
 
 from gossamer.cli.backup import SCAN_COMMANDS, SNAPSHOT_COMMANDS
 from gossamer.cli.connection import DISCOVERY, FIND_SENTINELS, STANDBY_STATUS, target_of
 from gossamer.cli.options import Arguments, Means, Option, UsageError, flag
-from gossamer.cli.session import JSON
+from gossamer.cli.runner import print_message
 from gossamer.cli.signals import event_on
-from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.cli.subcommand import Json, Subcommand, Writes
 from gossamer.cli.values import duration_s, not_empty
-from gossamer.ops.common import runtime
-from gossamer.ops.common.console import print_error, print_line
-from gossamer.ops.common.guard import DryRunStop
+from gossamer.ops.common.console import print_line
 
 if TYPE_CHECKING:
     from gossamer.ops.backup.restore_source import BackupRestoreOptions
@@ -52,33 +50,9 @@ def options_of(arguments: Arguments) -> BackupRestoreOptions:
     return options
 
 
-def printer(arguments: Arguments) -> Callable[[str], None]:
-    def print_at_once(line: str) -> None:
-        (print_error if arguments.json else print_line)(line)
-        sys.stdout.flush()
-
-    return print_at_once
-
-
-@contextmanager
-def reporting(arguments: Arguments) -> Iterator[dict[str, object]]:
-    """A document that is printed with --json, however the block ends."""
-    import json
-
-    from gossamer.ops.common.targets import without_passwords
-
-    document: dict[str, object] = {}
-    try:
-        yield document
-    except DryRunStop as stop:
-        document["next_step"] = str(stop)
-        raise
-    except Exception as error:
-        document["error"] = without_passwords(str(error))
-        raise
-    finally:
-        if arguments.json:
-            print(json.dumps(document, indent=2))
+def print_at_once(line: str) -> None:
+    print_line(line)
+    sys.stdout.flush()
 
 
 @contextmanager
@@ -91,25 +65,14 @@ def sites(arguments: Arguments, *texts: str) -> Iterator[list[Site]]:
 
 
 def run(arguments: Arguments) -> int:
-    import json
-
     from gossamer.ops.backup.jobs import report
     from gossamer.ops.standby.follow import Follower
-    from gossamer.ops.standby.status import moment_text
-
-    def report_as_json(line: str) -> None:
-        print(json.dumps({"time": moment_text(int(runtime.unix_time() * 1000)), "message": line}), flush=True)
 
     first, second = (target_of(arguments, text, writes=True) for text in (arguments.first, arguments.second))
     options = options_of(arguments)
     options.allows_shrink = arguments.allow_shrink
     with event_on("SIGTERM", "SIGINT") as stop:
-        try:
-            Follower(first, second, options, report_as_json if arguments.json else report).run(stop)
-        except DryRunStop as step:
-            if arguments.json:
-                report_as_json(f"would {step}")
-            raise
+        Follower(first, second, options, print_message if arguments.json else report).run(stop)
     return 0
 
 
@@ -118,10 +81,10 @@ def status(arguments: Arguments) -> int:
     from gossamer.ops.standby.status import FAILOVER_WAIT_S, MAX_LAG_S, read_status
 
     target = target_of(arguments, arguments.site)
-    with reporting(arguments) as document, SystemRouter(target) as router:
+    with SystemRouter(target) as router:
         router.is_parallel, router.wait_limit_s = True, FAILOVER_WAIT_S
         found = read_status(router, MAX_LAG_S if arguments.max_lag is None else arguments.max_lag)
-        document.update(found.document())
+        arguments.outcome.document.update(found.document())
     if not arguments.json:
         for line in found.lines():
             print_line(line)
@@ -136,10 +99,10 @@ def switchover(arguments: Arguments) -> int:
     texts = [arguments.first, arguments.second]
     if arguments.to is not None and arguments.to not in texts:
         raise UsageError("--to must repeat one of the two sites")
-    with reporting(arguments) as document, sites(arguments, *texts) as both:
+    with sites(arguments, *texts) as both:
         wanted = None if arguments.to is None else both[texts.index(arguments.to)]
-        document.update(
-            asdict(switch_over(both[0], both[1], wanted, options_of(arguments), printer(arguments)))
+        arguments.outcome.document.update(
+            asdict(switch_over(both[0], both[1], wanted, options_of(arguments), print_at_once))
         )
     return 0
 
@@ -149,8 +112,10 @@ def promote(arguments: Arguments) -> int:
 
     from gossamer.ops.standby import promotion
 
-    with reporting(arguments) as document, sites(arguments, arguments.site) as (site,):
-        document.update(asdict(promotion.promote(site, arguments.allow_loss, printer(arguments))))
+    with sites(arguments, arguments.site) as (site,):
+        arguments.outcome.document.update(
+            asdict(promotion.promote(site, arguments.allow_loss, print_at_once))
+        )
     return 0
 
 
@@ -159,8 +124,10 @@ def rejoin(arguments: Arguments) -> int:
 
     from gossamer.ops.standby import promotion
 
-    with reporting(arguments) as document, sites(arguments, arguments.old, arguments.active) as (old, active):
-        document.update(asdict(promotion.rejoin(old, active, arguments.save_removed, printer(arguments))))
+    with sites(arguments, arguments.old, arguments.active) as (old, active):
+        arguments.outcome.document.update(
+            asdict(promotion.rejoin(old, active, arguments.save_removed, print_at_once))
+        )
     return 0
 
 
@@ -188,11 +155,11 @@ SUBCOMMANDS: Final = (
             flag("--allow-shrink", help="copy once although the active site has lost data"),
             ALLOW_LOSS,
             SAVE_REMOVED,
-            flag("--json", help="print each message as a JSON object on a line"),
         ],
         Writes.SERVERS | Writes.FILES,
         ["gossamer standby run @paris @oslo"],
         needs=COPYING,
+        json=Json.LINES,
         details="The first time, B becomes the standby, and must be empty. Afterwards the sites store their roles, so "
         "the order does not matter. It runs until it is stopped. A second process waits, and takes over when the "
         "first ends.",
@@ -210,7 +177,6 @@ SUBCOMMANDS: Final = (
                 metavar="DURATION",
                 help="the lag that is unhealthy (default: 10s)",
             ),
-            JSON,
         ],
         Writes.NOTHING,
         ["gossamer standby status @oslo"],
@@ -231,7 +197,6 @@ SUBCOMMANDS: Final = (
             ),
             ALLOW_LOSS,
             SAVE_REMOVED,
-            JSON,
         ],
         Writes.SERVERS | Writes.FILES,
         ["gossamer standby switchover @paris @oslo --to @oslo"],
@@ -250,7 +215,6 @@ SUBCOMMANDS: Final = (
                 "--allow-loss",
                 help="open a site whose first copy is unfinished, or that was replaced or has lost its role",
             ),
-            JSON,
         ],
         Writes.SERVERS,
         ["gossamer standby promote @oslo"],
@@ -266,7 +230,6 @@ SUBCOMMANDS: Final = (
             Option("old", means=Means.SERVER, help="the site that becomes the standby"),
             Option("active", means=Means.SERVER, help="the promoted site"),
             SAVE_REMOVED,
-            JSON,
         ],
         Writes.SERVERS | Writes.FILES,
         ["gossamer standby rejoin @paris @oslo"],

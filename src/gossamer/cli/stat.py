@@ -22,7 +22,7 @@ from gossamer.cli.connection import (
 from gossamer.cli.key_encoding import KEY_ENCODING
 from gossamer.cli.options import Arguments, Means, Option, UsageError, flag
 from gossamer.cli.runner import run
-from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.cli.subcommand import Json, Subcommand, Writes
 from gossamer.cli.values import DECIMAL, DURATION_PART, duration_s, number
 from gossamer.ops.admin import failover
 from gossamer.ops.common.libraries import needs_library
@@ -67,7 +67,7 @@ def show(arguments: Arguments, options: StatOptions) -> int:
 
     if arguments.hot_keys:
         with closing(Feed(options)) as feed:
-            return print_hot_keys(feed)
+            return print_hot_keys(feed, arguments.json)
     if arguments.server is not None:
         from gossamer.web.monitor import Page
         from gossamer.web.serving import PageOptions
@@ -80,7 +80,7 @@ def show(arguments: Arguments, options: StatOptions) -> int:
             arguments.backups,
         )
         return Page(page).run(options, arguments.daemon)
-    wants_lines = arguments.lines or options.count or arguments.csv is not None
+    wants_lines = arguments.lines or arguments.json or options.count or arguments.csv is not None
     if not wants_lines and sys.stdin.isatty() and sys.stdout.isatty():
         try:
             from gossamer.ops.monitor import stat_screen
@@ -97,7 +97,7 @@ def show(arguments: Arguments, options: StatOptions) -> int:
     if arguments.keys and options.csv_output:
         arguments.warn("--keys adds nothing to CSV")
     with closing(Feed(options)) as feed:
-        return print_readings(feed)
+        return print_readings(feed, arguments.json)
 
 
 def port(text: str) -> int:
@@ -170,6 +170,7 @@ OPTIONS: Final = (
         help="characters for the lines",
         overridable=True,
     ),
+    flag("--json", help="print each sample as a JSON object on a line", not_with="--csv --server --version"),
     flag("--no-color", help="no colors; also $NO_COLOR"),
     Option(
         "--csv",
@@ -285,6 +286,8 @@ STAT: Final = Subcommand(
     "Polls INFO and never uses MONITOR.",
     exit_status="0 success; 1 no server answers, or usage error",
     usage_status=1,
+    json=Json.LINES,
+    if_interrupted="",
     failures=failures,
 )
 SUBCOMMANDS: Final = (STAT,)

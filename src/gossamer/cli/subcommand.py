@@ -1,7 +1,7 @@
 """The declaration of a subcommand: its options, what it writes, and the server commands that it needs.
 
-The parser, the help, `--dry-run` and `gossamer acl` are derived from it. A module of `cli/` lists its
-declarations in `SUBCOMMANDS`, and `tools.py` lists the modules.
+The parser, the help, `--dry-run`, `--yes`, `--json` and `gossamer acl` are derived from it. A module of `cli/`
+lists its declarations in `SUBCOMMANDS`, and `tools.py` lists the modules.
 """
 
 from __future__ import annotations
@@ -9,16 +9,18 @@ from __future__ import annotations
 import os
 
 from gossamer.cli.connection import CONNECTION_OPTIONS
-from gossamer.cli.options import DRY_RUN, Arguments, Option, UsageError, help_rows
+from gossamer.cli.options import DRY_RUN, JSON, JSON_LINES, YES, Arguments, Option, UsageError, help_rows
 from gossamer.ops.common.light_dataclasses import dataclass
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
-    from typing import Any, ClassVar
+    from typing import Any, ClassVar, Final
 
     from gossamer.cli.help.page import Page, Section
     from gossamer.cli.parser import Parser
+
+REPEAT: Final = "A part of the changes may have been made; run the same command again to finish."
 
 
 class Writes(int):
@@ -39,6 +41,16 @@ class Writes(int):
 Writes.NOTHING, Writes.SERVERS, Writes.FILES, Writes.PROCESSES = map(Writes, (0, 1, 2, 4))
 
 
+class Json:
+    """What a subcommand prints with --json."""
+
+    DOCUMENT: Final = (
+        "document"  # the runner prints `arguments.outcome`, and moves other output to standard error
+    )
+    LINES: Final = "lines"  # the subcommand prints an object on each line; the runner adds one for a failure
+    NONE: Final = "none"  # it has no result, or its --json is that of redis-cli
+
+
 @dataclass(frozen=True)
 class Subcommand:
     """One subcommand, such as `backup list`."""
@@ -47,7 +59,7 @@ class Subcommand:
     summary: str  # one line, in the imperative
     run: Callable[[Arguments], int | None]  # returns the exit status; None is 0
     options: Sequence[Option]
-    writes: Writes  # anything but NOTHING adds --dry-run
+    writes: Writes  # anything but NOTHING adds --dry-run and --yes
     examples: Sequence[str]  # complete command lines
     # The server commands that it sends, in ACL syntax: "info config|get &channel". If set, the connection options are
     # added.
@@ -57,10 +69,25 @@ class Subcommand:
     exit_status: str = "0 success; 1 error; 2 usage error"
     usage_status: int = 2
     failures: Callable[[], tuple[type[Exception], ...]] = tuple  # more errors to print without a traceback
+    json: str = Json.DOCUMENT
+    has_redis_cli_errors: bool = False  # its errors have the wording and the stream of redis-cli --cluster
+    # What is true after a Ctrl-C that follows the first change. Empty if Ctrl-C is its usual end.
+    if_interrupted: str = REPEAT
 
     def own_options(self) -> list[Option]:
-        adds_dry_run = self.writes and not any("--dry-run" in option.flags for option in self.options)
-        return [*self.options, DRY_RUN] if adds_dry_run else list(self.options)
+        """The declared options, and the derived ones that are not declared with other flags or conflicts."""
+        derived = [DRY_RUN, YES] if self.writes else []
+        if self.json != Json.NONE:
+            derived.append(JSON if self.json == Json.DOCUMENT else JSON_LINES)
+        declared = {option.name for option in self.options}
+        return [*self.options, *(option for option in derived if option.name not in declared)]
+
+    def json_form(self, arguments: Arguments) -> str:
+        """What this run prints. Beside some options, such as `rdb -c`, --json only gets a warning."""
+        conflicts = [flag for option in self.options if option.name == "--json" for flag in option.not_with]
+        return (
+            self.json if "--json" in arguments.given and arguments.given.isdisjoint(conflicts) else Json.NONE
+        )
 
     def connection_options(self) -> list[Option]:
         """The shared options, without flags that have another meaning here, such as `rdb -a`."""

@@ -190,5 +190,5 @@ def test_apply_fails_if_a_member_does_not_get_the_change(group, tmp_path):
     status, document, _ = tool(group, f"config apply TARGET {group.acl_files[0]} --yes --wait 100ms")
     assert (status, document["error"]) == (
         1,
-        f"[ERR] 127.0.0.1:{lagging.port} differs from the file in user:app",
+        f"127.0.0.1:{lagging.port} differs from the file in user:app",
     )

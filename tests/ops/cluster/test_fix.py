@@ -139,3 +139,17 @@ def test_uncovered_slots_go_to_the_node_that_has_their_keys(cluster: ClusterOfPr
     assert "The following uncovered slots have no keys across the cluster:\n[16383]\n" in output
     assert f">>> Covering slot 0 with {at(cluster)}\n" in output
     assert value(cluster, KEY) == b"$5\r\nfound\r\n"
+
+
+def test_many_slots_take_few_lines_and_a_declined_step_admits_the_others(cluster: ClusterOfProcesses) -> None:
+    cluster.call(0, "SET", KEY, "found")
+    for index in range(3):
+        cluster.call(index, "CLUSTER", "DELSLOTSRANGE", 0, 300)
+    status, output, errors = run(["fix", at(cluster)], "yes\nno\n")
+    assert status == 1 and "any other steps remain" in errors and output.count("Covering") <= 3
+    assert run(["fix", at(cluster), "--yes"])[0] == 0
+    for slot in range(1000, 1015):
+        cluster.call(0, "CLUSTER", "SETSLOT", slot, "MIGRATING", cluster.node_id(1))
+        cluster.call(1, "CLUSTER", "SETSLOT", slot, "IMPORTING", cluster.node_id(0))
+    status, output, _ = run(["fix", at(cluster)])
+    assert status == 0 and "5 more open slots" in output and "slot 1014" not in output

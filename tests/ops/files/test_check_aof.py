@@ -183,7 +183,7 @@ def test_fix_cuts_a_torn_end_after_a_yes_and_keeps_a_copy(case: Case):
     for answer in ("n", "", "what"):
         case.answers = [answer]
         assert not case.check(FIX)
-        assert case.read(LAST) == torn and case.said.endswith("Aborted, nothing was changed")
+        assert case.read(LAST) == torn and case.said.endswith("Continue? [y/N]:")
     case.answers = ["y"]
     assert case.check(FIX)
     assert case.asked == ["Continue? [y/N]: "] * 4

@@ -48,7 +48,7 @@ def findings_of(data: bytes) -> RdbFindings:
 def report_of(path: Path, salvage: str = "") -> tuple[bool, str]:
     with redirect_stdout(io.TextIOWrapper(io.BytesIO(), "utf-8")) as output:
         with patch("gossamer.ops.files.check_rdb.now_ms", return_value=NOW_MS):
-            sound = check_rdb(str(path), QUIET, salvage)
+            sound = check_rdb(str(path), QUIET, salvage)["valid"]
     output.seek(0)
     return sound, output.read().removesuffix("\n")
 

@@ -1,5 +1,6 @@
 """Under the original's name the checks print its verdicts, return its status, and leave the same files."""
 
+import io
 import re
 import shutil
 import subprocess
@@ -55,7 +56,7 @@ def test_check_aof_agrees_with_the_original(case, tmp_path, capsys, monkeypatch)
         done = subprocess.run([original("check-aof"), *words], input=answer, capture_output=True, text=True)
         return done.returncode, done.stdout
 
-    monkeypatch.setattr("builtins.input", lambda question: answer)
+    monkeypatch.setattr("sys.stdin", io.StringIO(answer))
     assert outcome(lambda: (run_as_link("valkey-check-aof", words), capsys.readouterr().out)) == outcome(
         theirs
     )

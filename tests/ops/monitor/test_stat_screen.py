@@ -83,6 +83,8 @@ def test_the_slow_log_shows_untrusted_bytes_as_text() -> None:
             assert "SET [red]\\x1b[2J 1" in commands
             await pilot.press("escape")
             await until(lambda: not isinstance(app.screen, TableScreen))
+            await pilot.press("question_mark", "ctrl+c")  # it quits from a dialog too
+            await until(lambda: app.return_code == 130)
 
         use(options_for(server), scenario)
 

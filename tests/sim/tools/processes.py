@@ -38,7 +38,8 @@ class ToolRun(threads.Process):
         self.text = self.partial_line = ""
         self.stdout, self.stderr = (io.TextIOWrapper(Output(self), "utf-8", write_through=True) for _ in "12")
         self.stdin = io.TextIOWrapper(io.BytesIO(answers.encode()), "utf-8")
-        self.dry_runs = []
+        self.current_stdout = self.stdout  # with --json, the runner replaces it
+        self.dry_runs, self.watches = [], set()
         self.handlers = {"SIGINT": self.interrupt}
         self.thread = world.scheduler.spawn(self.run, self)
 
@@ -47,13 +48,16 @@ class ToolRun(threads.Process):
 
     def resume(self, thread):
         outer = sys.stdin, sys.stdout, sys.stderr
-        sys.stdin, sys.stdout, sys.stderr = self.stdin, self.stdout, self.stderr
+        sys.stdin, sys.stdout, sys.stderr = self.stdin, self.current_stdout, self.stderr
         guard._DRY_RUNS, self.dry_runs = self.dry_runs, guard._DRY_RUNS
+        guard._WATCHES, self.watches = self.watches, guard._WATCHES
         try:
             thread.greenlet.switch()
         finally:
+            self.current_stdout = sys.stdout
             sys.stdin, sys.stdout, sys.stderr = outer
             guard._DRY_RUNS, self.dry_runs = self.dry_runs, guard._DRY_RUNS
+            guard._WATCHES, self.watches = self.watches, guard._WATCHES
 
     def run(self):
         try:

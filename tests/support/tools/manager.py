@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import json
 import os
 import re
 import subprocess
@@ -26,6 +27,12 @@ def run_tool(words: Sequence[str], answers: str = "") -> tuple[int, str, str]:
     with redirect_stdout(output), redirect_stderr(errors), mock.patch("sys.stdin", io.StringIO(answers)):
         status = main(list(words))
     return status, output.getvalue(), errors.getvalue()
+
+
+def run_json(name: str, words: Sequence[object], answers: str = "") -> tuple[int, dict, str]:
+    """The same of `gossamer NAME --json WORDS`, with the parsed document in place of the output."""
+    status, output, errors = run_tool([*name.split(), "--json", *map(str, words)], answers)
+    return status, json.loads(output), errors
 
 
 def run_real(

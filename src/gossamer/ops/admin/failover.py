@@ -169,10 +169,7 @@ def require_stopped(
 
 
 def declined(session: Session) -> int:
-    if session.options.dry_run:
-        return 0
-    session.print_error("Not confirmed, so no server was promoted.")
-    return 1
+    return 0 if session.options.dry_run else 1
 
 
 # -- a primary and its replicas -----------------------------------------------------------------------------

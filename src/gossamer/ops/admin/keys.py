@@ -144,10 +144,10 @@ def run_keys(session: Session, target: Target, job: KeysJob) -> int:
         if not session.accepts(f"{what}?"):
             return 1
         with stop_on(SlotsKeepMoving, prefix="[ERR] Only the keys that were found are changed. "):
-            status = change(session, each_pass(), job, databases, confirm)
-        for line in marks.remove() if marks and status == 0 else []:
+            change(session, each_pass(), job, databases, confirm)
+        for line in marks.remove() if marks else []:
             session.print_line(f"[WARNING] {line}")
-        return status
+        return 0
 
 
 def report_others(session: Session, opened: OpenSystem, job: KeysJob, databases: Sequence[int]) -> None:
@@ -231,31 +231,68 @@ def apply(server: InspectedServer, job: KeysJob, keys: list[bytes]) -> list[Repl
     ]
 
 
+@contextmanager
+def interrupt_deferred() -> Iterator[None]:
+    """Ctrl-C takes effect after the block. A second one does so at once, in case the server hangs."""
+    is_interrupted = False
+
+    def on_interrupt() -> None:
+        nonlocal is_interrupted
+        if is_interrupted:
+            raise KeyboardInterrupt
+        is_interrupted = True
+
+    restore_handler = runtime.handle_signals(["SIGINT"], on_interrupt)
+    try:
+        yield
+    finally:
+        restore_handler()
+    if is_interrupted:
+        raise KeyboardInterrupt
+
+
+def progress_text(job: KeysJob, done: int, unanswered: int) -> str:
+    verb = "deleted" if job.verb == "delete" else "given the TTL"
+    doubt = f", and perhaps up to {unanswered:,} more" if unanswered else ""
+    return (
+        f"{number_of(done, 'key was', 'keys were')} {verb}{doubt}. Run the same command again for the rest."
+    )
+
+
 def change(
     session: Session,
     each_pass: Iterable[Servers],
     job: KeysJob,
     databases: Sequence[int],
     confirm: Callable[[], None],
-) -> int:
-    """Change each key. Returns 1 if a server refused some, else 0."""
+) -> None:
+    """Change each key. Raises Stop if a server refused some."""
     seen, done, refused = 0, 0, Counter[str]()
     reported_s = runtime.monotonic()
-    for servers in each_pass:
-        seen, refused = 0, Counter()
-        if job.extends:  # each pass changes every key again
-            done = 0
-        for server, keys in batches(servers, job, databases):
-            seen += len(keys)
-            for reply in apply(server, job, keys):
-                if isinstance(reply, ErrorReply):
-                    refused[reply.code().decode("utf-8", "replace")] += 1
-                elif isinstance(reply, int):
-                    done += reply
-            if runtime.monotonic() - reported_s > REPORT_EVERY_S:
-                reported_s = runtime.monotonic()
-                session.print_error(f"{number_of(done, 'key')} so far")
-    confirm()
+    unanswered = most_done = 0
+    try:
+        for servers in each_pass:
+            seen, refused = 0, Counter()
+            if job.extends:  # each pass changes every key again
+                done, most_done = 0, max(done, most_done)
+            for server, keys in batches(servers, job, databases):
+                seen += len(keys)
+                with interrupt_deferred():
+                    unanswered = len(keys)
+                    for reply in apply(server, job, keys):
+                        if isinstance(reply, ErrorReply):
+                            refused[reply.code().decode("utf-8", "replace")] += 1
+                        elif isinstance(reply, int):
+                            done += reply
+                    unanswered = 0
+                if runtime.monotonic() - reported_s > REPORT_EVERY_S:
+                    reported_s = runtime.monotonic()
+                    session.print_error(f"{number_of(done, 'key')} so far")
+        confirm()
+    except (KeyboardInterrupt, Refused, Unreachable) as error:
+        session.document["done"] = done = max(done, most_done)
+        error.add_note(progress_text(job, done, unanswered))
+        raise
     word = "deleted" if job.verb == "delete" else "will expire"
     session.print_line(f"[OK] {number_of(done, 'key')} {word}.")
     if job.verb == "expire" and not job.extends and (sooner := seen - done - refused.total()) > 0:
@@ -264,7 +301,9 @@ def change(
             "--extend lengthens their TTL."
         )
     session.document.update(done=done, refused=refused)
+    errors = []
     for code, times in refused.items():
         hint = ": slots are migrating; run the command again for the rest" if code in ("MOVED", "ASK") else ""
-        session.print_line(f"[ERR] {number_of(times, 'was', 'were')} refused with {code}{hint}")
-    return 1 if refused else 0
+        errors.append(f"[ERR] {number_of(times, 'was', 'were')} refused with {code}{hint}")
+    if errors:
+        raise Stop("\n".join(errors))

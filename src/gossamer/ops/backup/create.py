@@ -77,6 +77,7 @@ class BackupOptions:
     allows_loss: bool = False  # accept that a SCAN backup lacks search indexes or function libraries
     shows_progress: bool | None = False  # None: only on a terminal
     key_file: str = ""  # where `key` is from
+    on_removed: Callable[[str], None] = lambda _: None  # gets the name of each backup that retention removes
 
 
 class StoringReader:
@@ -344,7 +345,15 @@ class Backup:
 
     def apply_retention(self) -> None:
         options = self.options
-        apply_retention(self.store, self.manifest, self.census, options.keep, options.key, self.print_line)
+        apply_retention(
+            self.store,
+            self.manifest,
+            self.census,
+            options.keep,
+            options.key,
+            self.print_line,
+            on_removed=options.on_removed,
+        )
 
 
 def create_backup(target: Target, store: Store, options: BackupOptions, print_line: PrintLine) -> Manifest:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 import threading
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import Final
 
 from gossamer.base.errors import CorruptError
@@ -33,8 +33,9 @@ from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.discovery import SeveralPrimaries, discover
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.inquiries import databases_of
+from gossamer.ops.common.outcome import Document, Outcome
 from gossamer.ops.common.targets import Target, TargetError
-from gossamer.ops.data.dataset import DataError
+from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.data.shards import candidates
 from gossamer.ops.data.sources import SourceError
@@ -50,18 +51,33 @@ FAILURES: Final = (
 )  # fmt: skip
 
 
-def run_backup(source: Target, location: str, options: BackupOptions) -> int:
+def record_removals(options: BackupOptions, document: Document) -> None:
+    removed: list[str] = []
+    document["removed"], options.on_removed = removed, removed.append
+
+
+def run_backup(source: Target, location: str, options: BackupOptions, document: Document) -> int:
     store = open_store(location)
+    record_removals(options, document)
     if is_dry_run():
-        return show_plan(source, store, options)
-    census = read_census(store, create_backup(source, store, options, print_line))
+        planned = show_plan(source, store, options, print_line)
+        document.update(system=planned.system, keys=planned.key_count())
+        return 0
+    manifest = create_backup(source, store, options, print_line)
+    document.update(
+        asdict(manifest), keys=manifest.key_count(), stored_bytes=manifest.stored_bytes(), problems=[]
+    )
+    census = read_census(store, manifest)
     if options.keep and census and (drop := census.emptied()) and drop.at_ms == census.at_ms:
+        document["problems"] = [drop.describe(store)]
         print_error(f"the backup is stored, but {drop.describe(store)}")
         return UNHEALTHY
     return 0
 
 
-def show_plan(source: Target, store: Store, options: BackupOptions, follows: bool = False) -> int:
+def show_plan(
+    source: Target, store: Store, options: BackupOptions, print_line: PrintLine, follows: bool = False
+) -> Manifest:
     """Print what a backup would save and remove, judged by the servers' present key counts."""
     system = discover(source)
     manifest = Manifest("", str(source), system.kind, "", int(runtime.unix_time() * 1000), follows=follows)
@@ -76,18 +92,23 @@ def show_plan(source: Target, store: Store, options: BackupOptions, follows: boo
     reports = read_reports(shards_to_save(system), source.access)
     identify(manifest, catalog.backups, source, system, reports)
     manifest.order_ms = max((backup.position_ms() + 1 for backup in catalog.backups), default=0)
-    print_line(f"Dry run: would back up {number_of(manifest.key_count(), 'key')} of {manifest.system}")
+    print_line(f"would back up {number_of(manifest.key_count(), 'key')} of {manifest.system}")
     earlier = [] if options.allows_shrink else states_of(store, catalog.of_system(manifest.system))
     census = take_census(store, earlier, snapshot_state(manifest), reports, None)
-    apply_retention(store, manifest, census, options.keep, options.key, print_line)
-    return 0
+    apply_retention(
+        store, manifest, census, options.keep, options.key, print_line, on_removed=options.on_removed
+    )
+    return manifest
 
 
-def check(source: Target, store: str, key: bytes | None) -> int:
+def check(source: Target, store: str, key: bytes | None, document: Document) -> int:
     """Try every step of a backup without making one, and print a line for each."""
     status = 0
+    steps: list[Document] = []
+    document["steps"] = steps
     for works, line in check_path(source, open_store(store), BackupOptions(key)):
         print_line(f"{'ok' if works else 'NO'}  {line}")
+        steps.append({"ok": works, "text": line})
         status = status if works else UNHEALTHY
     return status
 
@@ -105,9 +126,11 @@ def follow_until(
     options: BackupOptions,
     every_s: float | None,
     backup_every_s: float,
+    report: PrintLine,
 ) -> int:
     if is_dry_run():
-        return show_plan(source, open_store(store), options, follows=True)
+        show_plan(source, open_store(store), options, report, follows=True)
+        return 0
     if every_s is None:
         every_s = OBJECTS_EVERY_S if is_object_url(store) else 1.0
     follow(source, store, options, every_s, backup_every_s, stop, report)
@@ -115,13 +138,24 @@ def follow_until(
 
 
 def list_all(
-    location: str, key: bytes | None, max_age_s: float | None, form: str, system: str = "", key_file: str = ""
+    outcome: Outcome,
+    location: str,
+    key: bytes | None,
+    max_age_s: float | None,
+    form: str,
+    system: str = "",
+    key_file: str = "",
 ) -> int:
-    return 0 if list_backups(open_store(location), key, system, max_age_s, form, key_file) else UNHEALTHY
+    return (
+        0
+        if list_backups(outcome, open_store(location), key, system, max_age_s, form, key_file)
+        else UNHEALTHY
+    )
 
 
-def prune(location: str, options: BackupOptions) -> int:
+def prune(location: str, options: BackupOptions, document: Document) -> int:
     """Apply retention without making a backup."""
+    record_removals(options, document)
     store, now = open_store(location), runtime.utc_now()
     backups = [each for each in backups_in(store, options.key, options.system) if each.start_time() <= now]
     if not backups:
@@ -136,5 +170,14 @@ def prune(location: str, options: BackupOptions) -> int:
         read_back(store, newest.backup, options.key)
         if census != read_census(store, newest.backup):
             write_census(store, newest.backup, census)
-    apply_retention(store, newest.backup, census, options.keep, options.key, print_line, is_checked=True)
+    apply_retention(
+        store,
+        newest.backup,
+        census,
+        options.keep,
+        options.key,
+        print_line,
+        is_checked=True,
+        on_removed=options.on_removed,
+    )
     return 0

@@ -8,7 +8,6 @@ Health is judged from manifests and file sizes alone; `gossamer backup verify` r
 
 from __future__ import annotations
 
-import json
 import time
 from dataclasses import asdict, dataclass, field
 from typing import Final
@@ -22,6 +21,7 @@ from gossamer.ops.backup.states import states_of
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.console import print_error, print_line
+from gossamer.ops.common.outcome import Outcome
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.targets import without_passwords
 from gossamer.ops.stores.stores import Store
@@ -81,7 +81,13 @@ def newest_times_s(entries: list[ListedBackup]) -> tuple[float, float]:
 
 
 def list_backups(
-    store: Store, key: bytes | None, system: str, max_age_s: float | None, form: str, key_file: str = ""
+    outcome: Outcome,
+    store: Store,
+    key: bytes | None,
+    system: str,
+    max_age_s: float | None,
+    form: str,
+    key_file: str = "",
 ) -> bool:
     """Print the backups as "text", "json" or "metrics". Returns whether the store is healthy."""
     location = without_passwords(store.location)
@@ -103,7 +109,7 @@ def list_backups(
             each.recoveries = recoveries(store, states, censuses[name], each.backup, request)
     is_emptied = any([census.report(store) for census in censuses.values()])
     if form == "json":
-        print(json.dumps([each.document(store, request) for each in entries], indent=1))
+        outcome.entries = [each.document(store, request) for each in entries]
     elif form == "metrics":
         print_metrics(location, systems or {system: []}, len(catalog.unreadable), censuses)
     else:

@@ -91,6 +91,8 @@ class ServerRestore:
         self.replaces = self.options.replaces
         self.done = 0  # parts that an earlier run has written
         self.is_resumed = False
+        self.tally = KeyTally()  # of the current pass
+        self.has_deleted = False
         self.was_empty = False  # before the first run, in the databases that are written
         self.version = source_version(self.parts)  # as the first run found it
         self.may_have_leftovers = False  # an earlier run may have written keys that the source no longer has
@@ -260,8 +262,18 @@ class ServerRestore:
             ) as preview:
                 preview.check(self.before)
                 self.saved = preview.save()
+                surplus = preview.plan.log.count
+                if surplus and not self.saved:  # otherwise `save` has warned
+                    self.warn_of_deletion(number_of(surplus, "key"))
         else:
             self.check_contents(reads_all=info_snapshot.key_count(options.into_db) > 0)
+            if options.is_exact and has_keys:
+                self.warn_of_deletion("the selected keys")
+
+    def warn_of_deletion(self, keys: str) -> None:
+        self.print_line(
+            f"warning: --exact deletes {keys} of {self.target} that the source lacks, and keeps no copy"
+        )
 
     def check_contents(self, reads_all: bool) -> None:
         """Check the source for damage, for keys that it has twice, and for databases that the target lacks."""
@@ -297,18 +309,28 @@ class ServerRestore:
         warn_of_clocks(
             [*self.router.clocks(), *(part.clock for part in self.parts if part.clock)], self.print_line
         )
-        self.mark(self.done)
         try:
+            self.mark(self.done)
             with ExitStack() as resources:
                 return self.run_passes(resources)
-        except KeyboardInterrupt:
-            if self.marks:
-                self.print_line(f"{self.target}: interrupted; run the same command again to resume")
+        except KeyboardInterrupt as interrupt:
+            interrupt.add_note(self.progress_text())
             raise
+
+    def progress_text(self) -> str:
+        """Requests may be unanswered, so the counts are lower bounds."""
+        count = self.tally.written
+        written = f"has written at least {number_of(count, 'key')}" if count else "may have written keys"
+        deleted = (
+            "has begun to delete those that the source lacks" if self.has_deleted else "has deleted none"
+        )
+        is_repeatable = self.marks or self.options.replaces or self.options.is_selective()
+        advice = "to resume" if is_repeatable else "with --replace to finish"
+        return f"This run {written} to {self.target}, and {deleted}. Run the same command again {advice}."
 
     def run_passes(self, resources: ExitStack) -> KeyTally:
         for attempt in range(1, PASSES + 1):
-            tally = KeyTally()
+            tally = self.tally = KeyTally()
             destination = Destination(
                 self.router, tally, self.replaces, self.options.allows_loss, self.progress
             )
@@ -396,7 +418,9 @@ class ServerRestore:
                 save_removed(options.removed_directory, plan.reason_to_save(), write, self.print_line)
             for db_index, keys in plan.log.by_database():
                 if not options.dry_run:
+                    self.has_deleted = True
                     delete_keys(self.router, ((db_index, key) for key in keys))
+                reader.tally.deleted += len(keys)
                 note_deleted(reader.tally, "keys", (label(db_index, key) for key in keys), options.dry_run)
         return plan
 

@@ -217,6 +217,7 @@ class FileRestore:
         if plan.is_most:
             self.reason_to_save = plan.reason_to_save()
         for db_index, keys in plan.log.by_database():
+            self.tally.deleted += len(keys)
             note_deleted(self.tally, "keys", (label(db_index, key) for key in keys), self.options.dry_run)
 
     def keep_other_keys(self, file: SnapshotFile) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from contextlib import ExitStack, closing
 from dataclasses import replace
@@ -20,10 +19,19 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.key_names import pattern_text
+from gossamer.ops.common.outcome import Document, Outcome
 from gossamer.ops.common.progress import Progress, duration_text
-from gossamer.ops.common.targets import Access, Target, parse_target
+from gossamer.ops.common.targets import Access, Target, parse_target, without_passwords
 from gossamer.ops.data.compare import SHORT_NAMES, Comparison
-from gossamer.ops.data.dataset import SHOWN_BYTES, DataError, Name, PrintLine, Scope, loss_lines
+from gossamer.ops.data.dataset import (
+    DataError,
+    KeyTally,
+    Name,
+    PrintLine,
+    Scope,
+    loss_documents,
+    loss_lines,
+)
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.locations import Kind, locate
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS, warn_of_clocks
@@ -35,18 +43,22 @@ from gossamer.rdb.transfer.conversion import Losses
 UNHEALTHY: Final = 3  # repeated from jobs.py, which is slow to import
 
 
-def run_verify(word: str, choice: Choice, show_progress: bool | None) -> int:
+def run_verify(word: str, choice: Choice, show_progress: bool | None, document: Document) -> int:
     store, backups = backups_at(word, choice.key, choice.system)
     if not backups:
         raise StoreError(f"{store.location}: no backup")
     require_libraries(choice.key)  # their absence says nothing about the backup
     states = states_of(store, backups)
     manifests = dict.fromkeys([newest_snapshot(states).backup.name, states[-1].backup.name])
-    status = max(verify_one(store, b, choice, show_progress) for b in backups if b.name in manifests)
-    return UNHEALTHY if restorable_census(store, states, states[-1]).report(store) else status
+    results = [verify_one(store, b, choice, show_progress) for b in backups if b.name in manifests]
+    is_equal = all(result["equal"] for result in results)
+    is_emptied = restorable_census(store, states, states[-1]).report(store)
+    document.update(equal=is_equal, source_was_emptied=is_emptied, backups=results)
+    return UNHEALTHY if is_emptied or not is_equal else 0
 
 
-def verify_one(store: Store, manifest: Manifest, choice: Choice, show_progress: bool | None) -> int:
+def verify_one(store: Store, manifest: Manifest, choice: Choice, show_progress: bool | None) -> Document:
+    result: Document = {"name": manifest.name, "keys": manifest.key_count()}
     started_s = runtime.monotonic()
     print_line(f"backup   {manifest.name}")
     try:
@@ -57,19 +69,25 @@ def verify_one(store: Store, manifest: Manifest, choice: Choice, show_progress: 
         if manifest.encrypted != (choice.key is not None):  # the command is wrong, not the backup
             raise
         print_error(f"FAILED: {error}")
-        return UNHEALTHY
+        return result | {"equal": False, "problems": [without_passwords(str(error))]}
     for line in [*verdict.lines, *verdict.problems]:
         print_line(line)
     print_line(
         f"{'equal' if verdict.is_equal else 'NOT EQUAL'}, after {duration_text(runtime.monotonic() - started_s)}"
     )
-    return 0 if verdict.is_equal else UNHEALTHY
+    return result | {"equal": verdict.is_equal, "problems": verdict.problems}
 
 
 def run_restore(
-    word: str, destination: Target | str, access: Access, options: BackupRestoreOptions, progress: Progress
+    word: str,
+    destination: Target | str,
+    access: Access,
+    options: BackupRestoreOptions,
+    progress: Progress,
+    outcome: Outcome,
 ) -> int:
     tally = restore(word, destination, access, options, progress, print_line)
+    outcome.document.update(tally_document(tally or KeyTally()), skipped=tally is None)
     if tally is None:
         return 0
     print_line(f"{number_of(tally.written, 'key')} {'would be written' if options.dry_run else 'written'}")
@@ -79,6 +97,7 @@ def run_restore(
     for line in loss_lines(tally.notes):
         print_line(f"note: {line}")
     for line in loss_lines(tally.losses):
+        outcome.record_error(f"lost: {line}")
         print_error(f"lost: {line}")
     return 1 if tally.losses.counts and not options.allows_loss else 0
 
@@ -88,7 +107,7 @@ def run_compare(
     access: Access,
     options: BackupRestoreOptions,
     rounds: int,
-    as_json: bool,
+    document: Document | None,
     progress: Progress,
     lists_keys: bool = False,
 ) -> int:
@@ -129,8 +148,8 @@ def run_compare(
         differences = comparison.differences(on_key=print_key if lists_keys else None)
     if not (comparison.source_keys or comparison.target_keys):
         warn_of_empty_selection(options)
-    if as_json:
-        print_document(comparison, differences)
+    if document is not None:
+        document.update(comparison_document(comparison, differences))
     else:
         print_comparison(comparison, differences, print_error if lists_keys else print_line)
     return UNHEALTHY if differences.counts else 0
@@ -174,22 +193,24 @@ def print_comparison(comparison: Comparison, differences: Losses, print_line: Pr
     print_line("NOT EQUAL" if differences.counts else "equal")
 
 
-def example_text(key: bytes) -> str:
-    """A key in JSON, which has its own escapes."""
-    return key[:SHOWN_BYTES].decode("utf-8", "backslashreplace") + "..." * (len(key) > SHOWN_BYTES) or '""'
+def tally_document(tally: KeyTally) -> Document:
+    return {
+        "read": tally.read,
+        **{what.replace(" ", "_"): count for what, count in tally.outcomes().items()},
+        "deleted": tally.deleted,
+        "target_keys": tally.held if tally.held >= 0 else None,
+        "notes": loss_documents(tally.notes),
+        "losses": loss_documents(tally.losses),
+    }
 
 
-def print_document(comparison: Comparison, differences: Losses) -> None:
-    document = {
+def comparison_document(comparison: Comparison, differences: Losses) -> Document:
+    return {
         "equal": not differences.counts,
         "source_keys": comparison.source_keys,
         "target_keys": comparison.target_keys,
         "expired": comparison.expired,
         "equal_when_rechecked": comparison.settled,
         "expiry_shift_ms": comparison.shift_ms,
-        "differences": [
-            {"what": what, "count": count, "examples": list(map(example_text, differences.examples[what]))}
-            for what, count in sorted(differences.counts.items())
-        ],
+        "differences": loss_documents(differences),
     }
-    print(json.dumps(document, indent=1))

@@ -189,18 +189,23 @@ def apply_retention(
     key: bytes | None,
     print_line: Callable[[str], None],
     is_checked: bool = False,
+    on_removed: Callable[[str], None] = lambda _: None,
 ) -> None:
-    """Check the newest backup of a system, then remove what has expired. Raises StoreError."""
+    """Check the newest backup of a system, then remove what has expired. Raises StoreError.
+
+    `on_removed` gets the name of each, also in a dry run.
+    """
     catalog, now = read_catalog(store), runtime.utc_now()
     reasons = reasons_to_keep(store, catalog, newest, census, rules, now) if rules else {}
     names, unfinished = [name for name in reasons if not reasons[name]], leftovers(store, catalog, now)
     if is_dry_run():
         for line in [f"would keep {name}: {', '.join(why)}" for name, why in reasons.items() if name and why]:
             print_line(line)
-        for line in [f"would remove {name}" for name in [*names, *unfinished]] or [
-            "nothing would be removed"
-        ]:
-            print_line(line)
+        for name in [*names, *unfinished]:
+            on_removed(name)
+            print_line(f"would remove {name}")
+        if not names and not unfinished:
+            print_line("nothing would be removed")
         return
     if names and newest.needs_replay() and (damage := backup_damage(store, newest)):
         raise StoreError(f"nothing was removed: backup {newest.name} is damaged: {damage[0]}")
@@ -208,4 +213,5 @@ def apply_retention(
         read_back(store, newest, key)
     for name in [*names, *unfinished]:
         remove_backup(store, name)
+        on_removed(name)
         print_line(f"removed {name}")

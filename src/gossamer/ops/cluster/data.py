@@ -15,6 +15,7 @@ from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.view import ClusterView, Member, format_address, open_view
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Reply, Unreachable, text_of
+from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
@@ -78,12 +79,14 @@ def run_set_timeout(session: Session, timeout_ms: int) -> int:
     with open_view(session) as view:
         session.print_line(">>> Reconfiguring node timeout in every cluster node...")
         report_skipped(session, view)
+        if session.options.dry_run:
+            session.document.update(ok=len(view.members), errors=0)
+        check_change(f"set cluster-node-timeout to {timeout_ms} on {number_of(len(view.members), 'node')}")
         done = 0
         for member in view.members:
             try:
-                if not session.options.dry_run:
-                    member.call("CONFIG", "SET", "cluster-node-timeout", timeout_ms)
-                    member.call("CONFIG", "REWRITE")
+                member.call("CONFIG", "SET", "cluster-node-timeout", timeout_ms)
+                member.call("CONFIG", "REWRITE")
             except Refused as error:
                 session.print_line(f"ERR setting node-timeout for {member}: {error.text}")
                 continue

@@ -48,6 +48,7 @@ from gossamer.ops.topology.successor import (
     choose_successor,
 )
 
+SLOTS_SHOWN = 10  # further slots are only counted; the JSON document has all
 HEAL_TIMEOUT_S = 15.0
 
 
@@ -59,6 +60,7 @@ def run_fix(
         report_keys(session, view)
         check(session, view)
         fixer = Fixer(session, migration, view, fix_unreachable, journal)
+        session.document["actions"] = fixer.actions
         with stop_on(Refused, Unreachable, DataError):
             if any(member.fenced_slots() for member in view.primaries()):
                 raise Stop(
@@ -85,7 +87,6 @@ def run_fix(
                 fixer.resolve_owners()
                 view.reread()
             has_no_strays = fixer.collect_strays()
-        session.document["actions"] = fixer.actions
         if not session.options.dry_run:
             fixer.finish()
         fixer.refuse_kept_open()
@@ -110,16 +111,21 @@ class Fixer:
         self.view = view
         self.fix_unreachable = fix_unreachable
         self.actions: list[str] = []
+        self.is_brief = False  # while the open slots beyond SLOTS_SHOWN are closed
         self.kept_open: dict[int, str] = {}  # with the reason
         self.primaries = view.primaries()
         self.mover = Mover(session, migration, view, "lines")
         self.job = MoveJob(self.mover, journal)
         self.interrupted = MoveJob(Mover(session, migration, view), journal.of_other_move(view))  # only read
 
+    def explain(self, text: str) -> None:
+        if not self.is_brief:
+            self.session.print_line(text)
+
     def act(self, text: str, reason: str) -> bool:
         """Print a decision. Returns whether to carry it out: not in a dry run."""
-        self.session.print_line(f">>> {text}")
-        self.session.print_line(f"    because {reason}")
+        self.explain(f">>> {text}")
+        self.explain(f"    because {reason}")
         self.actions.append(f"{text}: {reason}")
         return not self.session.options.dry_run
 
@@ -321,8 +327,13 @@ class Fixer:
                 slots,
             )
         self.tell_owners()
-        for slot in sorted(slots):
+        for index, slot in enumerate(sorted(slots)):
+            if index == SLOTS_SHOWN:
+                rest = number_of(len(slots) - index, "more open slot")
+                self.session.print_line(f">>> Fixing {rest}; --json lists every decision")
+                self.is_brief, self.mover.style = True, ""
             self.close_slot(slot, {member.node_id for member, found in counts if slot in found})
+        self.is_brief, self.mover.style = False, "lines"
         self.view.reread()
         if not self.session.options.dry_run:
             close_on_replicas(self.view)
@@ -340,7 +351,7 @@ class Fixer:
         Apart from the `holders`, which had keys of the slot, only nodes that own it or have it open can have any.
         """
         session, primaries = self.session, self.view.primaries()
-        session.print_line(f">>> Fixing open slot {slot}")
+        self.explain(f">>> Fixing open slot {slot}")
         involved = [member for member in primaries if member.node_id in holders or takes_part(member, slot)]
         keys = Counter({member.node_id: self.count(member, [slot]).get(slot, 0) for member in involved})
         self.check_roles(involved)
@@ -348,7 +359,7 @@ class Fixer:
         importing = [member for member in primaries if slot in member.me.importing]
         for state, members in (("migrating", migrating), ("importing", importing)):
             if members:
-                session.print_line(f"Set as {state} in: {','.join(map(str, members))}")
+                self.explain(f"Set as {state} in: {','.join(map(str, members))}")
         owner = self.owner_of(slot, keys, migrating, importing)
         strays = [member for member in primaries if member is not owner and keys[member.node_id]]
         for member in strays:
@@ -394,13 +405,13 @@ class Fixer:
         if len(owners) == 1:
             return owners[0]
         if not owners:
-            self.session.print_line(">>> Nobody claims ownership, selecting an owner...")
+            self.explain(">>> Nobody claims ownership, selecting an owner...")
         candidates = owners or [*migrating, *importing] or self.view.primaries()
         holders = [member for member in self.view.primaries() if keys[member.node_id]]
         owner = max(
             holders or candidates, key=lambda m: (keys[m.node_id], m in candidates, -m.me.slot_count())
         )
-        self.session.print_line(f"*** Configuring {owner} as the slot owner")
+        self.explain(f"*** Configuring {owner} as the slot owner")
         reason = f"it has {number_of(keys[owner.node_id], 'key')} of the slot, and no other node has more"
         if self.act(f"Making {owner} the owner of slot {slot}", reason):
             self.claim_slots([slot], owner)
@@ -488,8 +499,14 @@ class Fixer:
             strays = [member for _, member in found if member is not owner]
             planned.setdefault(owner.node_id, {})[slot] = strays
             text = f"Covering slot {slot} {'moving keys to' if strays else 'with'} {owner}"
-            self.session.print_line(f">>> {text}")
+            if len(holders) <= SLOTS_SHOWN:
+                self.session.print_line(f">>> {text}")
             self.actions.append(text)
+        if len(holders) > SLOTS_SHOWN:
+            for node_id, slots in planned.items():
+                self.session.print_line(
+                    f">>> Covering {number_of(len(slots), 'slot')} with {primaries[node_id]}"
+                )
         if self.session.options.dry_run:
             return
         for node_id, slots in planned.items():

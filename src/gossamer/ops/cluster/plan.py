@@ -209,15 +209,14 @@ class Journal:
             self.cluster = {"seeds": seeds, "nodes": nodes}
             try:
                 yield view
-            except KeyboardInterrupt:
-                print_error("")  # ends the line of progress
+            except KeyboardInterrupt as interrupt:
                 if self.unwritten:
-                    print_error(
-                        f"Interrupted, and there is no journal. `gossamer cluster fix {view.members[0]}` closes "
-                        "any open slots."
+                    interrupt.add_note(
+                        f"The steps so far remain, and there is no journal. `gossamer cluster fix {view.members[0]}` "
+                        "closes any open slots."
                     )
                 elif self.read():
-                    print_error(f"Interrupted{RESUME}.")
+                    interrupt.add_note(f"The steps so far remain{RESUME}.")
                 raise
 
     def earlier_run(self, seeds: list[str]) -> EarlierRun | None:

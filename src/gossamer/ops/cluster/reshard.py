@@ -23,6 +23,7 @@ from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.amounts import number_of, size_text
+from gossamer.ops.common.console import ask
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.session import Session, Stop
@@ -45,7 +46,7 @@ def run_reshard(session: Session, migration: MigrationOptions, names: list[str],
         if not check(session, view).is_healthy():
             session.print_error("*** Please fix your cluster problems before resharding")
             return 1
-        count = ask_count(session, slots)
+        count = ask_count(slots)
         target = ask_target(session, view, to)
         sources = ask_sources(session, view, target, names)
         moves = choose_slots(sources, target, count)
@@ -62,18 +63,18 @@ def run_reshard(session: Session, migration: MigrationOptions, names: list[str],
 # -- what to move -------------------------------------------------------------------------------------------
 
 
-def answers(session: Session, question: str) -> Iterator[str]:
+def answers(question: str) -> Iterator[str]:
     """Repeat a question until the input ends, or TRIES answers were given."""
-    return islice(iter(lambda: session.ask(question), None), TRIES)
+    return islice(iter(lambda: ask(question), None), TRIES)
 
 
-def ask_count(session: Session, count: int) -> int:
+def ask_count(count: int) -> int:
     if 0 < count <= SLOTS:
         return count
-    for answer in answers(session, f"How many slots do you want to move (from 1 to {SLOTS})? "):
+    for answer in answers(f"How many slots do you want to move (from 1 to {SLOTS})? "):
         if answer.isascii() and answer.isdigit() and len(answer) < 6 and 0 < int(answer) <= SLOTS:
             return int(answer)
-    raise Stop("\n[ERR] The number of slots is missing (--cluster-slots).")
+    raise Stop("[ERR] The number of slots is missing (--cluster-slots).")
 
 
 def primary_named(session: Session, view: ClusterView, name: str) -> Member | None:
@@ -88,10 +89,10 @@ def primary_named(session: Session, view: ClusterView, name: str) -> Member | No
 
 
 def ask_target(session: Session, view: ClusterView, name: str) -> Member:
-    for answer in [name] if name else answers(session, "What is the receiving node ID? "):
+    for answer in [name] if name else answers("What is the receiving node ID? "):
         if (member := primary_named(session, view, answer)) is not None:
             return member
-    raise Stop("" if name else "\n[ERR] The receiving node is missing (--cluster-to).")
+    raise Stop("" if name else "[ERR] The receiving node is missing (--cluster-to).")
 
 
 def ask_sources(session: Session, view: ClusterView, target: Member, names: list[str]) -> list[Member]:
@@ -101,7 +102,7 @@ def ask_sources(session: Session, view: ClusterView, target: Member, names: list
         session.print_line("Please enter all the source node IDs.")
         session.print_line("  Type 'all' to use all the nodes as source nodes for the hash slots.")
         session.print_line("  Type 'done' once you entered all the source nodes IDs.")
-    for answer in names or iter(lambda: session.ask(f"Source node #{len(sources) + 1}: "), None):
+    for answer in names or iter(lambda: ask(f"Source node #{len(sources) + 1}: "), None):
         if answer == "done":
             break
         if answer == "all":

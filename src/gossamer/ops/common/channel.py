@@ -10,7 +10,7 @@ import errno
 import os
 
 from gossamer.ops.common import runtime
-from gossamer.ops.common.guard import ReadOnlyError, check_change, is_dry_run
+from gossamer.ops.common.guard import ReadOnlyError, awaits_change, check_change, is_dry_run, record_change
 from gossamer.ops.common.targets import EMBEDDED_FOLDER, Access, Address, Tls
 from gossamer.system.kind import HAS_SIGNALS
 from gossamer.system.local_sockets import connect_local
@@ -156,11 +156,13 @@ class Channel:
     def check_write(self, what: str) -> None:
         """Raise Blocked or ReadOnlyError unless this connection may change the server."""
         if self.is_guarded():
-            check_change(f"send {what} to {self.address}")
+            check_change(f"send {what} to {self.address}", is_deferred=True)
             raise ReadOnlyError(f"{self.address} is a read-only target: {what} was not sent")
+        if not self.access.is_scratch:
+            record_change()
 
     def send_bytes(self, data: bytes) -> None:
-        if self.is_guarded():
+        if self.is_guarded() or (awaits_change() and not self.access.is_scratch):
             from gossamer.ops.common.read_commands import first_write
 
             if (command := first_write(data, self.other_reads)) is not None:

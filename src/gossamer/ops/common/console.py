@@ -74,10 +74,20 @@ def drop_output() -> None:
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
-def ask(question: str) -> str:
-    """Ask a question. Returns a line from standard input, empty at its end."""
+def print_json(value: object, is_one_line: bool = False) -> None:
+    import json
+
+    print(json.dumps(value, indent=None if is_one_line else 2), flush=True)
+
+
+def ask(question: str) -> str | None:
+    """Ask a question. Returns a line of standard input without surrounding spaces; None if there is none."""
+    print(printable(question, sys.stdout.encoding or "ascii"), end="", flush=True)
     try:
-        return input(question)
-    except (EOFError, UnicodeDecodeError):
-        print_line("")
-        return ""
+        line: str = sys.stdin.readline() if sys.stdin else ""
+    except (OSError, UnicodeDecodeError):  # nohup leaves a standard input that cannot be read
+        line = ""
+    if not line:
+        print()
+        return None
+    return line.strip()

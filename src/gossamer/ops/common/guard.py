@@ -5,6 +5,8 @@ process, calls `check_change` first. Temporary files and temporary servers that 
 
 A dry run is a state of the whole process on purpose: it must also hold for threads and for connections that
 were given no options. Read-only is a property of one target, and is stored in its `Access`.
+
+The same checks tell the runner whether an interrupted run may have changed anything (`ChangeWatch`).
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ if TYPE_CHECKING:
     from typing import Final
 
 _DRY_RUNS: Final[list[None]] = []  # one entry for each open `dry_run` block
+_WATCHES: Final[set[ChangeWatch]] = set()  # those that have seen no change yet
 
 
 class Blocked(BaseException):
@@ -42,7 +45,37 @@ def is_dry_run() -> bool:
     return bool(_DRY_RUNS)
 
 
-def check_change(action: str) -> None:
-    """Call this before a change, as in `check_change(f"write {path}")`. Raises DryRunStop."""
+class ChangeWatch:
+    """Notices the first change that is attempted within the block. After it, requests need no inspection."""
+
+    def __init__(self, is_enabled: bool) -> None:
+        self.is_enabled = is_enabled
+        self.has_changed = False
+
+    def __enter__(self) -> None:
+        if self.is_enabled:
+            _WATCHES.add(self)
+
+    def __exit__(self, *_: object) -> None:
+        _WATCHES.discard(self)
+
+
+def awaits_change() -> bool:
+    return bool(_WATCHES)
+
+
+def record_change() -> None:
+    for watch in list(_WATCHES):
+        watch.has_changed = True
+        _WATCHES.discard(watch)
+
+
+def check_change(action: str, is_deferred: bool = False) -> None:
+    """Call this before a change, as in `check_change(f"write {path}")`. Raises DryRunStop.
+
+    `is_deferred`: the change takes effect only later, and the caller calls `record_change` before that.
+    """
     if _DRY_RUNS:
         raise DryRunStop(action)
+    if not is_deferred:
+        record_change()

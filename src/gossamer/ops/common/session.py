@@ -1,12 +1,11 @@
 """One run of an administration tool or of a `cluster` subcommand: options, output and questions.
 
 Owns the wording: lines that users' scripts search for are the same as redis-cli's, or valkey-cli's if
-requested. With `--json`, the lines go to standard error, and one document to standard output.
+requested. `cli/runner.py` prints the JSON document, and the error that ends the run.
 """
 
 from __future__ import annotations
 
-import json
 import os
 import sys
 from collections.abc import Iterator, Sequence
@@ -17,13 +16,18 @@ from typing import Final, TextIO
 from gossamer.ops.common.client import Connection, Unreachable
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.discovery import Connect
+from gossamer.ops.common.outcome import Outcome
 from gossamer.ops.common.targets import Access, Address
 
+ERROR_MARK: Final = "[ERR] "
 COLOURS: Final = (("[OK]", "32"), ("[ERR]", "31"), ("[WARNING]", "33"), ("***", "33"), (">>>", "1"))
 
 
 class Stop(Exception):
-    """Ends the subcommand. The text, if there is one, is the error message."""
+    """Ends the subcommand. The text, if there is one, is the error message.
+
+    `cluster` prints it where redis-cli does: on standard output, unless `to_stderr` is set.
+    """
 
     def __init__(self, text: str = "", to_stderr: bool = False) -> None:
         super().__init__(text)
@@ -31,7 +35,7 @@ class Stop(Exception):
 
 
 @contextmanager
-def stop_on(*kinds: type[Exception], prefix: str = "[ERR] ", suffix: str = "") -> Iterator[None]:
+def stop_on(*kinds: type[Exception], prefix: str = ERROR_MARK, suffix: str = "") -> Iterator[None]:
     """Within this block, these errors end the subcommand with their text as its error message."""
     try:
         yield
@@ -47,7 +51,7 @@ class SessionOptions:
     access: Access = field(default_factory=Access)
     yes: bool = False
     dry_run: bool = False
-    json: bool = False
+    outcome: Outcome = field(default_factory=Outcome)
     valkey: bool = False  # use the wording of valkey-cli
     journal: str = ""  # the directory of the files that let a killed run resume; "none": write no such file
     wait_s: float = 60.0
@@ -61,8 +65,8 @@ class Session:
     ) -> None:
         self.options = options
         self.connect = connect
-        self.output = output or (sys.stderr if options.json else sys.stdout)
-        self.document: dict[str, object] = {}
+        self.output = output or sys.stdout
+        self.document = options.outcome.document
         self.is_coloured = self.output.isatty() and "xterm" in os.environ.get("TERM", "")
         self.product = "Valkey" if options.valkey else "Redis"
         self.primary, self.primaries = ("primary", "primaries") if options.valkey else ("master", "masters")
@@ -72,6 +76,8 @@ class Session:
 
     def print_line(self, text: str = "") -> None:
         """Print a line."""
+        if text.startswith(ERROR_MARK):
+            self.options.outcome.record_error(text)
         colour = (
             next((code for mark, code in COLOURS if text.startswith(mark)), "") if self.is_coloured else ""
         )
@@ -92,24 +98,15 @@ class Session:
         sys.stderr.flush()
 
     def print_error_for(self, error: Unreachable) -> None:
-        self.print_error(f"Could not connect to {self.product} at {error.address}: {error.reason}")
-
-    def finish(self) -> None:
-        """Print the JSON document, if it was requested."""
-        if self.options.json:
-            print(json.dumps(self.document, indent=2))
+        text = f"Could not connect to {self.product} at {error.address}: {error.reason}"
+        self.options.outcome.record_error(text)
+        self.print_error(text)
 
     # -- prompts --------------------------------------------------------------------------------------------
 
-    def ask(self, question: str) -> str | None:
-        """Ask a question. Returns the next line of standard input, None at its end."""
-        self.put(question)
-        line = sys.stdin.readline()
-        return line.strip() if line else None
-
     def agreed(self, question: str) -> bool:
         """Whether the user answers `yes`, or gave --yes."""
-        return self.options.yes or (self.ask(question) or "").lower() == "yes"
+        return self.options.yes or self.options.outcome.confirm(question)
 
     def accepts(self, question: str) -> bool:
         """`agreed`, with the usual hint after the question."""

@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager, ExitStack, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from gossamer.ops.common.guard import check_change
+from gossamer.ops.common.guard import check_change, record_change
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.system import files
 
@@ -24,9 +24,9 @@ class WholeFile(AbstractContextManager["WholeFile"]):
     """A file that is renamed into place by `finish()`, or removed by `abandon()`. Opening it may raise OSError."""
 
     def __init__(self, path: str | Path, mode: int = 0o666) -> None:
-        check_change(f"write {path}")
         self.path = os.path.realpath(path)
         self.is_special = os.path.exists(self.path) and not os.path.isfile(self.path)
+        check_change(f"write {path}", is_deferred=not self.is_special)
         self.part = self.path if self.is_special else self.path + INCOMPLETE
         self.file: BinaryIO = open(self.path, "wb") if self.is_special else open_alone(self.part, mode)
 
@@ -41,6 +41,7 @@ class WholeFile(AbstractContextManager["WholeFile"]):
                 self.file.close()
                 return
             files.sync_file(self.file.fileno())
+            record_change()
             files.replace(self.part, self.path)
         self.file.close()  # closing it releases the lock, so another run may begin now
         sync_directory(self.path)

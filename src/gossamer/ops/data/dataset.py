@@ -140,6 +140,7 @@ class KeyTally:
         self.identical = 0  # the target already had the same value
         self.existing = 0  # the target has another value, which was kept
         self.rejected = 0  # the target cannot hold them
+        self.deleted = 0  # keys that only the target had
         self.held = -1  # all keys of the target afterwards; -1 if not counted
         self.losses = Losses()  # what did not reach the target; unlike notes, these fail the job
         self.notes = Losses()
@@ -186,6 +187,19 @@ def loss_lines(losses: Losses) -> Iterator[str]:
         examples = losses.examples[what]
         head = what if count == 1 else f"{count:,} {what}"
         yield f"{head}: {', '.join(map(key_text, examples))}{' ...' if count > len(examples) else ''}"
+
+
+def loss_documents(losses: Losses) -> list[dict[str, object]]:
+    """The same for JSON, which has its own escapes."""
+
+    def example(key: bytes) -> str:
+        text = key[:SHOWN_BYTES].decode("utf-8", "backslashreplace")
+        return f"{text}..." if len(key) > SHOWN_BYTES else text or '""'
+
+    return [
+        {"what": what, "count": count, "examples": list(map(example, losses.examples[what]))}
+        for what, count in sorted(losses.counts.items())
+    ]
 
 
 def library_name(code: bytes) -> bytes:

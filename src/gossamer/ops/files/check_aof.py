@@ -13,7 +13,8 @@ import sys
 from dataclasses import dataclass, field
 from typing import Final
 
-from gossamer.ops.common.console import ask, print_error, print_line
+from gossamer.ops.common.console import print_error, print_line
+from gossamer.ops.common.outcome import Document, Outcome
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import now_ms
 from gossamer.ops.files.aof_findings import DAMAGED, SNAPSHOT_DAMAGED, SNAPSHOT_NEWER, AofFindings, AofScan
@@ -66,6 +67,7 @@ class CheckAofOptions:
     yes: bool = False
     backup: bool = True
     keep_unverified: bool = False
+    outcome: Outcome = field(default_factory=Outcome)
 
 
 # -- resolving a path ---------------------------------------------------------------------------------------
@@ -159,6 +161,7 @@ def check(path: str, options: CheckAofOptions, progress: Progress) -> bool:
         examine(member, options.until_s, progress)
         for line in member_lines(member):
             print_line(line)
+    options.outcome.document.update(files=list(map(member_document, data_set.members)), notes=data_set.notes)
     for note in data_set.notes:
         print_line(f"note: {note}")
     if options.until_s >= 0:
@@ -200,6 +203,19 @@ def is_last(data_set: DataSet, member: Member) -> bool:
 
 
 # -- output -------------------------------------------------------------------------------------------------
+
+
+def member_document(member: Member) -> Document:
+    document: Document = {"path": member.path, "role": member.role, "valid": not is_faulty(member)}
+    if (findings := member.findings) is None:
+        return document | {"damage": {"kind": "missing", "reason": member.missing}}
+    fields = ("kind", "reason", "offset", "keep_bytes", "keep_commands", "lost_commands")
+    return document | {
+        "size_bytes": findings.size_bytes,
+        "keys": findings.snapshot.counts.keys if findings.snapshot else 0,
+        "commands": findings.commands,
+        "damage": {name: getattr(findings.fault, name) for name in fields} if findings.fault else None,
+    }
 
 
 def member_lines(member: Member) -> list[str]:
@@ -398,14 +414,17 @@ def agree_and_cut(data_set: DataSet, member: Member, options: CheckAofOptions) -
     )
     state_file = state_file_to_retire(data_set, request, options)
     with servers_excluded(request.path):
-        if not options.yes:
-            answer = (
-                ask("Type yes to give that up: " if request.careful else "Continue? [y/N]: ").strip().lower()
-            )
-            if answer != "yes" and (request.careful or answer != "y"):
-                print_line("Aborted, nothing was changed")
-                return False
+        question = "Type yes to give that up: " if request.careful else "Continue? [y/N]: "
+        if not (
+            options.yes or options.outcome.confirm(question, ("yes",) if request.careful else ("y", "yes"))
+        ):
+            return False
         kept = cut_file(request, state_file)
+    options.outcome.document["truncated"] = {
+        "path": request.path,
+        "size_bytes": request.keep_bytes,
+        "copy": kept or None,
+    }
     print_line(
         f"Cut to {number_of(request.keep_bytes, 'byte')}"
         + (f"; the file as it was is {kept}" if kept else "")
@@ -421,15 +440,19 @@ def agree_and_cut(data_set: DataSet, member: Member, options: CheckAofOptions) -
 
 def run(path: str, options: CheckAofOptions, show_progress: bool | None = None) -> int:
     """Run `gossamer check-aof`. Returns 0 if the data set is valid or was repaired, 1 otherwise."""
+    is_valid, problem = False, f"{path} is not valid"
     try:
-        return 0 if check(path, options, Progress(sys.stderr, show_progress)) else 1
+        is_valid = check(path, options, Progress(sys.stderr, show_progress))
     except ManifestError as fault:
+        problem = f"{path}: the manifest is damaged: {fault.reason}"
         line_suffix = f", line {fault.line_number}" if fault.line_number else ""
         print_line(f"{path}: manifest DAMAGED{line_suffix}: {fault.reason}")
         if fault.line:
             print_line(f"{INDENT}{fault.line.decode('utf-8', 'backslashreplace')}")
-    except CheckError as error:
-        print_error(f"gossamer check-aof: {error}")
-    except OSError as failure:
-        print_error(f"gossamer check-aof: {failure.filename or path}: {failure.strerror}")
-    return 1
+    except (CheckError, OSError) as error:
+        problem = f"{error.filename or path}: {error.strerror}" if isinstance(error, OSError) else str(error)
+        print_error(f"gossamer check-aof: {problem}")
+    options.outcome.document["valid"] = is_valid
+    if not is_valid:
+        options.outcome.record_error(problem)
+    return 0 if is_valid else 1

@@ -8,6 +8,7 @@ import os
 import stat
 import sys
 from collections.abc import Iterable
+from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import BinaryIO, Final
 
@@ -15,6 +16,7 @@ from gossamer.base.errors import CorruptError
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.guard import check_change
+from gossamer.ops.common.outcome import Document, Outcome
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.whole_file import sync_directory
 from gossamer.ops.data.dataset import now_ms
@@ -146,8 +148,8 @@ def damage_lines(findings: RdbFindings) -> list[str]:
 # -- one file -----------------------------------------------------------------------------------------------
 
 
-def check_rdb(path: str, progress: Progress, salvage: str = "") -> bool:
-    """Check a file and print the result. Returns whether it is valid. Raises CheckError and OSError."""
+def check_rdb(path: str, progress: Progress, salvage: str = "") -> Document:
+    """Check a file and print the result. Returns it too. Raises CheckError and OSError."""
     file, size_bytes = open_file(path)
     with file:
         with progress.showing(os.path.basename(path), size_bytes):
@@ -162,7 +164,18 @@ def check_rdb(path: str, progress: Progress, salvage: str = "") -> bool:
             print_line(f"{INDENT}nothing to salvage: the file is sound")
         elif salvage:
             save_rest(file, findings, salvage)
-        return is_intact
+        return {
+            "path": path,
+            "valid": is_intact,
+            "size_bytes": size_bytes,
+            "version": findings.version,
+            "keys": findings.counts.keys,
+            "databases": {index: each.keys for index, each in findings.counts.databases.items()},
+            "warnings": findings.warnings,
+            "damage": asdict(findings.damage) if findings.damage else None,
+            "trailing_bytes": trailing,
+            "salvaged_to": salvage if salvage and not is_intact else None,
+        }
 
 
 def report_lines(findings: RdbFindings, head: bytes, trailing: int) -> Iterable[str]:
@@ -225,15 +238,23 @@ def save_rest(file: BinaryIO, findings: RdbFindings, target: str) -> None:
     print_line(f"{INDENT}{number_of(findings.counts.keys, 'key')} salvaged to {target}")
 
 
-def run(paths: list[str], salvage: str = "", show_progress: bool | None = None) -> int:
+def run(
+    paths: list[str], salvage: str = "", show_progress: bool | None = None, outcome: Outcome | None = None
+) -> int:
     """Check files one after the other. Returns 0 if all are valid, 1 otherwise."""
     progress = Progress(sys.stderr, show_progress)
-    valid = 0
+    outcome = outcome or Outcome()
+    results: list[Document] = []
     for path in paths:
         try:
-            valid += check_rdb(path, progress, salvage)
-        except CheckError as error:
-            print_error(f"gossamer check-rdb: {error}")
-        except OSError as failure:
-            print_error(f"gossamer check-rdb: {failure.filename or path}: {failure.strerror}")
-    return 0 if valid == len(paths) else 1
+            results.append(check_rdb(path, progress, salvage))
+            if not results[-1]["valid"]:
+                outcome.record_error(f"{path} is not valid")
+        except (CheckError, OSError) as error:
+            text = f"{error.filename or path}: {error.strerror}" if isinstance(error, OSError) else str(error)
+            results.append({"path": path, "valid": False})
+            outcome.record_error(text)
+            print_error(f"gossamer check-rdb: {text}")
+    is_valid = all(result["valid"] for result in results)
+    outcome.document.update(valid=is_valid, files=results)
+    return 0 if is_valid else 1

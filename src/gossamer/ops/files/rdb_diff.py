@@ -6,7 +6,6 @@ Owns the totals and the texts. The digests and their join are those of `gossamer
 from __future__ import annotations
 
 import heapq
-import json
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
@@ -16,6 +15,7 @@ from typing import Final, NamedTuple
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.console import print_line, table
 from gossamer.ops.common.key_encoding import decoded_key
+from gossamer.ops.common.outcome import Document
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.digest import Digest
 from gossamer.ops.data.digest_table import DigestTable
@@ -139,6 +139,7 @@ def diff(
     limit: int,
     form: str,
     progress: Progress,
+    document: Document,
 ) -> None:
     """Print what has changed. `form` is "text", "json" or "csv"."""
     difference = Difference(separators)
@@ -151,7 +152,7 @@ def diff(
     # Asked for none, `nlargest` would not run the comparison.
     largest = heapq.nlargest(limit or 1, changes, key=lambda change: abs(change.grown_bytes()))[:limit]
     if form == "json":
-        print(json.dumps(difference_object(difference, largest), indent=1))
+        document.update(difference_object(difference, largest))
     else:
         for line in difference_lines(difference, largest, limit):
             print_line(line)

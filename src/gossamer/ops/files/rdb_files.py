@@ -19,9 +19,17 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import discover
 from gossamer.ops.common.guard import is_dry_run
+from gossamer.ops.common.outcome import Document
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, TargetError, parse_target
-from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, is_standby_record, key_text, loss_lines, now_ms
+from gossamer.ops.data.dataset import (
+    LOST_FIELD_EXPIRY,
+    is_standby_record,
+    key_text,
+    loss_documents,
+    loss_lines,
+    now_ms,
+)
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.partitions import seen_keys
 from gossamer.ops.data.reader import Discarding
@@ -77,6 +85,7 @@ class WriteOptions:
     replaces: bool
     accepted: tuple[str, ...]  # the losses that are not errors, by the beginning of their descriptions
     progress: Progress
+    document: Document  # gets the result
 
 
 def target_version(name: str) -> int:
@@ -148,6 +157,14 @@ class Transfer(Head):
             )
         for file in self.files:
             file.finish()
+        options.document.update(
+            read=self.read,
+            written=converter.keys,
+            reencoded=converter.rewritten,
+            filtered_out=self.filtered,
+            dropped=dropped,
+            losses=loss_documents(losses),
+        )
         counts = (
             f"{converter.keys:,} {'would be ' * is_dry_run()}written ({converter.rewritten:,} re-encoded)"
         )
@@ -264,6 +281,7 @@ def split(
 
         transfer = Transfer(files, route)
         _, *losses = transfer.run(sources, options)
+    options.document["files"] = [{"path": file.path, "keys": counts[file.writer]} for file in files]
     lines = [
         f"{file.path}: {number_of(counts[file.writer], 'key')}{' would be written' * is_dry_run()}"
         for file in files

@@ -5,7 +5,6 @@ Owns the steps from the sources to the output. Must not know how arguments are p
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -13,6 +12,7 @@ from tempfile import SpooledTemporaryFile
 from typing import Final
 
 from gossamer.ops.common.console import print_error, print_line, printable
+from gossamer.ops.common.outcome import Document
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.dataset import loss_lines
@@ -182,12 +182,12 @@ def report(
     sources: Sequence[Source],
     request: ReportRequest,
     sections: Sequence[str],
-    as_json: bool,
+    document: Document | None,
     page: str,
     progress: Progress,
     jobs: int,
 ) -> None:
-    """Print the report. With `page`, write it as a web page."""
+    """Print the report, or put it into `document`. With `page`, write it as a web page."""
     found = summarize(sources, request, progress, jobs)
     request.selection.warn_if_empty(found.total[KEYS] > 0)
     if page:
@@ -198,8 +198,8 @@ def report(
                 file.write(page_of(found).encode())
         except OSError as error:
             raise ToolError(f"{page}: {error.strerror}") from None
-    if as_json:
-        print(json.dumps(report_object(found), indent=1))
+    if document is not None:
+        document.update(report_object(found))
     else:
         for line in report_lines(found, sections, request.largest):
             print_line(line)

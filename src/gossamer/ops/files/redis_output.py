@@ -8,7 +8,7 @@ import os
 import sys
 from typing import Final
 
-from gossamer.ops.common.console import ask, print_line
+from gossamer.ops.common.console import print_line
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import now_ms
 from gossamer.ops.files.aof_findings import DAMAGED, SNAPSHOT_DAMAGED, SNAPSHOT_NEWER, Fault
@@ -184,7 +184,7 @@ class AofCheck:
     def truncate(self, request: CutRequest, asks: bool, success: str) -> bool:
         state_file = state_file_to_retire(self.data_set, request, self.options)
         with servers_excluded(request.path):
-            if asks and ask("Continue? [y/N]: ").strip().lower() not in ("y", "yes"):
+            if asks and not self.options.outcome.confirm("Continue? [y/N]: ", ("y", "yes")):
                 print_line("Aborting...")
                 return False
             kept = cut_file(request, state_file)

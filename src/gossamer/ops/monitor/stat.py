@@ -12,6 +12,7 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
+from dataclasses import asdict
 from itertools import islice
 from typing import Final, TextIO
 
@@ -21,6 +22,7 @@ from gossamer.ops.common.console import (
     drop_output,
     padded,
     print_error,
+    print_json,
     print_line,
     printable,
     table,
@@ -59,16 +61,19 @@ def guarded(tool: Callable[[], int]) -> int:
     return 1
 
 
-def print_readings(feed: Feed) -> int:
+def print_readings(feed: Feed, as_json: bool = False) -> int:
     """Print lines until the count is reached, or until Ctrl-C."""
     options = feed.options
     with ExitStack() as stack:
-        printers: list[CsvPrinter | LinePrinter] = []
+        printers: list[CsvPrinter | JsonPrinter | LinePrinter] = []
         if options.csv_file is not None:
             check_change(f"write {options.csv_file}")
             file = stack.enter_context(options.csv_file.open("w", newline=""))
             printers.append(CsvPrinter(file, options))
-        printers.insert(0, (CsvPrinter if options.csv_output else LinePrinter)(sys.stdout, options))
+        if as_json:
+            printers.append(JsonPrinter())
+        else:
+            printers.insert(0, (CsvPrinter if options.csv_output else LinePrinter)(sys.stdout, options))
         has_answer = False
         for reading in islice(feed.readings(), options.count or None):
             has_answer = has_answer or any(node.fields for node in reading.sample.nodes)
@@ -80,11 +85,13 @@ def print_readings(feed: Feed) -> int:
     return 0
 
 
-def print_hot_keys(feed: Feed) -> int:
+def print_hot_keys(feed: Feed, as_json: bool = False) -> int:
     """Measure once. Fails if no server has results."""
     assert feed.monitor is not None
     found = hot_keys.measure(feed.monitor, feed.monitor.poll())
-    if rows := hot_key_table(found):
+    if as_json:
+        print_json(asdict(found), is_one_line=True)
+    elif rows := hot_key_table(found):
         for line in table(list(rows[0]), [list(row.values()) for row in rows], left=2):
             print_line(line)
     elif found.servers:
@@ -92,6 +99,22 @@ def print_hot_keys(feed: Feed) -> int:
     for note in found.notes:
         print_error(note)
     return 0 if found.servers or is_dry_run() else 1
+
+
+class JsonPrinter:
+    """A JSON object for each reading."""
+
+    def show(self, reading: Reading, events: Sequence[Event] = ()) -> None:
+        fields = ("severity", "kind", "where", "text")
+        document = {
+            "totals": reading.columns,
+            "servers": [vars(row) for row in reading.rows],
+            "alerts": [{name: getattr(alert, name) for name in fields} for alert in reading.alerts],
+            "plans": [plan.document() for plan in reading.plans if plan.steps],
+            "standby": statuses(reading.sample),
+            "keys": asdict(reading.keys) if reading.keys is not None else None,
+        }
+        print_json(document, is_one_line=True)
 
 
 class CsvPrinter:

@@ -43,6 +43,7 @@ from gossamer.ops.monitor.samples import Sample
 from gossamer.ops.monitor.standby_view import summaries
 from gossamer.ops.monitor.stat_views import duration, share, short, size
 
+INTERRUPTED: Final = 130  # the exit status after Ctrl-C, as in line mode
 TALL_LINES: Final = 30  # on a shorter screen, a plan takes the place of the charts
 FRAME_LINES: Final = 4  # the head, the footer, and the titles and the scroll bar of the table
 CHART_LINES: Final = 4
@@ -233,6 +234,7 @@ class StatScreen(App[None]):
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("question_mark", "help", "Help"),
         Binding("q", "quit", "Quit"),
+        Binding("ctrl+c", "interrupt", "Quit", show=False, priority=True),
         Binding("slash", "filter", "Filter"),
         Binding("a", "alerts", "Alerts"),
         Binding("e", "events", "Timeline"),
@@ -456,6 +458,9 @@ class StatScreen(App[None]):
     def action_slow_log(self) -> None:
         self.ask_server("slow log", node_actions.slow_log)
 
+    def action_interrupt(self) -> None:
+        self.exit(return_code=INTERRUPTED)
+
     def action_help(self) -> None:
         bindings = [each for each in self.BINDINGS if isinstance(each, Binding)]
         table = [{"key": self.get_key_display(each), "action": each.description} for each in bindings]
@@ -617,4 +622,4 @@ def run(options: StatOptions, allows_actions: bool, shell: list[str]) -> int:
         app.run()
     finally:
         app.close_feed()
-    return 0
+    return INTERRUPTED if app.return_code == INTERRUPTED else 0

@@ -62,6 +62,7 @@ class ShellOptions:
     connect_timeout_s: float = CONNECT_TIMEOUT_S
     program: str = "Redis"  # the name of the server in the text about a failed connection
     client_name: str = ""
+    asks: bool = True  # at a terminal, before a command that destroys data
 
 
 class Failed(Exception):

@@ -111,7 +111,7 @@ class TerminalShell(Shell):
                     f"KEYS blocks all clients while it reads {number_of(int(size.text), 'key')} (SCAN does "
                     "not). Run it"
                 )
-        if not reason:
+        if not reason or not self.options.asks:
             return True
         return ask(f"{reason} on {self.address}: are you sure? (yes/no) ").strip().lower() in ("y", "yes")
 

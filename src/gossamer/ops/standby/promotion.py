@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -83,8 +84,13 @@ def promote(site: Site, allows_loss: bool, print_line: PrintLine) -> Promoted:
         site.open(site.live_nodes())
         print_line(f"{site} stays active, and has no standby now")
         return concluded(site, Promoted(str(site), site.known_state.generation), True, print_line)
-    check_change(f"open {site} for writes. {loss_text(site, progress)}")
     losses = [*site.anchor().report().losses.values(), *unreported_evictions(site, progress)]
+    peer_warning = f"{site.known_state.peer} may accept writes until `gossamer standby run` reaches it"
+    announced = [*losses, *consistency_warnings(progress), peer_warning]
+    for line in announced:
+        print_line(f"warning: {line}")
+    check_change(f"open {site} for writes. {loss_text(site, progress)}")
+    print_line(f"opening {site}. {loss_text(site, progress)}")
     progress = take_over(site)
     site.open(site.live_nodes())
     result = Promoted(str(site), site.known_state.generation, is_consistent=progress.is_exact and not losses)
@@ -94,41 +100,49 @@ def promote(site: Site, allows_loss: bool, print_line: PrintLine) -> Promoted:
             progress.complete_ms,
         )
         result.may_have_lost_s = max(site.now_ms() - progress.complete_ms, 0) / 1000
-    result.warnings += losses
-    if progress.is_repairing:
-        result.warnings.append(repair_text(progress))
-    elif not progress.is_exact:
-        result.warnings.append(INCONSISTENT)
-    result.warnings.append(
-        f"{site.known_state.peer} may accept writes until `gossamer standby run` reaches it"
-    )
+    result.warnings += [*losses, *consistency_warnings(progress), peer_warning]
     print_line(f"{site} is active. {loss_text(site, progress)}")
-    return concluded(site, result, allows_loss, print_line)
+    return concluded(site, result, allows_loss, print_line, announced)
+
+
+def consistency_warnings(progress: StoredProgress) -> list[str]:
+    if progress.is_repairing:
+        return [repair_text(progress)]
+    return [] if progress.is_exact else [INCONSISTENT]
 
 
 def promote_without_role(site: Site, print_line: PrintLine) -> Promoted:
     """It begins a new pair, because its generation in the earlier one is unknown."""
+    warning = (
+        f"the other site may accept writes until you run `gossamer standby rejoin {UNKNOWN_PEER} {site}`"
+    )
+    print_line(f"warning: {warning}")
     check_change(f"make {site} an active site")
     site.claim(SiteState(new_token(), 2, ACTIVE, str(site), UNKNOWN_PEER, is_promoted=True))
     site.spread((*COPY_FIELDS, b"heartbeat"))
     site.open(site.live_nodes())
     print_line(f"{site} is active")
-    warning = (
-        f"the other site may accept writes until you run `gossamer standby rejoin {UNKNOWN_PEER} {site}`"
-    )
     return concluded(
-        site, Promoted(str(site), site.known_state.generation, warnings=[warning]), True, print_line
+        site,
+        Promoted(str(site), site.known_state.generation, warnings=[warning]),
+        True,
+        print_line,
+        [warning],
     )
 
 
-def concluded(site: Site, result: Promoted, allows_loss: bool, print_line: PrintLine) -> Promoted:
+def concluded(
+    site: Site, result: Promoted, allows_loss: bool, print_line: PrintLine, announced: Sequence[str] = ()
+) -> Promoted:
+    """`announced` are the warnings that were printed before the site was opened."""
     answering = site.protection.marks(site.nodes())
     if away := ", ".join(str(address) for address in site.nodes() if address not in answering):
         result.warnings.append(
             f"these replicas are away, and `gossamer standby run` must open them later: {away}"
         )
     for line in result.warnings:
-        print_line(f"warning: {line}")
+        if line not in announced:
+            print_line(f"warning: {line}")
     result.warnings += make_durable(site, print_line, is_required=not allows_loss)
     await_watchers(site)
     site.confirm_open()
