@@ -54,7 +54,7 @@ def words_of(name, address):
 
 
 def test_every_subcommand_has_the_common_options():
-    assert set(SUBCOMMANDS) - set(WITH_JSON) <= {"browse", "cli", "completion", "man"}
+    assert set(SUBCOMMANDS) - set(WITH_JSON) == {"browse", "cli", "completion"}
     for name, subcommand in SUBCOMMANDS.items():
         flags = {flag for option in subcommand.own_options() for flag in option.flags}
         assert ({"-y", "--yes", "--dry-run"} <= flags) == bool(subcommand.writes), name
@@ -62,7 +62,7 @@ def test_every_subcommand_has_the_common_options():
 
 @pytest.mark.parametrize("name", WITH_JSON)
 def test_a_usage_error_is_json_and_repeats_no_password(name):
-    words = ["nosuch"] if name == "acl" else ["a:1", "b:1", "--password", "hunter2", "--passwd=hunter2"]
+    words = ["nosuch"] if name == "acl" else ["--passwd=hunter2", "--password", "hunter2"]
     status, document, errors = run_json(name, words)
     assert (status, document["error_kind"]) == (SUBCOMMANDS[name].usage_status, "usage")
     assert set(document) == FAILURE and errors and "hunter2" not in f"{document}{errors}"

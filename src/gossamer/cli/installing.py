@@ -9,7 +9,7 @@ from typing import Final
 from gossamer.cli.help.contents import all_pages
 from gossamer.cli.help.roff import man_name, roff_of
 from gossamer.cli.options import Arguments, Option
-from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.cli.subcommand import Json, Subcommand, Writes
 from gossamer.cli.values import not_empty
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.guard import check_change
@@ -28,6 +28,7 @@ def man(arguments: Arguments) -> None:
     for page in pages:
         related = [each for each in pages if page.name == each.parent or each.name == page.parent]
         (directory / f"{man_name(page)}.1").write_bytes(roff_of(page, related).encode())
+    arguments.outcome.document.update(directory=str(directory), pages=len(pages))
     print(f"Wrote {number_of(len(pages), 'page')} into {directory}.")
 
 
@@ -45,6 +46,7 @@ SUBCOMMANDS: Final = (
         ],
         details="Run the example for your shell once, and start a new shell. Tab then completes subcommands, options, "
         "directives, files and @NAME targets. It contacts no server, and the script stays valid after an upgrade.",
+        json=Json.NONE,
     ),
     Subcommand(
         "man",
