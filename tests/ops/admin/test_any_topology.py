@@ -94,8 +94,8 @@ def test_a_primary_that_is_gone_is_replaced_on_demand_only(
     names.write_text(f'[group]\nseeds = ["{first}", "{second}", "{third}"]\n')
     monkeypatch.setenv("GOSSAMER_TARGETS", str(names))
     first.crash()
-    status, output, _ = run_tool(["failover", "@group", "--yes"])
-    assert status == 1 and "does not answer" in output and second.role() == "slave"
+    status, _, errors = run_tool(["failover", "@group", "--yes"])
+    assert status == 1 and "does not answer" in errors and second.role() == "slave"
     assert run_tool(["failover", "@group", "--yes", "--force", "--to", str(third)])[0] == 0
     assert (second.role(), third.role()) == ("slave", "master")
     assert f"master_port:{third.port}" in second.ask("INFO", "replication")
@@ -117,8 +117,8 @@ def test_a_setting_is_changed_everywhere_or_nowhere(group: list[ServerWithFile])
     group[2].ask("CONFIG", "SET", "maxmemory", "1gb")
     status, output, _ = run_tool(["config", "diff", at])
     assert status == 3 and f"  1073741824  {group[2]}\n" in output
-    status, output, _ = run_tool(["config", "set", at, "hz", "50", "maxmemory-policy", "nosuch", "--yes"])
-    assert status == 1 and "nothing was changed" in output
+    status, _, errors = run_tool(["config", "set", at, "hz", "50", "maxmemory-policy", "nosuch", "--yes"])
+    assert status == 1 and "nothing was changed" in errors
     assert "\n10\r\n" in group[0].ask("CONFIG", "GET", "hz")
     assert run_tool(["config", "set", at, "nosuch", "1", "--yes"])[0] == 1
     secret = run_tool(["config", "set", at, "masterauth", "hidden", "--yes"])[1]
@@ -136,8 +136,8 @@ def test_a_stalled_server_is_not_promoted_and_blocks_changes(
     first, second, third = group
     second.suspend()
     try:
-        status, output, _ = run_tool(["config", "set", str(first), "hz", "20", "--yes"])
-        assert status == 1 and f"{second} does not answer" in output
+        status, _, errors = run_tool(["config", "set", str(first), "hz", "20", "--yes"])
+        assert status == 1 and f"{second} does not answer" in errors
         assert "\n10\r\n" in first.ask("CONFIG", "GET", "hz")
         assert run_tool(["failover", str(first), "--yes", "--wait", "60"])[0] == 0
         assert third.role() == "master"

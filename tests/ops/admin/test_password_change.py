@@ -31,5 +31,5 @@ def test_a_stale_masterauth_is_reported(kind, monkeypatch):
 
 def test_a_change_that_is_not_saved_does_not_end_in_ok():
     with ServerProcess("gossamer") as server:
-        status, output, _ = run_tool(["config", "set", f"127.0.0.1:{server.port}", "hz", "11", "--yes"])
-    assert status == 1 and "[OK]" not in output and "1 could not save them" in output
+        status, output, errors = run_tool(["config", "set", f"127.0.0.1:{server.port}", "hz", "11", "--yes"])
+    assert status == 1 and "[OK]" not in output and "1 could not save them" in errors

@@ -106,8 +106,8 @@ def test_a_replica_that_could_not_apply_a_write_is_reported_and_not_promoted(sta
     wait_until(lambda: b"unexpected_error_replies:1" in broken.value("INFO"), 60, "the error")
     wait_until(lambda: b"connected_slaves:2" in primary.value("INFO"), 60, "its next attempt")
     assert findings(primary)["diverged"]["where"] == str(broken)
-    status, output, _ = run_tool(["failover", str(primary), "--to", str(broken), "--yes"])
-    assert status == 1 and ("has diverged" if kind == "gossamer" else "has rejected") in output
+    status, _, errors = run_tool(["failover", str(primary), "--to", str(broken), "--yes"])
+    assert status == 1 and ("has diverged" if kind == "gossamer" else "has rejected") in errors
     succeed(f"failover {primary} --yes")
     assert (stage.servers[2].value("ROLE")[0], stage.servers[2].value("LLEN", "list")) == (b"master", 1)
 

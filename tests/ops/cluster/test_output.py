@@ -19,6 +19,7 @@ from support.tools.manager import run, run_real
 
 PEERS = {"redis-cli": "redis-server", "valkey-cli": "valkey-server"}
 OURS = ("  Cost: ", "    the clock of ")
+OUR_ENDINGS = ("Dry run: nothing was changed.", "gossamer cluster reshard: not confirmed")
 
 pytestmark = pytest.mark.peers
 
@@ -46,7 +47,8 @@ def same(program: str, words: list[str], answers: str = "") -> str:
     theirs = run_real(program, words, answers)
     ours = run([*(["--valkey"] if program == "valkey-cli" else []), *words], answers)
     shown = "".join(line for line in ours[1].splitlines(keepends=True) if not line.startswith(OURS))
-    assert (ours[0], shown, ours[2]) == theirs, words
+    errors = "".join(line for line in ours[2].splitlines(keepends=True) if not line.startswith(OUR_ENDINGS))
+    assert (ours[0], shown, errors) == theirs, words
     return shown
 
 

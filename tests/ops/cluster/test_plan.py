@@ -16,7 +16,7 @@ from gossamer.ops.cluster.reshard import TRIES, ask_count, choose_slots
 from gossamer.ops.cluster.view import Member, ranges_text
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import DiscoveredNode
-from gossamer.ops.common.session import Session, SessionOptions, Stop
+from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Address
 
 
@@ -84,9 +84,8 @@ def test_ranges_are_abbreviated() -> None:
 
 
 def test_the_last_answer_that_is_asked_for_counts(monkeypatch: pytest.MonkeyPatch) -> None:
-    session = Session(SessionOptions(), output=io.StringIO())
     monkeypatch.setattr("sys.stdin", io.StringIO("x\n" * (TRIES - 1) + "7\n"))
-    assert ask_count(session, 0) == 7
+    assert ask_count(0) == 7
     monkeypatch.setattr("sys.stdin", io.StringIO("x\n" * TRIES + "7\n"))
     with pytest.raises(Stop, match="number of slots is missing"):
-        ask_count(session, 0)
+        ask_count(0)

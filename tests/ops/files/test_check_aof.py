@@ -63,7 +63,10 @@ class Case:
 
         quiet = Progress(io.StringIO(), False)
         try:
-            with patch.multiple("gossamer.ops.files.check_aof", print_line=lines.append, ask=ask):
+            with (
+                patch("gossamer.ops.files.check_aof.print_line", lines.append),
+                patch("gossamer.ops.common.outcome.ask", ask),
+            ):
                 return check(str(self.directory / path), options or CheckAofOptions(), quiet)
         finally:
             self.said = "\n".join(lines)
@@ -183,7 +186,7 @@ def test_fix_cuts_a_torn_end_after_a_yes_and_keeps_a_copy(case: Case):
     for answer in ("n", "", "what"):
         case.answers = [answer]
         assert not case.check(FIX)
-        assert case.read(LAST) == torn and case.said.endswith("Continue? [y/N]:")
+        assert case.read(LAST) == torn and FIX.outcome.unconfirmed
     case.answers = ["y"]
     assert case.check(FIX)
     assert case.asked == ["Continue? [y/N]: "] * 4

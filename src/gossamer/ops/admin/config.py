@@ -230,8 +230,10 @@ def run_set(
             errors += check_password(session, unchanged, password)
         errors += [f"{unsaved} could not save them"] if unsaved else []
         done = f"{number_of(sum(map(bool, plan.values())), 'server has', 'servers have')} the new settings"
-        session.print_line(f"[ERR] {done}, but {'; '.join(errors)}." if errors else f"[OK] {done}.")
-        return 1 if errors else 0
+        if errors:
+            raise Stop(f"[ERR] {done}, but {'; '.join(errors)}.")
+        session.print_line(f"[OK] {done}.")
+        return 0
 
 
 def warn(session: Session, warnings: Sequence[str]) -> None:
