@@ -15,10 +15,12 @@ TAGS_END: Final = 9  # tags are below the tab character, so they differ from the
 class StoredType:
     """A module type, which RDB files identify by a name of nine characters and an encoding version."""
 
-    def __init__(self, name: bytes, version: int, codec: str, state: str, oldest_version: int) -> None:
+    def __init__(
+        self, name: bytes, version: int, codec: str, state: str, other_versions: tuple[int, ...]
+    ) -> None:
         self.name: bytes = name
         self.version: int = version
-        self.oldest_version: int = version if oldest_version < 0 else oldest_version
+        self.other_versions: tuple[int, ...] = other_versions  # the codec reads these, but cannot write them
         self.codec_class: Lazy = Lazy(codec)
         self.state_class: Lazy = Lazy(state)  # the import path is empty for a type without state
         self.module: bytes = b""
@@ -48,10 +50,10 @@ class DataType(StoredType):
         codec: str,
         inline: bool = False,
         state: str = "",
-        oldest_version: int = -1,
+        other_versions: tuple[int, ...] = (),
         packer: str = "",
     ) -> None:
-        super().__init__(name, version, codec, state, oldest_version)
+        super().__init__(name, version, codec, state, other_versions)
         self.inline: bool = inline
         self.packer_class: Lazy = Lazy(packer)  # the import path is empty for a type without a packer
         self.loaded_packer: Packer | None = None
@@ -77,9 +79,9 @@ class AuxType(StoredType):
         codec: str,
         state: str,
         after_keys: bool = False,
-        oldest_version: int = -1,
+        other_versions: tuple[int, ...] = (),
     ) -> None:
-        super().__init__(name, version, codec, state, oldest_version)
+        super().__init__(name, version, codec, state, other_versions)
         self.after_keys: bool = after_keys
 
 

@@ -90,6 +90,9 @@ class ModuleStates:
         self.builds_synchronously: bool = False  # for gossamer.testing, whose loop runs only for requests
         self.measured_bytes: i64 = -1  # -1: must be measured again
         self.opaque_aux: list[bytes] = []  # aux records that this server cannot use; saved unchanged
+        # Records that were loaded from another encoding version, by their encoding in ours. While the content is
+        # unchanged the original is saved, so that the server that wrote it can still load it.
+        self.original_aux: dict[bytes, bytes] = {}
 
     def reset(self) -> None:
         """Drop every state; the databases are empty."""
@@ -100,6 +103,7 @@ class ModuleStates:
         self.changes = {}
         self.queue = []
         self.opaque_aux = []
+        self.original_aux = {}
 
     def get(self, state_class: Any) -> ModuleHooks:
         """The instance of a state class, up to date with the keys. The caller may change it."""
@@ -189,6 +193,7 @@ class ModuleStates:
     def flushed(self, db_index: i64) -> None:
         if db_index == 0:
             self.opaque_aux = []
+            self.original_aux = {}
         for state in self.current():
             state.flushed(db_index)
 
@@ -247,7 +252,18 @@ class ModuleStates:
             if isinstance(each, AuxType) and f"{each.state_class.package}.{each.state_class.path}" in present
         ]
 
-    def loaded(self, aux: dict[AuxType, object], opaque_aux: list[bytes], merges: bool) -> None:
+    def keep_originals_unused(self) -> None:
+        """Save the records of other versions from now on, whatever becomes of their content."""
+        self.opaque_aux = self.opaque_aux + list(self.original_aux.values())
+        self.original_aux = {}
+
+    def loaded(
+        self,
+        aux: dict[AuxType, object],
+        opaque_aux: list[bytes],
+        original_aux: dict[bytes, bytes],
+        merges: bool,
+    ) -> None:
         """A snapshot has been loaded. Its auxiliary data replaces ours, or with `merges` only fills gaps."""
         own = self.aux()
         for aux_type in own:
@@ -258,5 +274,6 @@ class ModuleStates:
                 self.get(aux_type.state_class.get()).load_aux(aux_type.name, content)
         if not (merges and self.opaque_aux):
             self.opaque_aux = opaque_aux
+        self.original_aux = original_aux | self.original_aux if merges else original_aux
         for database in self.databases:
             self.reloaded(database.index)

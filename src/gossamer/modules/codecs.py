@@ -18,7 +18,7 @@ def write_unsigned(writer: FieldWriter, *numbers: int) -> None:
 
 
 class RoundTripCodec(Codec):
-    """A codec that copies a value by encoding and decoding it. Its format must have only one version."""
+    """A codec that copies a value by encoding and decoding it. `read` gets the version 0 for that."""
 
     def copy(self, content: Any) -> Any:
         output = Output()

@@ -3,14 +3,16 @@
 Owns the names and values of these fields; it changes nothing.
 """
 
-from typing import final
+from typing import Any, final
 
+from gossamer.base.quoting import quote
 from gossamer.engine.observation.info_values import INFO_PERSISTENCE, InfoFields
 from gossamer.persistence.aof_loading import AofLoading
 from gossamer.persistence.aof_rewrite import OFF
 from gossamer.persistence.jobs import NO_METHOD
 from gossamer.persistence.loading import SnapshotLoading
 from gossamer.persistence.persistence import Persistence
+from gossamer.rdb.types.index_names import index_names
 
 
 @final
@@ -19,6 +21,20 @@ class PersistenceInfo:
 
     def __init__(self, persistence: Persistence) -> None:
         self.persistence = persistence
+        self.kept_records: list[bytes] = []
+        self.kept_names: list[bytes] = []  # of the indexes in `kept_records`
+
+    def unusable_indexes(self) -> list[bytes]:
+        """The search indexes that are only kept as bytes, and have not been created again."""
+        modules = self.persistence.engine.keyspace.modules
+        if self.kept_records != modules.opaque_aux:
+            self.kept_records = list(modules.opaque_aux)
+            self.kept_names = sorted({name for record in self.kept_records for name in index_names(record)})
+        if not self.kept_names:
+            return []
+        contents: dict[bytes, Any] = {aux_type.name: content for aux_type, content in modules.aux().items()}
+        usable = {schema.name for schema in contents.get(b"ft_index0", [])}
+        return [name for name in self.kept_names if name not in usable]
 
     def add_info_fields(self, info_fields: InfoFields) -> None:
         persistence = self.persistence
@@ -50,6 +66,9 @@ class PersistenceInfo:
         info_fields[b"rdb_last_load_keys_loaded"] = int(snapshots.keys_loaded)
         if snapshots.load_warnings:
             info_fields[b"rdb_last_load_warning"] = "; ".join(snapshots.load_warnings).encode()
+        unusable = self.unusable_indexes()
+        if unusable:
+            info_fields[b"rdb_unusable_indexes"] = b" ".join([quote(name) for name in unusable])
         self.add_aof_info_fields(info_fields, now_s)
         if persistence.loading is not None:
             info_fields[b"loading"] = 1

@@ -190,7 +190,7 @@ class SnapshotLoading:
         """Install the file's module data, such as search indexes, in the keyspace that now holds the file's keys."""
         report = self.loader.report
         self.modules = keyspace.modules
-        self.modules.loaded(report.module_aux, report.opaque_aux, self.target.keeps_old)
+        self.modules.loaded(report.module_aux, report.opaque_aux, report.original_aux, self.target.keeps_old)
 
     def close(self) -> None:
         self.file.close()

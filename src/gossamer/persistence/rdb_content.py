@@ -77,11 +77,12 @@ class SnapshotContent:
         return self.keyspace.state.loaded_rdb_version == VERSION_OLDEST_WRITTEN and not is_chosen
 
     def needs_rdb_base(self) -> bool:
-        """Whether an AOF must begin with a snapshot. Commands cannot express undecoded auxiliary data of modules."""
+        """Whether an AOF must begin with a snapshot. Commands cannot keep the bytes of a module's auxiliary data."""
         return self.config.settings.aof_use_rdb_preamble or self.has_opaque_data()
 
     def has_opaque_data(self) -> bool:
-        return len(self.keyspace.modules.opaque_aux) > 0
+        modules = self.keyspace.modules
+        return len(modules.opaque_aux) > 0 or len(modules.original_aux) > 0
 
     def version_for_values(self, version: int) -> int:
         for database in self.keyspace.databases:
@@ -184,7 +185,7 @@ class RdbEncoder(Encoder):
             writer.aux(name, value)
         writer.aux(b"aof-base", b"1" if self.aof_base else b"0")
         for record in aux_records(keyspace.modules.aux()) + keyspace.modules.opaque_aux:
-            writer.module_aux(record)
+            writer.module_aux(keyspace.modules.original_aux.get(record, record))
         for code in content.functions:
             writer.function(code)
 

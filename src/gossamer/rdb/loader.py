@@ -16,9 +16,16 @@ from gossamer.datatypes.value import Value
 from gossamer.rdb.input import Input
 from gossamer.rdb.reader import KeyAttributes, Visitor
 from gossamer.rdb.types.foreign import ForeignValue
-from gossamer.rdb.types.modules import is_empty_aux, read_module, read_module_value
+from gossamer.rdb.types.modules import (
+    aux_records,
+    is_empty_aux,
+    is_other_version,
+    read_module,
+    read_module_value,
+)
 
 KEEP_EXPIRED: Final = -1
+SUPERSEDED: Final = "the file has another record of this type"
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -65,6 +72,7 @@ class LoadReport:
         self.module_aux: dict[AuxType, object] = {}
         # Auxiliary data of modules that this server cannot use. It is saved unchanged.
         self.opaque_aux: list[bytes] = []
+        self.original_aux: dict[bytes, bytes] = {}  # see ModuleStates
         self.keys_loaded: i64 = 0
         self.keys_expired: i64 = 0
         self.keys_empty: i64 = 0
@@ -121,7 +129,17 @@ class Loader(Visitor):
         self.target.add_function(code)
 
     def on_module_value(self, key: bytes, source: Input, attributes: KeyAttributes) -> None:
-        self.on_key(key, read_module_value(source, self.has_modules), attributes)
+        version = Input(source.data).unsigned() & 1023
+        value = read_module_value(source, self.has_modules)
+        if version != value.data_type.version:
+            warning = (
+                f"Values of the module type {value.data_type.name.decode()} have encoding version {version}, "
+                f"and will be saved in version {value.data_type.version}. To return to the server that wrote "
+                "them, keep a copy of its files"
+            )
+            if warning not in self.report.warnings:
+                self.on_warning(warning)
+        self.on_key(key, value, attributes)
 
     def on_module_aux_data(self, module_type: bytes, data: bytes) -> None:
         declared = stored_types().get(module_type)
@@ -137,10 +155,7 @@ class Loader(Visitor):
             self._on_unreadable_aux(module_type, data, error.reason.partition(": ")[2])
         else:
             if isinstance(aux_type, AuxType) and content is not None:
-                if aux_type in self.report.module_aux:
-                    self._on_unreadable_aux(module_type, data, "the file has an earlier record of this type")
-                else:
-                    self._keep_aux(aux_type, content)
+                self._keep_aux(aux_type, content, data)
 
     def _on_unreadable_aux(self, module_type: bytes, data: bytes, reason: str) -> None:
         if self.allows_loss:
@@ -162,14 +177,27 @@ class Loader(Visitor):
             f"Auxiliary data of the module type {module_type.decode()} is kept but not used: {reason}"
         )
 
-    def _keep_aux(self, aux_type: AuxType, content: object) -> None:
+    def _keep_aux(self, aux_type: AuxType, content: object, data: bytes) -> None:
+        """Use the first record of a type, but prefer our own version: a server wrote that to replace the other."""
+        report = self.report
+        is_converted = is_other_version(Input(data).unsigned())
+        if aux_type in report.module_aux:
+            earlier = aux_records({aux_type: report.module_aux[aux_type]})[0]
+            if is_converted or earlier not in report.original_aux:
+                self._on_unreadable_aux(aux_type.name, data, SUPERSEDED)
+                return
+            self._on_unreadable_aux(aux_type.name, report.original_aux.pop(earlier), SUPERSEDED)
         try:
             aux_type.codec().check_libraries(content)
         except MissingExtra as missing:
-            raise UnsupportedError(
-                f"A search index cannot be loaded: {missing.message[4:].decode()}"
-            ) from None
-        self.report.module_aux[aux_type] = content
+            reason = missing.message[4:].decode()
+            if not is_converted:
+                raise UnsupportedError(f"A search index cannot be loaded: {reason}") from None
+            self._keep_opaque(aux_type.name, data, reason)
+            return
+        report.module_aux[aux_type] = content
+        if is_converted:
+            report.original_aux[aux_records({aux_type: content})[0]] = data
 
     def on_warning(self, text: str) -> None:
         self.report.warnings.append(text)

@@ -4,6 +4,8 @@ import math
 from typing import Any
 
 from gossamer.modules.api import AuxCodec, CommandError, FieldReader, FieldWriter
+from gossamer.modules.search import other_encodings
+from gossamer.modules.search.declarations import INDEXES
 from gossamer.modules.search.definition import MAX_TEMPORARY_S, SPECIAL_FIELDS, schema_commands
 from gossamer.modules.search.indexing.sources import json_reader
 from gossamer.modules.search.schema import (
@@ -44,7 +46,12 @@ class IndexCodec(AuxCodec):
 
     def read(self, reader: FieldReader, version: int, when: int) -> Any:
         try:
-            schemas = [_read_schema(reader) for _ in range(reader.count())]
+            schemas = [
+                _read_schema(reader)
+                if version == INDEXES.version
+                else other_encodings.read_schema(reader, version)
+                for _ in range(reader.count())
+            ]
         except CommandError as error:
             raise reader.unsupported("Search index: " + error.message.decode(errors="replace")) from error
         aliases = [alias for schema in schemas for alias in schema.aliases]

@@ -11,7 +11,7 @@ from gossamer.modules.declaration import (
     command,
 )
 
-INDEXES = AuxType(b"ft_index0", 23, "codec:IndexCodec", "catalog:Catalog", after_keys=False)
+INDEXES = AuxType(b"ft_index0", 23, "codec:IndexCodec", "catalog:Catalog", other_versions=(21, 24))
 DICTIONARIES = AuxType(
     b"scdtype00", 1, "dictionaries:DictionariesCodec", "dictionaries:Dictionaries", after_keys=True
 )

@@ -75,12 +75,17 @@ def create(session: Session, argv: list[bytes]) -> None:
     if session.db.index != 0:
         raise CommandError(b"Cannot create index on db != 0")
     catalog = catalog_of(session)
-    if argv[1] in catalog.indexes:
+    existing = catalog.indexes.get(argv[1])
+    # A server that could not read the loaded index has created it again, perhaps differently.
+    if existing is not None and not (existing.schema.is_converted and session.state.is_replaying()):
         return _refuse(session, argv, already_exists(session, argv[1]))
     as_valkey = _is_from_valkey_client(session, argv)
     schema = parse_schema(argv, as_valkey)
     check_access(session, argv, schema, schema.temporary_s > 0)
     _check_name(session, argv)
+    if existing is not None:
+        catalog.drop(existing)
+        session.keyspace.modules.keep_originals_unused()
     index = catalog.create(schema, False)
     index.lacks_documents = b"SKIPINITIALSCAN" not in schema.flags
     _revise(session, index, index.lacks_documents)

@@ -94,6 +94,7 @@ class Schema:
         self.members: dict[bytes, list[bytes]] = {}  # group -> the spellings of its words
         self.max_groups_per_word: i64 = 0  # the largest number of groups that one word is in
         self.aliases: list[bytes] = []
+        self.is_converted: bool = False  # loaded from another version of the RDB encoding
 
     def check_fields(self, fields: list[Field]) -> None:
         """Raise CommandError unless all these fields can be added."""

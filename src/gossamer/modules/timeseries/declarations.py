@@ -5,7 +5,12 @@ from typing import Final
 from gossamer.modules.declaration import READ_KEY, WRITE_KEY, DataType, KeySpec, Module, command
 
 SERIES: Final = DataType(
-    b"TSDB-TYPE", 8, "storage:SeriesCodec", state="index:LabelIndex", packer="packing:SeriesPacker"
+    b"TSDB-TYPE",
+    8,
+    "storage:SeriesCodec",
+    state="index:LabelIndex",
+    packer="packing:SeriesPacker",
+    other_versions=(7,),
 )
 
 _READ: Final = ("readonly", READ_KEY)

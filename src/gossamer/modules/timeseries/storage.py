@@ -1,4 +1,8 @@
-"""The RDB and DUMP format of time series."""
+"""The RDB and DUMP format of time series.
+
+Version 8 is written. Version 7 lacks the two IGNORE settings. It is known from one file of RedisTimeSeries 1.8, so
+what that file does not show is refused.
+"""
 
 import struct
 from collections.abc import Iterator
@@ -147,7 +151,8 @@ class SeriesCodec(RoundTripCodec):
     def read(self, reader: FieldReader, version: int) -> Series:
         series = Series(reader.string())
         series.retention, series.chunk_size = _natural(reader), reader.unsigned()
-        series.compressed = not reader.unsigned() & _UNCOMPRESSED
+        options = reader.unsigned()
+        series.compressed = not options & _UNCOMPRESSED
         for derived in (reader.unsigned, reader.double, reader.unsigned):  # the last sample and the count
             derived()
         series.policy = reader.unsigned()
@@ -157,9 +162,17 @@ class SeriesCodec(RoundTripCodec):
         )
         require(series.policy < len(POLICIES), "duplicate policy")
         series.source = reader.string() if reader.unsigned() else None
-        series.ignore_time, series.ignore_value = _natural(reader), reader.double()
+        if version != 7:
+            series.ignore_time, series.ignore_value = _natural(reader), reader.double()
         series.labels = pack_labels([(reader.string(), reader.string()) for _ in range(reader.count())])
-        series.rules = [_read_rule(reader) for _ in range(reader.count())]
+        rule_count = reader.count()
+        if version == 7 and (
+            rule_count or series.source is not None or series.policy or options != _COMPRESSED
+        ):
+            raise reader.unsupported(
+                "compaction rules, DUPLICATE_POLICY and UNCOMPRESSED are not supported in encoding version 7"
+            )
+        series.rules = [_read_rule(reader) for _ in range(rule_count)]
         for _ in range(reader.count()):
             for chunk in _read_compressed(reader) if series.compressed else _read_uncompressed(reader):
                 require(is_ascending(chunk.samples_until(INT64_MAX), series.last_time()), "order of samples")

@@ -9,6 +9,7 @@ from functools import cached_property
 from typing import Final
 
 from gossamer.base.errors import CorruptError
+from gossamer.datatypes.module_values import stored_types
 from gossamer.ops.data.dataset import library_name
 from gossamer.rdb.input import Input
 from gossamer.rdb.transfer.conversion import Losses
@@ -48,7 +49,9 @@ class ModuleRecord:
         self.shard = (
             shard  # the number of its part, if that is a shard of a cluster that shares its definitions
         )
-        self.module = module_type_name(Input(raw).unsigned())
+        self.type_id = Input(raw).unsigned()
+        self.module = module_type_name(self.type_id)
+        self.has_own_version = any(each.type_id == self.type_id for each in stored_types().values())
 
     @cached_property
     def definitions(self) -> dict[bytes, Commands] | None:
@@ -94,8 +97,8 @@ class Extras:
             return
         record = ModuleRecord(raw, shard)
         # A server saves the records that it cannot read beside its own, so one file may have two of a type.
-        unread_type = 0 if record.definitions is not None else Input(raw).unsigned()
-        name = record.module, follows_keys(raw), unread_type
+        is_own = record.definitions is not None and record.has_own_version
+        name = record.module, follows_keys(raw), 0 if is_own else record.type_id
         held = self.modules.setdefault(name, record)
         is_equal = held.equals(record)
         if shard is None or held.shard is None:
@@ -108,10 +111,18 @@ class Extras:
             labels = {label for label in ours | theirs if ours.get(label) != theirs.get(label)}
             self.changing |= labels or {record.module}
 
+    def used_records(self) -> list[ModuleRecord]:
+        """The records that a server would use: one of each type, in its own version if there is a choice."""
+        used: dict[bytes, ModuleRecord] = {}
+        for record in sorted(self.modules.values(), key=lambda each: not each.has_own_version):
+            if record.definitions:
+                used.setdefault(record.module, record)
+        return list(used.values())
+
     def definitions(self) -> dict[bytes, Commands]:
         return {
             label: commands
-            for each in self.modules.values()
+            for each in self.used_records()
             for label, commands in (each.definitions or {}).items()
         }
 
@@ -119,8 +130,14 @@ class Extras:
         return {commands[0][1] for commands in self.definitions().values() if commands[0][0] == b"FT.CREATE"}
 
     def opaque(self) -> set[tuple[bytes, bytes]]:
-        """The type and bytes of the records that no commands can recreate."""
-        return {(each.module, each.raw) for each in self.modules.values() if each.definitions is None}
+        """The type and bytes of the records that `definitions` does not recreate."""
+        recreated = self.definitions()
+        return {
+            (each.module, each.raw)
+            for each in self.modules.values()
+            if each.definitions is None
+            or any(recreated.get(label) != commands for label, commands in each.definitions.items())
+        }
 
     def report(self, losses: Losses, carries_modules: bool, carries_definitions: bool = False) -> None:
         """Add what does not reach the target to `losses`.

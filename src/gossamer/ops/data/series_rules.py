@@ -61,7 +61,8 @@ def recover_rules(source: Router, entry: Entry) -> bool:
     if not info.get("rules") and info.get("sourceKey") is None:
         return True
     value = decoded_module(entry.value)
-    if value is None:
+    # Encoding it again would change its version to one that its own server cannot restore.
+    if value is None or value.data_type.type_id != Input(entry.value).unsigned():
         return False
     if value.content.rules or value.content.source is not None:
         return True

@@ -48,7 +48,7 @@ KINDS: Final = (
     "down", "login", "failover", "no-maxmemory", "persistence-off", "no-password", "no-config", "short-backlog",
     "no-replica", "same-host", "no-sentinel", "slow-fork", "no-room-to-fork", "few-sentinels", "versions",
     "config-differs", "encodings", "clock-skew", "users-differ", "no-failover", "powerful-user",
-    "primaries-same-host", "unreported",
+    "primaries-same-host", "unreported", "unusable-index",
     TWIN, *QUORUM_KINDS, *FILE_KINDS, *LIMIT_KINDS, *server_rules.KINDS, *system_rules.KINDS,
 )  # fmt: skip
 

@@ -98,6 +98,17 @@ def persistence(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
         )  # fmt: skip
 
 
+def unusable_indexes(node: NodeSample) -> Iterator[Finding]:
+    if names := node.info.get("rdb_unusable_indexes"):
+        yield Finding(
+            WARNING, "unusable-index", node.address, f"These search indexes cannot be queried: {names}",
+            "The server keeps their definitions in its files, but cannot use them; `rdb_last_load_warning` in INFO "
+            "says why. The documents are intact.",
+            "If that names a missing extra or builtin-modules, correct it and restart. Otherwise, run your "
+            "application's FT.CREATE for each index on the primary. If you do not need them: --ignore unusable-index.",
+        )  # fmt: skip
+
+
 def exposure(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
     if node.address not in evidence.passwordless:
         return
@@ -166,5 +177,5 @@ def server_risks(nodes: Sequence[NodeSample], evidence: Evidence) -> Iterator[Fi
     """`nodes` are the servers with data that answer."""
     for node in nodes:
         yield from chain(limits(node, evidence), persistence(node, evidence), exposure(node, evidence))
-        yield from unchecked(node, evidence)
+        yield from chain(unusable_indexes(node), unchecked(node, evidence))
     yield from room_to_fork(nodes, evidence)

@@ -71,6 +71,12 @@ def module_type_id(name: bytes, version: int) -> int:
     return number * 1024 + version
 
 
+def is_other_version(type_id: int) -> bool:
+    """Whether a type id has a version that is read, but not written. Such a version is known only in part."""
+    declared = stored_types().get(module_type_name(type_id))
+    return declared is not None and (type_id & 1023) in declared.other_versions
+
+
 def read_module(source: Input, is_aux: bool, is_enabled: bool = True) -> tuple[StoredType, object]:
     """The type and content of a value or an auxiliary record. Raises CorruptError, or its subclass UnsupportedError."""
     offset = int(source.offset())
@@ -84,7 +90,7 @@ def read_module(source: Input, is_aux: bool, is_enabled: bool = True) -> tuple[S
             raise UnsupportedError("its module is not built in")
         if not is_enabled:
             raise UnsupportedError("builtin-modules is off")
-        if not declared.oldest_version <= version <= declared.version:
+        if version != declared.version and version not in declared.other_versions:
             raise UnsupportedError(f"its encoding version {version} is not supported")
         codec = declared.codec()
         content = codec.read(reader, version, reader.unsigned()) if is_aux else codec.read(reader, version)
@@ -94,10 +100,13 @@ def read_module(source: Input, is_aux: bool, is_enabled: bool = True) -> tuple[S
         reason = missing.message[4:].decode()
     except UnsupportedError as unsupported:
         reason = unsupported.reason
-    except CorruptError:
-        raise
     except Exception as error:  # whatever hostile bytes make a codec or its libraries raise
-        raise source.fail(f"Invalid data of the module type {name.decode()}: {error!r}") from None
+        if is_other_version(type_id):
+            reason = f"it is damaged, or uses an unknown part of encoding version {version}"
+        elif isinstance(error, CorruptError):
+            raise
+        else:
+            raise source.fail(f"Invalid data of the module type {name.decode()}: {error!r}") from None
     what = "Auxiliary data" if is_aux else "Value"
     raise UnsupportedError(f"{what} of the module type {name.decode()} cannot be loaded: {reason}", offset)
 
