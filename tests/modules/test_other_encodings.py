@@ -55,8 +55,8 @@ def saved(client, directory):
     return (directory / "dump.rdb").read_bytes()
 
 
-def found(client, name="points"):
-    return sorted(client.execute_command("FT.SEARCH", name, "*", "NOCONTENT")[1:])
+def found(client, name="points", query="*"):
+    return sorted(client.execute_command("FT.SEARCH", name, query, "NOCONTENT")[1:])
 
 
 def add_documents(client):
@@ -86,6 +86,30 @@ def test_an_index_answers_queries_and_keeps_its_bytes_until_it_changes(version, 
         assert b"points" not in saved(client, tmp_path)
 
 
+@pytest.mark.parametrize(("version", "flags"), [(21, 0x805B), (24, 0x8805B)])
+def test_other_field_types_stop_words_and_aliases_load(version, flags, tmp_path):
+    more = [TEXT_FIELD, (b"tag\0", 0, 8, 0, -1, 6, b","), (b"n\0", 0, 2, 33, 0), (b"at\0", 0, 4, 0, -1)]
+    fields = *index(version, flags=flags, metric=2, more=more)[:-2], 2, b"zz", b"aa", -1000, 1, b"alias\0"
+    original = encoded(b"ft_index0", version, 1, 1, *fields)
+    (tmp_path / "dump.rdb").write_bytes(snapshot(original))
+    expected = {
+        "w1": [1, 4, 7],
+        "@tag:{t2}": [2, 6],
+        "@n:[3 5]": [3, 4, 5],
+        "@at:[7 0 150 km]": [6, 7, 8],
+        "zz": [],
+    }
+    with gossamer.Server(dir=tmp_path) as server:
+        client = server.client(protocol=2)
+        for n in range(10):
+            client.hset(
+                f"p:{n}", mapping={"title": f"zz w{n % 3}", "tag": f"x,t{n % 4}", "n": n, "at": f"{n},0"}
+            )
+        for query, numbers in expected.items():
+            assert found(client, "alias", query) == [b"p:%d" % n for n in numbers]
+        assert original in saved(client, tmp_path)
+
+
 UNKNOWN = {
     "version": record(22),
     "index flag": record(24, flags=0x808053),
@@ -93,6 +117,11 @@ UNKNOWN = {
     "metric": record(24, metric=7),
     "added integer": record(24, added=1),
     "field type": record(24, more=[(b"new\0", 0, 64, 0, -1)]),
+    "temporary": encoded(b"ft_index0", 24, 1, 1, *index(24, flags=0x8253)[:-2], 5000, 0),
+    "language": encoded(b"ft_index0", 21, 1, 1, *index(21)[:-3], 9, -1000, 0),
+    "JSON path": encoded(
+        b"ft_index0", 24, 1, 1, b"points\0", 0x53, 1, b"$[\0", 0, 2, 0, -1, b"JSON\0", *index(24)[-11:]
+    ),
     "longer": record(24, end=(0, 0)),
     "shorter": record(21, end=()),
 }
@@ -132,18 +161,22 @@ def test_a_recreated_index_wins_over_the_kept_one_in_the_server_and_the_tools(or
 def test_an_index_that_the_aof_recreates_wins_over_the_one_in_its_base(tmp_path):
     words = [b"FT._CREATEIFNX", b"points", b"PREFIX", b"1", b"q:", b"SCHEMA", b"t", b"TEXT"]
     command = b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
-    (tmp_path / "appendonly.aof").write_bytes(snapshot(record(24)) + command)
+    command += b"*3\r\n$16\r\nFT._ALIASADDIFNX\r\n$5\r\nalias\r\n$6\r\npoints\r\n"
+    original = encoded(b"ft_index0", 24, 1, 2, *index(24), *index(24, name=b"old", end=(1, b"alias\0")))
+    (tmp_path / "appendonly.aof").write_bytes(snapshot(original) + command)
     with gossamer.Server(dir=tmp_path, appendonly="yes") as server:
         client = server.client(protocol=2)
         add_documents(client)
-        assert found(client) == [b"q:1"] and record(24) in saved(client, tmp_path)
+        assert found(client) == found(client, "alias") == [b"q:1"] and original in saved(client, tmp_path)
 
 
-def series(version=7, options=2, policy=0, source=(0,), rules=(0,)):
+def series(version=7, options=2, policy=0, source=(0,), rules=(0,), last=1.5):
     """Three samples of 1.5, from the time 1000 on at intervals of 1."""
     value = int.from_bytes(struct.pack(">d", 1.5))
     chunk = 64, 3, 10, value, 1000, 1002, 1, value, 32, 32, b"\x05".ljust(64, b"\0")
-    head = b"heat", 5000, 64, options, 1002, 1.5, 3, policy, *source
+    if options == 1:
+        chunk = 1000, 3, 64, struct.pack("<qdqdqd16x", 1000, 1.5, 1001, 1.5, 1002, 1.5)
+    head = b"heat", 5000, 64, options, 1002, last, 3, policy, *source
     return encoded(b"TSDB-TYPE", version, *head, 1, b"room", b"hall", *rules, 1, *chunk)
 
 
@@ -155,7 +188,7 @@ def test_a_series_loads_with_a_warning_about_the_way_back(tmp_path):
     with gossamer.Server(dir=tmp_path) as server:
         client = server.client(protocol=2)
         assert "will be saved in version 8" in str(client.info()["rdb_last_load_warning"])
-        client.restore("restored", 0, with_footer(b"\x07" + series(), 9))
+        client.restore("restored", 0, with_footer(b"\x07" + series(options=1), 9))
         client.copy("heat", "copied")
         keys = client.execute_command("TS.QUERYINDEX room=hall")
         assert len(keys) == 3
@@ -166,7 +199,16 @@ def test_a_series_loads_with_a_warning_about_the_way_back(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "unknown", [{"version": 6}, {"version": 9}, {"options": 6}, {"rules": (1, b"sum", 10, 0, 3, -1, 0.0)}]
+    "unknown",
+    [
+        {"version": 6},
+        {"version": 9},
+        {"options": 6},
+        {"options": 1, "last": 2.0},
+        {"policy": 2},
+        {"source": (1, b"raw")},
+        {"rules": (1, b"sum", 10, 0, 3, -1, 0.0)},
+    ],
 )
 def test_a_series_with_an_unknown_part_is_refused(unknown):
     with gossamer.Server() as server, pytest.raises(redis.ResponseError, match=r"Bad data|not supported"):

@@ -1,10 +1,19 @@
-"""Index definitions in an RDB file: the auxiliary record `ft_index0`, version 23. Indexed data is not saved."""
+"""Index definitions in an RDB file: the auxiliary record `ft_index0`, version 23. Indexed data is not saved.
+
+Two more versions are read. Each is known from one real file, which has only vector fields:
+
+    21  RediSearch 2.6  an HNSW field has the algorithm `1` in place of `2, 1, 0`
+    24  Redis 8.0       one more integer, 0, follows the language
+
+Everything else is assumed to be as in version 23. So such an index is accepted only if encoding it again gives the
+same fields, which rules out unknown flags and other layouts.
+"""
 
 import math
+from itertools import groupby
 from typing import Any
 
 from gossamer.modules.api import AuxCodec, CommandError, FieldReader, FieldWriter
-from gossamer.modules.search import other_encodings
 from gossamer.modules.search.declarations import INDEXES
 from gossamer.modules.search.definition import MAX_TEMPORARY_S, SPECIAL_FIELDS, schema_commands
 from gossamer.modules.search.indexing.sources import json_reader
@@ -21,6 +30,9 @@ from gossamer.modules.search.schema import (
     load_part,
     plugin_of,
 )
+from gossamer.rdb.input import Input
+from gossamer.rdb.output import Output
+from gossamer.rdb.types.module_fields import read_fields
 
 _CLEARED_BY = {b"NOOFFSETS": 0x1, b"NOFIELDS": 0x2, b"NOFREQS": 0x10, b"NOHL": 0x40}
 _SET_BY = {b"MAXTEXTFIELDS": 0x80, b"SKIPINITIALSCAN": 0x1000}
@@ -45,13 +57,9 @@ class IndexCodec(AuxCodec):
     """Reads and writes the index definitions. The content is a list of schemas."""
 
     def read(self, reader: FieldReader, version: int, when: int) -> Any:
+        read_one = _read_schema if version == INDEXES.version else _read_other_version
         try:
-            schemas = [
-                _read_schema(reader)
-                if version == INDEXES.version
-                else other_encodings.read_schema(reader, version)
-                for _ in range(reader.count())
-            ]
+            schemas = [read_one(reader, version) for _ in range(reader.count())]
         except CommandError as error:
             raise reader.unsupported("Search index: " + error.message.decode(errors="replace")) from error
         aliases = [alias for schema in schemas for alias in schema.aliases]
@@ -66,7 +74,7 @@ class IndexCodec(AuxCodec):
     def write(self, writer: FieldWriter, content: Any, when: int) -> None:
         writer.unsigned(len(content))
         for schema in content:
-            _write_schema(writer, schema)
+            _write_schema(writer, schema, INDEXES.version)
 
     def commands(self, content: Any) -> list[list[bytes]]:
         return [
@@ -89,7 +97,42 @@ def _write_names(writer: FieldWriter, names: list[bytes]) -> None:
         writer.string(name + b"\0")
 
 
-def _read_schema(reader: FieldReader) -> Schema:
+def _comparable(encoded: bytes) -> list[object]:
+    """The fields of an encoded index. Adjacent strings are sorted, because stop words have no order."""
+    fields: list[Any] = read_fields(Input(encoded + b"\0"))
+    return [sorted(run) if kind is bytes else list(run) for kind, run in groupby(fields, type)]
+
+
+def _uncertain_part(schema: Schema) -> str:
+    """What encoding an index again cannot confirm; empty for nothing."""
+    if schema.temporary_s:  # a misread timeout would delete documents
+        return "TEMPORARY"
+    if schema.language != b"english":  # the languages may have other numbers
+        return "LANGUAGE"
+    if any(field.kind == VECTOR and field.options.element in (b"INT8", b"UINT8") for field in schema.fields):
+        return "a vector of integers"
+    return ""
+
+
+def _read_other_version(reader: FieldReader, version: int) -> Schema:
+    pieces: list[bytes] = []
+    reader.source.begin_copy(pieces.append)
+    schema = _read_schema(reader, version)
+    pieces.append(reader.source.end_copy())
+    output = Output()
+    _write_schema(FieldWriter(output), schema, version)
+    is_exact = _comparable(output.drain()) == _comparable(b"".join(pieces))
+    if problem := _uncertain_part(schema) if is_exact else "an option":
+        raise reader.unsupported(
+            f"{problem} of the index {repr(schema.name[:100])[1:]} is not supported in encoding version {version}"
+        )
+    for field in schema.fields if schema.on_json else ():
+        json_reader().compile_path(field.path)  # raises for unknown syntax
+    schema.is_converted = True
+    return schema
+
+
+def _read_schema(reader: FieldReader, version: int) -> Schema:
     schema = Schema(_read_name(reader))
     flags = reader.unsigned()
     schema.flags = {name for name, bit in _CLEARED_BY.items() if not flags & bit}
@@ -103,6 +146,8 @@ def _read_schema(reader: FieldReader) -> Schema:
         load_part("aggregate.expressions").document_filter(schema.filter)
     schema.score = reader.double()
     schema.language = LANGUAGES[reader.unsigned()]
+    if version == 24:
+        reader.unsigned()
     if flags & _STOPWORDS:
         schema.set_stopwords([reader.string() for _ in range(reader.count())])
     for _ in range(reader.count() if flags & _SYNONYMS else 0):
@@ -155,13 +200,14 @@ def _flags_of(schema: Schema) -> int:
     return sum(bit for bit, is_set in present.items() if is_set)
 
 
-def _write_schema(writer: FieldWriter, schema: Schema) -> None:
+def _write_schema(writer: FieldWriter, schema: Schema, version: int) -> None:
     writer.string(schema.name + b"\0")
-    writer.unsigned(_flags_of(schema))
+    flags = _flags_of(schema)
+    writer.unsigned(flags & ~_NON_EMPTY if version == 21 else flags)  # RediSearch 2.6 has no INDEXEMPTY
     writer.unsigned(len(schema.fields))
     sortable = 0
     for field in schema.fields:
-        _write_field(writer, field, sortable if field.sortable else -1, schema.on_json)
+        _write_field(writer, field, sortable if field.sortable else -1, schema.on_json, version)
         sortable += field.sortable
     writer.string(b"JSON\0" if schema.on_json else b"HASH\0")
     _write_names(writer, schema.prefixes)
@@ -170,6 +216,8 @@ def _write_schema(writer: FieldWriter, schema: Schema) -> None:
         _write_names(writer, [] if value is None else [value])
     writer.double(schema.score)
     writer.unsigned(LANGUAGES.index(schema.language))
+    if version == 24:
+        writer.unsigned(0)
     if schema.custom_stopwords:
         writer.unsigned(len(schema.stopwords))
         for word in sorted(schema.stopwords):
@@ -183,7 +231,7 @@ def _write_schema(writer: FieldWriter, schema: Schema) -> None:
     _write_names(writer, schema.aliases)
 
 
-def _write_field(writer: FieldWriter, field: Field, sort_number: int, on_json: bool) -> None:
+def _write_field(writer: FieldWriter, field: Field, sort_number: int, on_json: bool, version: int) -> None:
     writer.string(field.name + b"\0")
     _write_names(writer, [] if field.path == field.name else [field.path])
     writer.unsigned(next(bit for bit, kind in _KINDS.items() if kind == field.kind))
@@ -198,4 +246,7 @@ def _write_field(writer: FieldWriter, field: Field, sort_number: int, on_json: b
         writer.string(field.separator or b"\0")
     elif field.kind in (VECTOR, GEOSHAPE):
         several = on_json and not json_reader().compile_path(field.path).definite
-        plugin_of(field.kind).save_options(field.options, writer, several)
+        if field.kind == VECTOR:
+            plugin_of(VECTOR).save_options(field.options, writer, several, is_tiered=version != 21)
+        else:
+            plugin_of(GEOSHAPE).save_options(field.options, writer, several)

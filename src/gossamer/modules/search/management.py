@@ -71,13 +71,17 @@ def _check_name(session: Session, argv: list[bytes]) -> None:
             check_access(session, argv, catalog.indexes[name].schema, True)
 
 
+def _gives_way(session: Session, index: Index) -> bool:
+    """Whether a command may take an index's name or alias, because it comes from a server that could not read it."""
+    return index.schema.is_converted and session.state.is_replaying()
+
+
 def create(session: Session, argv: list[bytes]) -> None:
     if session.db.index != 0:
         raise CommandError(b"Cannot create index on db != 0")
     catalog = catalog_of(session)
     existing = catalog.indexes.get(argv[1])
-    # A server that could not read the loaded index has created it again, perhaps differently.
-    if existing is not None and not (existing.schema.is_converted and session.state.is_replaying()):
+    if existing is not None and not _gives_way(session, existing):
         return _refuse(session, argv, already_exists(session, argv[1]))
     as_valkey = _is_from_valkey_client(session, argv)
     schema = parse_schema(argv, as_valkey)
@@ -180,7 +184,8 @@ def _set_alias(session: Session, argv: list[bytes], target: Index | None) -> Non
 
 def alias_add(session: Session, argv: list[bytes]) -> None:
     target = alias_target(session, argv, True)
-    if argv[1] in catalog_of(session).aliases:
+    catalog = catalog_of(session)
+    if argv[1] in catalog.aliases and not _gives_way(session, catalog.indexes[catalog.aliases[argv[1]]]):
         return _refuse(session, argv, b"Alias already exists")
     _set_alias(session, argv, target)
     return _done(session, [b"FT._ALIASADDIFNX", *argv[1:]])

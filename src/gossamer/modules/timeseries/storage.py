@@ -1,7 +1,7 @@
 """The RDB and DUMP format of time series.
 
 Version 8 is written. Version 7 lacks the two IGNORE settings. It is known from one file of RedisTimeSeries 1.8, so
-what that file does not show is refused.
+what that file does not show is refused, unless the value itself confirms it.
 """
 
 import struct
@@ -153,8 +153,7 @@ class SeriesCodec(RoundTripCodec):
         series.retention, series.chunk_size = _natural(reader), reader.unsigned()
         options = reader.unsigned()
         series.compressed = not options & _UNCOMPRESSED
-        for derived in (reader.unsigned, reader.double, reader.unsigned):  # the last sample and the count
-            derived()
+        last_time, last_value, count = reader.unsigned(), reader.double(), reader.unsigned()
         series.policy = reader.unsigned()
         require(
             MIN_CHUNK_BYTES <= series.chunk_size <= MAX_CHUNK_BYTES and series.chunk_size % 8 == 0,
@@ -166,17 +165,23 @@ class SeriesCodec(RoundTripCodec):
             series.ignore_time, series.ignore_value = _natural(reader), reader.double()
         series.labels = pack_labels([(reader.string(), reader.string()) for _ in range(reader.count())])
         rule_count = reader.count()
-        if version == 7 and (
-            rule_count or series.source is not None or series.policy or options != _COMPRESSED
-        ):
-            raise reader.unsupported(
-                "compaction rules, DUPLICATE_POLICY and UNCOMPRESSED are not supported in encoding version 7"
-            )
+        if version == 7:
+            require(options in (_COMPRESSED, _UNCOMPRESSED), "options")
+            if rule_count or series.source is not None or series.policy:
+                raise reader.unsupported(
+                    "compaction rules and DUPLICATE_POLICY are not supported in encoding version 7"
+                )
         series.rules = [_read_rule(reader) for _ in range(rule_count)]
         for _ in range(reader.count()):
             for chunk in _read_compressed(reader) if series.compressed else _read_uncompressed(reader):
                 require(is_ascending(chunk.samples_until(INT64_MAX), series.last_time()), "order of samples")
                 series.add_chunk(chunk)
+        if version == 7 and not series.compressed:
+            require(series.count == count, "number of samples")
+            require(
+                not count or (series.last_time(), series.last_value()) == (last_time, last_value),
+                "last sample",
+            )
         return series
 
     def write_in_steps(self, writer: FieldWriter, content: Series) -> Iterator[None]:

@@ -7,8 +7,8 @@ Its fields are followed by HASH or JSON, and later by its default score.
 from typing import Final
 
 from gossamer.base.errors import CorruptError
-from gossamer.rdb.format import MODULE_DOUBLE, MODULE_EOF, MODULE_FLOAT, MODULE_STRING
 from gossamer.rdb.input import Input
+from gossamer.rdb.types.module_fields import read_fields
 from gossamer.rdb.types.modules import module_type_name
 
 UNKNOWN_NAME: Final = b"?"
@@ -20,14 +20,14 @@ def index_names(record: bytes) -> list[bytes]:
     if module_type_name(source.unsigned()) != b"ft_index0":
         return []
     try:
-        fields = _fields(source)
+        fields = read_fields(source)
     except CorruptError:
         return [UNKNOWN_NAME]
     names: list[bytes] = []
     is_between_indexes, has_key_type = True, False
     for at, field in enumerate(fields):
         if is_between_indexes:
-            following = [type(each) for each in fields[at + 1 : at + 5]]
+            following: list[object] = [type(each) for each in fields[at + 1 : at + 5]]
             if isinstance(field, bytes) and following == [int, int, bytes, int]:
                 names.append(field.removesuffix(b"\0"))
                 is_between_indexes = has_key_type = False
@@ -36,20 +36,3 @@ def index_names(record: bytes) -> list[bytes]:
         elif isinstance(field, float):
             is_between_indexes = has_key_type
     return names if fields[1:2] == [len(names)] else [*names[:1], UNKNOWN_NAME]
-
-
-def _fields(source: Input) -> list[object]:
-    fields: list[object] = []
-    while True:
-        opcode = source.length()
-        if opcode == MODULE_EOF:
-            return fields
-        if opcode == MODULE_STRING:
-            fields.append(source.string())
-        elif opcode == MODULE_DOUBLE:
-            fields.append(source.double())
-        elif opcode == MODULE_FLOAT:
-            source.skip(4)
-            fields.append(None)
-        else:
-            fields.append(source.unsigned())

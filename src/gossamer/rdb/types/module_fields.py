@@ -7,7 +7,14 @@ from librt.strings import BytesWriter, read_f32_le, write_f32_le
 from mypy_extensions import i64
 
 from gossamer.base.errors import CorruptError, UnsupportedError
-from gossamer.rdb.format import MODULE_DOUBLE, MODULE_FLOAT, MODULE_SINT, MODULE_STRING, MODULE_UINT
+from gossamer.rdb.format import (
+    MODULE_DOUBLE,
+    MODULE_EOF,
+    MODULE_FLOAT,
+    MODULE_SINT,
+    MODULE_STRING,
+    MODULE_UINT,
+)
 from gossamer.rdb.input import Input
 from gossamer.rdb.long_strings import string_steps
 from gossamer.rdb.output import Output
@@ -96,3 +103,20 @@ class FieldWriter:
         """`string` for data of any size, in short steps."""
         self.output.length(MODULE_STRING)
         yield from string_steps(self.output, data)
+
+
+def read_fields(source: Input) -> list[object]:
+    """The values of all fields up to the end mark."""
+    fields: list[object] = []
+    while True:
+        opcode = source.length()
+        if opcode == MODULE_EOF:
+            return fields
+        if opcode == MODULE_STRING:
+            fields.append(source.string())
+        elif opcode == MODULE_DOUBLE:
+            fields.append(source.double())
+        elif opcode == MODULE_FLOAT:
+            fields.append(read_f32_le(source.read_exactly(4), 0))
+        else:
+            fields.append(source.unsigned())

@@ -114,8 +114,9 @@ def describe(options: VectorOptions) -> list[bytes | int | float]:
     return pairs
 
 
-def save_options(options: VectorOptions, writer: FieldWriter, multi: bool) -> None:
-    algorithm = [STORED_FLAT] if options.algorithm == b"FLAT" else [STORED_TIERED, STORED_HNSW, 0]
+def save_options(options: VectorOptions, writer: FieldWriter, multi: bool, is_tiered: bool = True) -> None:
+    graph = [STORED_TIERED, STORED_HNSW, 0] if is_tiered else [STORED_HNSW]
+    algorithm = [STORED_FLAT] if options.algorithm == b"FLAT" else graph
     shape = [TYPES.index(options.element), options.dimensions, METRICS.index(options.metric), int(multi)]
     for number in (options.blob_bytes(), *algorithm, *shape, *options.tuning.values()):
         writer.unsigned(number)
