@@ -11,6 +11,7 @@ from typing import Final
 from gossamer.cli.options import Arguments, Option, UsageError, flag
 from gossamer.cli.runner import run
 from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.cli.suggestions import flags_of, suggestion
 from gossamer.cli.tools import all_subcommands
 from gossamer.ops.common.console import print_error
 
@@ -49,9 +50,11 @@ def select(names: Sequence[str]) -> tuple[list[Subcommand], list[str]]:
     group = [each for name, each in known.items() if [name.split()[0]] == names]
     group = [each for each in group if "acl|setuser" not in each.needs]  # that makes an administrator
     if not group:
-        raise UsageError(
-            f"no subcommand {' '.join(names)} logs in to servers; choose from {', '.join(known)}"
-        )
+        groups = [name.split()[0] for name in known]
+        name = " ".join(names[:2]) if names[0] in groups else names[0]
+        hint = suggestion(name, [*known, *groups, *flags_of(SUBCOMMANDS[0].options)])
+        hint = hint or f"; choose from {', '.join(known)}"
+        raise UsageError(f"no subcommand {name} logs in to servers{hint}")
     return group, []
 
 
@@ -60,7 +63,8 @@ def needs_of(names: Sequence[str]) -> list[str]:
     options = [option for each in subcommands for option in each.all_options()]
     for name in flags:
         if not any(name in option.flags for option in options):
-            raise UsageError(f"{subcommands[0].name} has no option {name}")
+            hint = suggestion(name, flags_of([*options, *SUBCOMMANDS[0].options]))
+            raise UsageError(f"{subcommands[0].name} has no option {name.partition('=')[0]}{hint}")
     parts = [each.needs for each in subcommands]
     parts += [option.needs for option in options if not set(flags).isdisjoint(option.flags)]
     needs = " ".join(parts).split()

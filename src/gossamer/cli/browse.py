@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -51,19 +51,10 @@ def live_target(arguments: Arguments, resources: ExitStack) -> Target | None:
         check_change(f"open the embedded store {path}")
         open_embedded(path, resources)
     location = locate(arguments.source)
-    if location.kind is not Kind.SERVER and not is_host_name(location.text):
+    if location.kind is not Kind.SERVER:
         return None
     target = target_of(arguments, location.text, writes=arguments.allow_actions, uses_database=True)
     return replace(target, access=replace(target.access, read_only=not arguments.allow_actions))
-
-
-def is_host_name(location: str) -> bool:
-    """Whether a word is `localhost` or an IP address. Any other name without a port may be a mistyped file name."""
-    from ipaddress import ip_address
-
-    with suppress(ValueError):
-        return not os.path.exists(location) and bool(location == "localhost" or ip_address(location))
-    return False
 
 
 def open_embedded(path: str, resources: ExitStack) -> None:

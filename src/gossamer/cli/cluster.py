@@ -15,7 +15,14 @@ from typing import Final
 from gossamer.cli import cluster_options as option
 from gossamer.cli.backup import SCAN_COMMANDS
 from gossamer.cli.cluster_syntax import WRONG_NUMBER, Line, run_cluster
-from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, FIND_SENTINELS, READ_SNAPSHOT
+from gossamer.cli.connection import (
+    DEFAULT_TARGET,
+    DISCOVERY,
+    FIND_SENTINELS,
+    READ_SNAPSHOT,
+    checked_word,
+    node_name,
+)
 from gossamer.cli.options import Arguments, Option
 from gossamer.cli.restore import WRITE_COMMANDS
 from gossamer.cli.session import WAIT, Job, fields_of
@@ -54,13 +61,14 @@ def add_node(line: Line) -> Job:
 def forget(line: Line) -> Job:
     from gossamer.ops.cluster.members import run_forget
 
-    node_ids = [word for word in line.rest if len(word) == 40 and ":" not in word]
+    node_ids = [word for word in line.rest if len(word) == 40 and word.isalnum()]
     line.rest = [word for word in line.rest if word not in node_ids] or [DEFAULT_TARGET]
     line.read_seed()
     given = line.arguments
     if not node_ids and not line.rest and not given.dead:
         raise Stop(f"{WRONG_NUMBER}: name a running node, then the nodes to forget or --dead", to_stderr=True)
-    return lambda session: run_forget(session, [*node_ids, *line.rest], given.dead, given.watch_s)
+    names = [*node_ids, *(node_name(given, word) for word in line.rest)]
+    return lambda session: run_forget(session, names, given.dead, given.watch_s)
 
 
 def join(line: Line) -> Job:
@@ -183,7 +191,7 @@ def import_keys(line: Line) -> Job:
     if not given.source:
         raise Stop("[ERR] Option '--cluster-from' is required for subcommand 'import'.", to_stderr=True)
     password = getpass.getpass("Please input source's password: ") if given.from_askpass else given.from_pass
-    source = target_of_text(given.source, Access(given.from_user, password))
+    source = target_of_text(checked_word(given, given.source), Access(given.from_user, password))
     if given.timeout_ms is not None:
         given.warn("--timeout has no effect with cluster import, which does not use MIGRATE")
     return lambda session: run_import(session, source, given.copy, given.replace)

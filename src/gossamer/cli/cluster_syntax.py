@@ -17,10 +17,17 @@ from gossamer.cli.options import Arguments, Option, UsageError
 from gossamer.cli.runner import ERROR, execute, overview, print_refusal
 from gossamer.cli.session import fields_of, options_of
 from gossamer.cli.subcommand import Subcommand
+from gossamer.cli.suggestions import suggestion, unrecognized_option
 from gossamer.ops.cluster.plan import MigrationOptions
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.session import Stop
-from gossamer.ops.common.targets import Address, access_from_environment, with_seed_name, without_passwords
+from gossamer.ops.common.targets import (
+    Address,
+    access_from_environment,
+    is_existing_path,
+    with_seed_name,
+    without_passwords,
+)
 
 WRONG_NUMBER: Final = "[ERR] Wrong number of arguments for specified --cluster sub command"
 AFTER_CALL: Final = ("--only-", "--dry-run", "--simulate")  # still options at the end of a called command
@@ -63,7 +70,10 @@ def parse(subcommands: Sequence[Subcommand], argv: list[str]) -> tuple[Subcomman
     if wants_help:
         raise HelpRequested(HELP.format(overview(subcommands)) if subcommand is None else subcommand.help())
     if subcommand is None:
-        raise UsageError(f"Unknown --cluster subcommand: {name}; gossamer cluster help lists them")
+        hint = suggestion(name, [each.name.split()[1] for each in subcommands])
+        raise UsageError(
+            f"Unknown --cluster subcommand: {name}{hint or '; gossamer cluster help lists them'}"
+        )
     own = {flag for option in subcommand.all_options() for flag in option.flags}
     arguments = subcommand.parse([flag + value for flag, value in given if flag in own])
     arguments.rest = rest[1:]
@@ -94,7 +104,7 @@ def split(argv: list[str], known: dict[str, Option]) -> tuple[list[str], list[tu
         elif word == "--help" or (word == "-h" and not left):
             return ["help", *rest], given
         elif flag not in known or (known[flag].takes_value and not equals and not left):
-            raise UsageError(f"Unrecognized option or bad number of args for: '{word.partition('=')[0]}'")
+            raise UsageError(unrecognized_option(word, known))
         elif equals or not known[flag].takes_value:
             given.append((flag, equals + value))
         else:
@@ -149,7 +159,8 @@ class Line:
 
     def read_seed(self) -> None:
         word = self.exactly(-1).pop(0)
-        if self.rest and self.rest[0].isdigit() and ":" not in word and not word.startswith("@"):
+        lacks_port = ":" not in word and not word.startswith(("@", "/", ".")) and not is_existing_path(word)
+        if lacks_port and self.rest and self.rest[0].isdigit():
             word = f"{word}:{self.rest.pop(0)}"
         self.options.seeds = self.parse_addresses(word)
 

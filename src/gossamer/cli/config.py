@@ -6,17 +6,42 @@ import re
 from functools import partial
 from typing import Final
 
-from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
+from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, TARGET_HELP, target_of
 from gossamer.cli.options import Arguments, Means, Option, UsageError, flag
 from gossamer.cli.session import WAIT, session_of
 from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.cli.suggestions import suggestion
 from gossamer.cli.values import size_bytes
 from gossamer.ops.admin.config import run_diff, run_get, run_set
+from gossamer.ops.common.targets import has_target_form
+
+
+def directive_names() -> list[str]:
+    from gossamer.config.directives import DIRECTIVES
+
+    return [name for each in DIRECTIVES for name in (each.name, each.alias) if name]
+
+
+def target_and_patterns(arguments: Arguments) -> tuple[str, list[str]]:
+    """The target may be left out if the first word cannot be a host: a glob, or a directive that stands alone."""
+    first, *others = arguments.operands
+    if not has_target_form(first) and "/" not in first:
+        is_directive = first.lower() in directive_names()
+        if re.search(r"[*?]|.\[", first) or (is_directive and not others):
+            return DEFAULT_TARGET, arguments.operands
+        if is_directive:
+            arguments.warn(
+                f"{first} is taken as a host name; name the target first, such as {DEFAULT_TARGET}"
+            )
+    if not others:
+        hint = suggestion(first, directive_names()) or "; give both TARGET and PATTERN"
+        raise UsageError(f"the only argument is not a known directive{hint}")
+    return first, others
 
 
 def config_get(arguments: Arguments) -> int:
-    target = target_of(arguments, arguments.target)
-    return run_get(session_of(arguments), target, arguments.patterns)
+    word, patterns = target_and_patterns(arguments)
+    return run_get(session_of(arguments), target_of(arguments, word), patterns)
 
 
 def plain_value(name: str, value: str) -> str:
@@ -31,6 +56,8 @@ def plain_value(name: str, value: str) -> str:
 def config_set(arguments: Arguments) -> int:
     names, values = arguments.settings[::2], arguments.settings[1::2]
     if len(names) != len(values):
+        if arguments.target.lower() in directive_names():
+            raise UsageError(f"name the target before {arguments.target}, such as {DEFAULT_TARGET}")
         raise UsageError(f"{names[-1]} has no value")
     wanted = {name.lower(): plain_value(name, value) for name, value in zip(names, values, strict=True)}
     if len(wanted) != len(names):
@@ -71,8 +98,13 @@ SUBCOMMANDS: Final = (
         "print directives of all servers of a system, with passwords hidden",
         config_get,
         [
-            TARGET,
-            Option("patterns", metavar="PATTERN", nargs="+", help="such as maxmemory or 'repl-*'"),
+            Option(
+                "operands",
+                means=Means.SERVER,
+                metavar="[TARGET] PATTERN",
+                nargs="+",
+                help=f"{TARGET_HELP} (default: {DEFAULT_TARGET}); then names such as maxmemory or 'repl-*'",
+            ),
         ],
         Writes.NOTHING,
         ["gossamer config get @orders 'maxmemory*'"],

@@ -7,7 +7,17 @@ A target names the servers to work on (see TARGET_HELP). The syntax of targets a
 from __future__ import annotations
 
 from gossamer.cli.options import Arguments, Option, UsageError, flag
-from gossamer.ops.common.targets import Access, Target, Tls, parse_target, password_from_file
+from gossamer.ops.common.targets import (
+    Access,
+    Address,
+    Target,
+    TargetError,
+    Tls,
+    doubt_about,
+    parse_target,
+    password_from_file,
+    target_of_text,
+)
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -97,6 +107,13 @@ def access_of(arguments: Arguments) -> Access:
     )
 
 
+def checked_word(arguments: Arguments, text: str) -> str:
+    """Warn about a target that was probably meant otherwise. Raises TargetError."""
+    if doubt := doubt_about(text):
+        arguments.warn(doubt)
+    return text
+
+
 def target_of(
     arguments: Arguments, text: str, *, writes: bool = False, uses_database: bool = False
 ) -> Target:
@@ -105,7 +122,7 @@ def target_of(
     `writes`: refuse a read-only target now, not at the first write. `uses_database`: the caller honors
     `Target.database`; otherwise a database number gets a warning.
     """
-    target = parse_target(text, access_of(arguments))
+    target = parse_target(checked_word(arguments, text), access_of(arguments))
     if writes and target.read_only:
         if not arguments.dry_run:
             raise UsageError(f"{target} is read-only in the targets file")
@@ -115,3 +132,18 @@ def target_of(
     if target.database and not uses_database:
         arguments.warn(f"the database number of {target} has no effect: this applies to whole servers")
     return target
+
+
+def node_address(arguments: Arguments, text: str) -> Address:
+    """Parse the name of one node of the command's target, such as the replica to promote."""
+    node = target_of_text(checked_word(arguments, text), Access())
+    if len(node.seeds) > 1 or node.sentinel_name or node.seeds[0].path:
+        raise TargetError(f"{node}: name exactly one node, by the HOST:PORT at which the others reach it")
+    if node.access.password:
+        arguments.warn(f"the login of {node} has no effect: the target's login applies to all nodes")
+    return node.seeds[0]
+
+
+def node_name(arguments: Arguments, text: str) -> str:
+    """For an argument that is a node's ID or address: a URL or @NAME becomes HOST:PORT."""
+    return str(node_address(arguments, text)) if "/" in text or "@" in text else text

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
+from gossamer.cli.connection import DISCOVERY, TARGET_HELP, node_address, target_of
 from gossamer.cli.options import Arguments, Means, Option, UsageError, flag
 from gossamer.cli.session import WAIT, session_of
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.ops.admin.failover import COMMANDS, FailoverRequest, run_failover
-from gossamer.ops.common.targets import parse_address
 
 
 def failover(arguments: Arguments) -> int:
@@ -17,7 +16,7 @@ def failover(arguments: Arguments) -> int:
         raise UsageError("--allow-loss needs --force")
     target = target_of(arguments, arguments.target, writes=True)
     request = FailoverRequest(
-        parse_address(arguments.to) if arguments.to else None,
+        node_address(arguments, arguments.to) if arguments.to else None,
         arguments.step_down,
         arguments.force,
         arguments.allow_loss,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -15,7 +14,7 @@ from gossamer.cli.values import duration_s, number
 from gossamer.ops.admin.keys import KeysJob, run_keys
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.key_names import pattern_in
-from gossamer.ops.common.targets import with_database
+from gossamer.ops.common.targets import is_certain_target, with_database
 
 
 def longer(first_s: float, second_s: float) -> float:
@@ -34,9 +33,7 @@ def keys(action: str, arguments: Arguments) -> int:
         )
     if not pattern:
         raise UsageError("the pattern is empty; '*' matches all keys")
-    if not locations and re.match(
-        r"(localhost|[0-9.]{7,}):[0-9]+$|(redis|valkey|sentinel)s?://|@[\w-]+$", pattern
-    ):
+    if not locations and is_certain_target(pattern):
         arguments.warn(
             f"the only argument is the pattern, although it looks like a target; using {DEFAULT_TARGET}"
         )

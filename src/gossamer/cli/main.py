@@ -83,9 +83,7 @@ def dispatch(argv: list[str] | None) -> int:
         return 1
     subcommand = load_shell() if first == "cli" and argv is None else find(first)
     if subcommand is None:
-        kind = "option" if first.startswith("-") else "subcommand"
-        print(f"gossamer: no such {kind}: {first}; gossamer --help lists them", file=sys.stderr)
-        return 2
+        return refuse_unknown(first, [*COMMANDS, "--help", "--version"])
     if argv is None and first in TOOLS:
         hide_passwords(words[1:], first)
     return subcommand(words[1:])
@@ -109,10 +107,16 @@ def show_help(names: list[str]) -> int:
         named = [each for each in subcommands_of(names[0]) if each.name == " ".join(names[:2])]
         page = named[0].page() if named and names[1:] else tool_page(names[0])
     else:
-        print("gossamer help: no such subcommand or topic; gossamer --help lists them", file=sys.stderr)
-        return 2
+        return refuse_unknown(names[0], [*COMMANDS, *TOPICS])
     print(page.text())
     return 0
+
+
+def refuse_unknown(word: str, known: list[str]) -> int:
+    from gossamer.cli.suggestions import unknown_subcommand
+
+    print(f"gossamer: {unknown_subcommand(word, known, 'gossamer')}", file=sys.stderr)
+    return 2
 
 
 def hide_passwords(words: list[str], tool: str) -> None:

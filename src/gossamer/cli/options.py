@@ -36,6 +36,7 @@ class Arguments:
 
     def __init__(self, program: str, writes_servers: bool) -> None:
         self.program = program
+        self.warned: set[str] = set()
         self.writes_servers = writes_servers
         self.given: frozenset[str] = frozenset()  # the options on the command line, under all their flags
         self.dry_run = False
@@ -51,7 +52,9 @@ class Arguments:
         return name in vars(self)
 
     def warn(self, text: str) -> None:
-        print_error(f"{self.program}: warning: {text}")
+        if text not in self.warned:
+            self.warned.add(text)
+            print_error(f"{self.program}: warning: {text}")
 
 
 class Option:

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
+from gossamer.cli.connection import DISCOVERY, TARGET_HELP, node_address, node_name, target_of
 from gossamer.cli.options import Arguments, Means, Option, flag
 from gossamer.cli.session import WAIT, session_of
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.ops.admin.quorum import run_add, run_force, run_remove, run_status
-from gossamer.ops.common.targets import parse_address
 
 
 def status(arguments: Arguments) -> int:
@@ -18,13 +17,14 @@ def status(arguments: Arguments) -> int:
 
 
 def add(arguments: Arguments) -> int:
-    target, address = target_of(arguments, arguments.target, writes=True), parse_address(arguments.member)
+    target = target_of(arguments, arguments.target, writes=True)
+    address = node_address(arguments, arguments.member)
     return run_add(session_of(arguments), target, address)
 
 
 def remove(arguments: Arguments) -> int:
     target = target_of(arguments, arguments.target, writes=True)
-    return run_remove(session_of(arguments), target, arguments.member)
+    return run_remove(session_of(arguments), target, node_name(arguments, arguments.member))
 
 
 def force(arguments: Arguments) -> int:

@@ -9,8 +9,8 @@ import sys
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
-from gossamer.cli.backup import SNAPSHOT_COMMANDS
-from gossamer.cli.connection import access_of
+from gossamer.cli.backup import KEY_FILE, SNAPSHOT_COMMANDS, SYSTEM, key_of
+from gossamer.cli.connection import access_of, checked_word
 from gossamer.cli.key_encoding import KEY_ENCODING
 from gossamer.cli.options import JSON_HELP, PROGRESS, Arguments, Means, Option, UsageError, check_output, flag
 from gossamer.cli.subcommand import Subcommand, Writes
@@ -18,6 +18,7 @@ from gossamer.cli.values import number, size_bytes
 from gossamer.ops.common.amounts import number_of
 
 if TYPE_CHECKING:
+    from gossamer.ops.data.locations import Location
     from gossamer.ops.data.sources import Source
     from gossamer.ops.files.rdb_files import WriteOptions
     from gossamer.ops.files.rdb_reading import Selection
@@ -41,8 +42,9 @@ ONLY_FOR_COMMAND: Final = {
     "-a": "protocol",
     "--allow-loss": "protocol",
 }
+NOT_THE_PASSWORD: Final = "here it takes a number of seconds, as in rdbtools; give a password with --pass"
 SOURCE_HELP: Final = (
-    "a file (plain, gzip or zstd), 'PATTERN*', a directory, - for standard input, an object such as "
+    "a file (plain, gzip or zstd), 'PATTERN*', a directory, a backup store, - for standard input, an object such as "
     "s3://BUCKET/KEY, or a live system: HOST:PORT, redis://..., sentinel://..., @NAME"
 )
 
@@ -54,6 +56,14 @@ def pattern(text: str) -> bytes:
     except re.error as error:
         raise argparse.ArgumentTypeError(f"not a regular expression: {text}: {error}") from None
     return data
+
+
+def added_seconds(text: str) -> int:
+    """The error does not repeat the value: in the other tools, -a takes the password."""
+    try:
+        return int(text)
+    except ValueError:
+        raise argparse.ArgumentTypeError(NOT_THE_PASSWORD) from None
 
 
 def slot_ranges(text: str) -> list[tuple[int, int]]:
@@ -109,9 +119,33 @@ def find(arguments: Arguments, locations: list[str]) -> list[Source]:
             from gossamer.ops.backup.aof_source import aof_source
 
             sources.append(aof_source(location.text))
+        elif location.kind is Kind.FOLDER:
+            sources += folder_sources(arguments, location)
         else:
             sources += sources_at(location, access_of(arguments))
+        if location.kind is not Kind.FOLDER:
+            for name in sorted(arguments.given & {"--system", "--key-file"}):
+                arguments.warn(f"{name} has no effect on a source that is not a backup store")
     return sources
+
+
+def folder_sources(arguments: Arguments, location: Location) -> list[Source]:
+    """The snapshot files in a folder; without any, the newest backup in it."""
+    from gossamer.ops.data.sources import NoSnapshotFound, SourceError, sources_at
+
+    problem = SourceError(f"{location.text} is not a backup store, which --system and --key-file need")
+    if not arguments.system and not arguments.key_file:
+        try:
+            return sources_at(location, None)
+        except NoSnapshotFound as error:
+            if location.text.startswith(("http://", "https://")) or "*" in location.text:
+                raise
+            problem = error
+    from gossamer.ops.backup.store_sources import store_sources
+
+    if found := store_sources(location.text, key_of(arguments), arguments.system):
+        return found
+    raise problem
 
 
 def print_all(lines: list[str]) -> None:
@@ -128,6 +162,8 @@ def report(arguments: Arguments) -> None:
     from gossamer.ops.files.rdb_report import SHOWN_BY_DEFAULT
     from gossamer.ops.files.rdb_summary import ReportRequest
 
+    if "-a" in arguments.given and arguments.command != "protocol":
+        arguments.warn(f"-a: {NOT_THE_PASSWORD}")
     sources = find(arguments, arguments.sources)
     for path in filter(os.path.exists, filter(None, (arguments.file, arguments.html))):
         if any(source.path and os.path.samefile(source.path, path) for source in sources):
@@ -225,7 +261,7 @@ def split(arguments: Arguments) -> None:
         raise UsageError("one of --into, --slots and --like is required")
     ranges = arguments.slots or rdb_files.equal_ranges(arguments.into)
     if arguments.like:
-        ranges = rdb_files.ranges_of_cluster(arguments.like, access_of(arguments))
+        ranges = rdb_files.ranges_of_cluster(checked_word(arguments, arguments.like), access_of(arguments))
     if not ranges or len(ranges) > 1000:
         raise ToolError("1 to 1000 files can be written")
     if len(ranges) > 1 and "{}" not in arguments.output:
@@ -337,12 +373,14 @@ REPORT_OPTIONS: Final = (
     export_option(
         "-a",
         "--amend-expire",
-        type=int,
+        type=added_seconds,
         default=0,
         metavar="N",
         help="with -c protocol: expire N seconds later",
         overridable=True,
     ),
+    SYSTEM,
+    KEY_FILE,
     PROGRESS,
 )
 TO_HELP: Final = (
@@ -387,6 +425,8 @@ SUBCOMMANDS: Final = (
             *GROUPING,
             KEY_ENCODING,
             flag("--csv", help="print a row for every changed key", not_with="--json"),
+            SYSTEM,
+            KEY_FILE,
             PROGRESS,
         ],
         Writes.NOTHING,
@@ -406,6 +446,8 @@ SUBCOMMANDS: Final = (
             FORCE,
             ALLOW_LOSS,
             STRICT,
+            SYSTEM,
+            KEY_FILE,
             PROGRESS,
         ],
         Writes.FILES,
@@ -430,6 +472,8 @@ SUBCOMMANDS: Final = (
             FORCE,
             ALLOW_LOSS,
             STRICT,
+            SYSTEM,
+            KEY_FILE,
             PROGRESS,
         ],
         Writes.FILES,
@@ -470,6 +514,8 @@ SUBCOMMANDS: Final = (
             TO,
             FORCE,
             ALLOW_LOSS,
+            SYSTEM,
+            KEY_FILE,
             PROGRESS,
         ],
         Writes.FILES,

@@ -88,8 +88,12 @@ def shown_target(word: str, target: Target | str) -> str:
 def restore(arguments: Arguments) -> int:
     from gossamer.ops.backup.restore_jobs import run_restore
     from gossamer.ops.common.progress import Progress
-    from gossamer.ops.data.locations import Kind, locate, locate_destination
+    from gossamer.ops.data.locations import Kind, is_bare_host, locate, locate_destination
 
+    if arguments.if_backup_exists and is_bare_host(arguments.backup):
+        arguments.backup = os.path.join(
+            ".", arguments.backup
+        )  # a store named after its server may not exist yet
     origin, destination = locate(arguments.backup), locate_destination(arguments.target)
     check_output(arguments, arguments.target)
     options = options_of(arguments, origin, destination)

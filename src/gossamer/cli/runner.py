@@ -5,6 +5,7 @@ Owns the exit status of a failure, and the JSON document. `failures.py` has the 
 
 from __future__ import annotations
 
+import os
 import sys
 
 from gossamer.cli.options import Arguments, UsageError
@@ -35,17 +36,31 @@ def run_tool(tool: str, subcommands: Sequence[Subcommand], argv: list[str]) -> i
         return run(by_name[f"{tool} {argv[0]}"], argv[1:])
     default = by_name.pop(tool, None)
     wants_overview = (not argv and default is None) or argv == ["help"] or asks_for_help(argv)
+    names = [name.split()[1] for name in by_name]
     if default is not None and not (by_name and wants_overview):
-        return run(default, argv)
+        status = run(default, argv)
+        if status in (ERROR, USAGE, INTERRUPTED) and names and argv:
+            suggest_subcommand(tool, argv[0], names)
+        return status
     head = f"usage: gossamer {tool} SUBCOMMAND ..." if default is None else default.help()
     text = f"{head}\n\n{overview(list(by_name.values()))}"
     if wants_overview:
         print(text)
         return 0
-    print_error(without_passwords(f"gossamer {tool}: no such subcommand: {argv[0]}"))
-    print(f"\n{text}", file=sys.stderr)
-    print_refusal(f"no such subcommand: {argv[0]}", argv)
+    from gossamer.cli.suggestions import unknown_subcommand
+
+    problem = unknown_subcommand(argv[0], names, f"gossamer {tool}")
+    print_error(f"gossamer {tool}: {problem}")
+    print_refusal(problem, argv)
     return USAGE
+
+
+def suggest_subcommand(tool: str, word: str, names: list[str]) -> None:
+    """Only after a failure, because the `lst` of `backup lst STORE` may really be a host."""
+    from gossamer.cli.suggestions import similar
+
+    if word.isalpha() and not os.path.exists(word) and (meant := similar(word, names)):
+        print_error(f"gossamer {tool}: {word} was taken as the source; did you mean '{tool} {meant}'?")
 
 
 def overview(subcommands: Sequence[Subcommand]) -> str:

@@ -25,9 +25,15 @@ from gossamer.ops.common.targets import (
     Address,
     Target,
     TargetError,
+    has_target_form,
+    is_certain_target,
+    is_host,
+    is_port,
+    port_hint,
     with_seed_name,
 )
 from gossamer.ops.shell import reply_text
+from gossamer.ops.shell.connection import ShellConnection
 from gossamer.ops.shell.shell import Failed, Shell, ShellOptions, leading_number, print_error, run_lines
 
 TYPE_CHECKING = False
@@ -37,10 +43,11 @@ if TYPE_CHECKING:
 
     from gossamer.ops.common.client import Connection, Word
 
-PREFERRED_WAIT_S: Final = 2.0  # for one of several addresses of the family that -4 or -6 names
+PREFERRED_WAIT_S: Final = 2.0  # for one of several addresses: of a list, or of the family of -4 or -6
 WARNING: Final = (
     "Warning: Using a password with '-a' or '-u' option on the command line interface may not be safe."
 )
+ADDRESS_FLAGS: Final = frozenset(("-h", "-p", "-s", "-u"))
 FORMS: Final = {
     "--raw": reply_text.RAW,
     "--no-raw": reply_text.STANDARD,
@@ -54,21 +61,47 @@ class BadQuotes(UsageError):
     """An argument whose quotes do not match. redis-cli reports this error on standard output."""
 
 
-def split(argv: Sequence[str]) -> Arguments:
-    """Options come first; the command begins at the first argument that is not an option or @NAME."""
+def is_target(word: str, given: dict[str, str]) -> bool:
+    """Whether the first word that is no option names the server. `given` has the options before it."""
+    if "--eval" in given or given.get("-X") == word:  # a key of the script, or a placeholder
+        return False
+    if not given.keys().isdisjoint(MODES.split()):  # as in `--scan user:1`
+        return ADDRESS_FLAGS.isdisjoint(given) and is_certain_target(word)
+    # Beside -h or -p, an unusual word is more likely a renamed command.
+    return has_target_form(word) if ADDRESS_FLAGS.isdisjoint(given) else is_certain_target(word)
+
+
+def warn_of_unused_target(arguments: Arguments, word: str) -> None:
+    """Warn if the first word of the command may have been meant as the server, or as its port."""
+    if "--eval" in arguments.given:
+        if is_certain_target(word):
+            arguments.warn("the word after the script is taken as a key; name a target before --eval")
+    elif is_port(word):
+        arguments.warn(f"{word} is taken as a command; {port_hint(word)}")
+    elif word != arguments.X and (has_target_form(word) or (is_host(word) and word.count(".") > 1)):
+        arguments.warn(f"using {DEFAULT_TARGET}; name another server as HOST:PORT, before the options")
+
+
+def split(argv: Sequence[str], is_link: bool = False) -> Arguments:
+    """Options and the target come first, then the command. The only target that a link takes there is @NAME."""
     known = {flag: option for option in CLI.all_options() for flag in option.flags}
     rest = list(argv)
     given: dict[str, str] = {}  # in the order of the command line
     values: dict[str, Any] = {}
     name = ""
-    while rest and rest[0].startswith("-" if name else ("-", "@")) and rest[0] != "-":
+    while rest:
         word = rest.pop(0)
-        if word.startswith("@"):
+        if word == "-" or not word.startswith("-"):
+            if name or not (word.startswith("@") or (not is_link and is_target(word, given))):
+                rest.insert(0, word)
+                break
             name = word
         elif word in UNSUPPORTED:
             raise UsageError(f"{word} is not supported; use redis-cli or valkey-cli")
         elif word not in known or (known[word].takes_value and not rest):
-            raise UsageError(f"Unrecognized option or bad number of args for: '{word}'")
+            from gossamer.cli.suggestions import unrecognized_option
+
+            raise UsageError(unrecognized_option(word, () if is_link else known))
         else:
             given.pop(word, None)
             given[word] = rest.pop(0) if known[word].takes_value else ""
@@ -77,6 +110,8 @@ def split(argv: Sequence[str]) -> Arguments:
     arguments = CLI.bind(values)
     arguments.in_order, arguments.rest, arguments.name = given, rest, name
     arguments.writes_servers = not arguments.read_only
+    if rest and (not name or is_port(rest[0])) and not is_link and ADDRESS_FLAGS.isdisjoint(given):
+        warn_of_unused_target(arguments, rest[0])
     return arguments
 
 
@@ -126,9 +161,12 @@ class Words:
         url = self.values.get("-u", "")
         if url and url.partition("://")[0] not in SCHEMES:
             raise TargetError("Invalid URI scheme")
-        if arguments.name and self.flags & {"-h", "-p", "-s", "-u"}:
-            raise UsageError(f"-h, -p, -s and -u cannot be used with {arguments.name}")
+        if arguments.name and self.flags & ADDRESS_FLAGS:
+            shown = arguments.name if arguments.name.startswith("@") else "a target such as HOST:PORT"
+            raise UsageError(f"-h, -p, -s and -u cannot be used with {shown}")
         target = target_of(arguments, arguments.name or url or DEFAULT_TARGET, uses_database=True)
+        if arguments.name and not target.name and not target.sentinel_name:
+            target = self.from_first_reachable(target)
         seed, access = self.preferred(self.overridden(target.seeds[0])), target.access
         unused = [option.name for option in TLS_OPTIONS if option.name in self.flags]
         if unused and not (arguments.tls or arguments.name or url.startswith(TLS_SCHEMES)):  # as in redis-cli
@@ -146,6 +184,20 @@ class Words:
             access=with_seed_name(replace(access, named=seeds), seed.hostname or seed.host),
             database=self.number("-n", target.database),
         )
+
+    def from_first_reachable(self, target: Target) -> Target:
+        """Drop the addresses at the start of a list that accept no connection. The last one always stays."""
+        while len(target.seeds) > 1:
+            first, *others = target.seeds
+            try:
+                ShellConnection(
+                    first, target.access.without_login(), self.seconds("-t") or PREFERRED_WAIT_S
+                ).close()
+                break
+            except Unreachable as error:
+                self.arguments.warn(f"{first}: {error.reason}; trying {others[0]}")
+                target = replace(target, seeds=tuple(others))
+        return target
 
     def overridden(self, address: Address) -> Address:
         """Apply -h, -p and -s. Between -u and -h or -p, the later one wins."""
@@ -231,8 +283,8 @@ def unquoted(word: bytes) -> bytes:
     return parts[0]
 
 
-def cli(words: list[str], program: str = "Redis") -> int:
-    """Run `gossamer cli`. Returns the exit status."""
+def cli(words: list[str], program: str = "") -> int:
+    """Run `gossamer cli`. A link such as redis-cli passes its product as `program`. Returns the exit status."""
     if "--help" in words[:1] or words == ["-h"]:
         print(CLI.help())
         return 0
@@ -248,11 +300,11 @@ def cli(words: list[str], program: str = "Redis") -> int:
         # after `call`, all words belong to the command
         return cluster([*words[:position], *words[position + 1 :]])
     try:
-        arguments = split(words)
+        arguments = split(words, is_link=bool(program))
     except UsageError as error:
         print_error(str(error))
         return 1
-    arguments.product = program
+    arguments.product = program or "Redis"
     return execute(CLI, arguments)
 
 
@@ -393,7 +445,7 @@ CLI: Final = Subcommand(
     Writes.SERVERS | Writes.FILES,
     ["gossamer cli -p 6379 GET greeting", "gossamer cli @orders --scan --pattern 'user:*'"],
     needs="info ping select command|info",
-    usage="[@NAME] [COMMAND [ARGUMENT...]]",
+    usage="[TARGET] [COMMAND [ARGUMENT...]]",
     details="Without a command it reads lines, at a terminal with completion, help and history. `--cluster ...` runs "
     f"`gossamer cluster ...`. The TLS options need --tls or rediss://. Not supported: {', '.join(UNSUPPORTED)}.",
     exit_status="0 success; 1 no connection, usage error, or an error reply with -e",

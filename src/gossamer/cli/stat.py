@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import sys
 from contextlib import closing
+from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -25,8 +26,9 @@ from gossamer.cli.runner import run
 from gossamer.cli.subcommand import Json, Subcommand, Writes
 from gossamer.cli.values import DECIMAL, DURATION_PART, duration_s, number
 from gossamer.ops.admin import failover
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.libraries import needs_library
-from gossamer.ops.common.targets import TargetError
+from gossamer.ops.common.targets import TargetError, is_port, port_hint
 
 if TYPE_CHECKING:
     from gossamer.ops.monitor.feed import StatOptions
@@ -34,6 +36,7 @@ if TYPE_CHECKING:
 DEFAULT_PORT: Final = 63790
 NUMBER: Final = re.compile(f"{DECIMAL}|{DURATION_PART}")  # the interval, then the count
 DEFAULT_KEYS: Final = 100
+USUAL_INTERVAL_MAX_S: Final = 60
 WITH_DEFAULTS: Final = {  # these options take a value only after `=`
     "--csv": "",
     "--server": str(DEFAULT_PORT),
@@ -43,8 +46,25 @@ WITH_DEFAULTS: Final = {  # these options take a value only after `=`
 
 def main(argv: list[str]) -> int:
     """Run `gossamer stat`. As in redis-stat, -h may precede a host."""
+    for word, following in pairwise(argv):
+        if word in WITH_DEFAULTS and resembles_value(word, following):
+            print_error(
+                f"gossamer stat: warning: {word} takes a value only after =, as in {word}={following}"
+            )
     argv = [f"{word}={WITH_DEFAULTS[word]}" if word in WITH_DEFAULTS else word for word in argv]
     return run(STAT, argv if argv == ["-h"] else [word for word in argv if word != "-h"])
+
+
+def resembles_value(option: str, word: str) -> bool:
+    """Whether the word after an option is an unlikely target or interval."""
+    if option == "--csv":
+        return word.lower().endswith((".csv", ".log", ".out", ".tsv", ".txt")) and not word.startswith("-")
+    return is_port(word) and int(word) > USUAL_INTERVAL_MAX_S
+
+
+def resembles_port(interval: str) -> bool:
+    """Whether a number is an unprivileged port, and no multiple of half an hour."""
+    return is_port(interval) and int(interval) >= 1024 and int(interval) % 1800 != 0
 
 
 def stat(arguments: Arguments) -> int:
@@ -120,6 +140,8 @@ def options_of(arguments: Arguments) -> StatOptions:
 
     numbers = [duration_s(word) for word in arguments.words if NUMBER.fullmatch(word)]
     locations = [word for word in arguments.words if not NUMBER.fullmatch(word)]
+    if resembles_port(interval := next(filter(NUMBER.fullmatch, arguments.words), "")):
+        arguments.warn(f"{interval} is taken as the interval in seconds; {port_hint(interval)}")
     if len(numbers) > 2:
         raise UsageError("too many numbers: the first is the interval in seconds, the second the count")
     if any(each <= 0 for each in numbers):

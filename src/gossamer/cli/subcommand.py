@@ -6,8 +6,6 @@ lists its declarations in `SUBCOMMANDS`, and `tools.py` lists the modules.
 
 from __future__ import annotations
 
-import os
-
 from gossamer.cli.connection import CONNECTION_OPTIONS
 from gossamer.cli.options import DRY_RUN, JSON, JSON_LINES, YES, Arguments, Option, UsageError, help_rows
 from gossamer.ops.common.light_dataclasses import dataclass
@@ -135,15 +133,12 @@ class Subcommand:
         parser = self.parser()
         parse = parser.parse_args if "--" in argv else parser.parse_intermixed_args  # the latter drops "--"
         try:
-            return self.bind(vars(parse(argv)))
+            values = vars(parse(argv))
         except UsageError as error:
-            import re
+            from gossamer.cli.suggestions import explained
 
-            if re.match("unrecognized arguments: [^-]", str(error)) and sum(map(os.path.isfile, argv)) > 1:
-                raise UsageError(
-                    f"{error}; name several files by a pattern in quotes, as in 'shard-*.rdb'"
-                ) from None
-            raise
+            raise UsageError(explained(str(error), argv, self.all_options())) from None
+        return self.bind(values)
 
     def bind(self, values: dict[str, Any]) -> Arguments:
         """Add the defaults to the given values, and check their combination. Raises UsageError.

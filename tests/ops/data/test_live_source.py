@@ -107,5 +107,5 @@ def test_a_store_or_an_unquoted_pattern_gets_a_hint(redis_pair, tmp_path):
     source, target = redis_pair
     do(source, "SET a 1")
     succeeds("backup", source, tmp_path)
-    assert succeeds("rdb", "-c", "justkeys", fails("rdb", "-c", "memory", tmp_path).split()[-1]) == "a\n"
+    assert succeeds("rdb", "-c", "justkeys", tmp_path).splitlines()[1:] == ["a"]
     assert "in quotes" in fails("restore", *tmp_path.glob("2*/*"), target, status=2)

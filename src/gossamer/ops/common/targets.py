@@ -1,6 +1,7 @@
 """The targets of the tools: addresses, logins, and the targets file that names them.
 
-Owns the only parser of targets. Must not know what a tool does there. Makes no connections.
+Owns the only parser of targets, and decides which words are targets where others are allowed too. Must not know what
+a tool does there. Makes no connections.
 
     10.0.0.1            10.0.0.1:7000         :7000           [::1]:7000        /run/redis.sock
     ada:secret@host     secret@host           host:7000/2     host:7000/secret (as in redis-stat)
@@ -44,6 +45,7 @@ PASSWORD_COMMAND_TIMEOUT_S: Final = 60
 TLS_SCHEMES: Final = ("rediss", "valkeys", "sentinels")
 EMBEDDED_FOLDER: Final = "gossamer-embedded"  # in a directory of gossamer.open()
 SCHEMES: Final = ("redis", "valkey", "sentinel", "unix", *TLS_SCHEMES)
+FILE_SUFFIXES: Final = tuple(".acl .aof .conf .csv .gz .html .json .log .rdb .sock .toml .txt .zst".split())
 # Query parameters of a URL (redis-py's names) and keys of the targets file -> fields of Access or Tls.
 LOGIN_PARAMETERS: Final = {
     "username": "user",
@@ -249,7 +251,7 @@ def target_of_text(text: str, given: Access) -> Target:
         )
     if text.startswith("/") or os.path.isabs(text):
         return Target((Address("", 0, text),), given)
-    if is_relative_path or ("/" in text and ":" not in text and os.path.exists(text)):  # not HOST/PASSWORD
+    if is_relative_path or is_existing_path(text):
         return Target((Address("", 0, os.path.abspath(text)),), given)
     login, host_port, tail = split_target(text)
     hosts = host_port.split(",")
@@ -259,6 +261,72 @@ def target_of_text(text: str, given: Access) -> Target:
     if login or not tail or is_digits(tail, 2):
         return with_database(target, tail)
     return replace(target, access=replace(given, password=tail))
+
+
+def is_existing_path(text: str) -> bool:
+    """Tells a socket's relative path from HOST and HOST/PASSWORD."""
+    return ("/" in text or text.endswith(".sock")) and ":" not in text and os.path.exists(text)
+
+
+def has_target_form(word: str) -> bool:
+    """Whether a word is a target rather than the name of a command or directive. A host name alone may be either."""
+    if (
+        word.replace("\\", "/").startswith(("@", "/", "./", "../"))
+        or os.path.isabs(word)
+        or is_existing_path(word)
+    ):
+        return True
+    if "://" in word:
+        return word.partition("://")[0].isalpha()
+    try:
+        login, hosts, _ = split_target(word)
+    except TargetError:  # the parser explains it
+        return True
+    has_number = ":" in hosts and hosts.rpartition(":")[2].isdigit()
+    return is_host(hosts) and (bool(login) or "," in hosts or has_number or are_literal_hosts(hosts))
+
+
+def is_certain_target(word: str) -> bool:
+    """Whether a word is a target rather than a key, such as `user:1000`."""
+    scheme, separator, _ = word.partition("://")
+    if separator:
+        return scheme in SCHEMES
+    return is_host(word[1:]) if word.startswith("@") else has_port(word) and are_literal_hosts(word)
+
+
+def are_literal_hosts(hosts: str) -> bool:
+    """Whether a list has only `localhost` and IP addresses. Any other name may be a mistyped file name."""
+    import _socket
+
+    try:
+        for each in hosts.split(","):
+            host = parse_address(each).host.partition("%")[0] if each else ""
+            if host != "localhost":
+                _socket.inet_pton(_socket.AF_INET6 if ":" in host else _socket.AF_INET, host)
+    except (TargetError, OSError, ValueError):
+        return False
+    return True
+
+
+def is_port(word: str) -> bool:
+    return is_digits(word, 5) and 0 < int(word) <= PORT_MAX
+
+
+def port_hint(port: str) -> str:
+    return f"for a port, write HOST:{port}, or :{port} on this machine"
+
+
+def doubt_about(word: str) -> str:
+    """A warning if a target was probably meant otherwise. Raises TargetError for a port without a host."""
+    if is_port(word):  # the resolver would make it an address in 0.0.0.0/16
+        raise TargetError(f"{word} is not a server; {port_hint(word)}")
+    if not is_host(word):
+        return ""
+    for port in filter(is_port, word.split(",")):
+        return f"{port} is taken as a host name; {port_hint(port)}"
+    if word.lower().endswith(FILE_SUFFIXES) and not has_target_form(word):
+        return f"{word} is taken as a host name, not as a file; check the order of the arguments"
+    return ""
 
 
 def split_target(text: str) -> tuple[str, str, str]:
@@ -290,7 +358,7 @@ def split_target(text: str) -> tuple[str, str, str]:
 
 def has_port(text: str) -> bool:
     _, colon, port = text.rpartition(":")
-    return bool(colon) and is_digits(port, 5) and 0 < int(port) <= PORT_MAX
+    return bool(colon) and is_port(port)
 
 
 def is_host(text: str) -> bool:
@@ -344,7 +412,7 @@ def parse_address(text: str, default_port: int = DEFAULT_PORT) -> Address:
 
 
 def parse_port(port: str, text: str) -> int:
-    if not is_digits(port, 5) or not 0 < int(port) <= PORT_MAX:
+    if not is_port(port):
         raise TargetError(f"not a port: {port or 'nothing'} in {text}")
     return int(port)
 

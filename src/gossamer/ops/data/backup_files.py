@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from gossamer.ops.backup.records import MANIFEST, is_name, read_manifest
+from gossamer.ops.backup.records import is_name, read_manifest
 from gossamer.ops.data.dataset import Slots
 from gossamer.ops.data.extras import UNREAD_ARCHIVE
 from gossamer.ops.data.node_files import SNAPSHOTS, saved_nodes, slots_of_node
@@ -85,13 +85,3 @@ def by_node_list(folder: str, node_ids: dict[str, str], is_whole_folder: bool) -
         file: ShardFile(primaries.get(name, []), problem if is_whole_folder else "")
         for file, name in node_ids.items()
     }
-
-
-def store_hint(folder: str, paths: Iterable[str]) -> str:
-    """If a folder with these files is a backup store, the end of a message that says what to name instead."""
-    names = [os.path.basename(os.path.dirname(path)) for path in paths if os.path.basename(path) == MANIFEST]
-    newest = max(filter(is_name, names), default="")
-    return (
-        newest
-        and f"; it is a backup store, so name one of its backups, such as {os.path.join(folder, newest)}/"
-    )

@@ -14,7 +14,7 @@ from typing import Final
 
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.file_urls import local_path
-from gossamer.ops.common.targets import EMBEDDED_FOLDER, LocationError, split_target
+from gossamer.ops.common.targets import EMBEDDED_FOLDER, LocationError, are_literal_hosts, split_target
 from gossamer.ops.data.aof_files import aofs_at
 from gossamer.ops.stores.object_store import is_object_url
 from gossamer.system.local_sockets import connect_local, is_local_socket
@@ -101,7 +101,12 @@ def is_address(word: str) -> bool:
     _, hosts, tail = split_target(word)
     if os.path.isdir(hosts) and not re.fullmatch(r"\d{1,2}", tail) and "@" not in word:
         return False  # a pattern or a missing file, in a folder that is named after a server
-    return any(map(ADDRESS.fullmatch, hosts.split(",")))
+    return any(map(ADDRESS.fullmatch, hosts.split(","))) or is_bare_host(word)
+
+
+def is_bare_host(word: str) -> bool:
+    """Whether a word is `localhost` or an IP address, or a list of them, without a port."""
+    return are_literal_hosts(word) and not any(map(ADDRESS.fullmatch, word.split(",")))
 
 
 def is_embedded(path: str) -> bool:

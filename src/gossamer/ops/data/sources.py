@@ -33,9 +33,17 @@ from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.suppress import cleanup_on_error
-from gossamer.ops.common.targets import Access, LocationError, TargetError, parse_target, without_passwords
+from gossamer.ops.common.targets import (
+    Access,
+    LocationError,
+    TargetError,
+    is_port,
+    parse_target,
+    port_hint,
+    without_passwords,
+)
 from gossamer.ops.data.aof_files import has_later_writes, has_usual_aof, manifests_in
-from gossamer.ops.data.backup_files import shard_files, store_hint
+from gossamer.ops.data.backup_files import shard_files
 from gossamer.ops.data.dataset import DataError, Part, Slots
 from gossamer.ops.data.extras import UNREAD_AOF, UNREAD_INCREMENTS
 from gossamer.ops.data.live_source import LiveSource
@@ -234,8 +242,7 @@ def stored_sources(word: str) -> Iterator[Source]:
     elif os.path.isdir(word):
         found = snapshots_in(word)
         if not found:
-            hint = store_hint(word, glob.glob(os.path.join(glob.escape(word), "*", "*.json")))
-            raise NoSnapshotFound(f"{word}: no .rdb file in this folder{hint}")
+            raise NoSnapshotFound(f"{word}: no .rdb file in this folder")
         yield from map(file_source, found)
     elif os.path.lexists(word):
         yield file_source(word)
@@ -247,7 +254,8 @@ def stored_sources(word: str) -> Iterator[Source]:
     else:
         with failures(without_passwords(word)), suppress(FileNotFoundError):
             os.stat(word)  # a directory above it may be unreadable
-        raise NoSnapshotFound(f"{word}: no such file (a server is HOST:PORT or redis://HOST)")
+        hint = port_hint(word) if is_port(word) else "a server is HOST:PORT or redis://HOST"
+        raise NoSnapshotFound(f"{word}: no such file ({hint})")
 
 
 def file_source(path: str) -> Source:
@@ -285,7 +293,6 @@ def objects(url: str) -> Iterator[Source]:
     if glob.has_magic(pattern) or not pattern:
         wanted = [pattern] if pattern else list(FOLDER_PATTERNS)
         listed = list_objects(store, folder, retries)
-        hint = "" if pattern else store_hint(url, [entry["path"] for entry in listed])
         if not pattern and any(entry["size"] and is_aof_of(folder, entry["path"]) for entry in listed):
             raise SourceError(
                 f"{url} has an append-only file; copy it to a local directory, or name a snapshot"
@@ -298,7 +305,7 @@ def objects(url: str) -> Iterator[Source]:
             if any(fnmatch.fnmatchcase(entry["path"].rpartition("/")[2], each) for each in wanted)
         }
         if not paths:
-            raise NoSnapshotFound(f"{url}: nothing matches{hint}")
+            raise NoSnapshotFound(f"{url}: nothing matches")
     for each, size in paths.items():
         if size < 0:
             try:
