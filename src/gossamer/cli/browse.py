@@ -159,8 +159,6 @@ OPTIONS: Final = (
     flag(
         "--allow-actions",
         help="allow changes: edit, rename, delete, restore, writes in the console, failovers",
-        json=Json.NONE,
-        if_interrupted="",
         needs=f"{WRITE_COMMANDS} @write watch multi exec publish {failover.COMMANDS} {FIND_SENTINELS}",
     ),
     Option(
