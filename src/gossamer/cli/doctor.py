@@ -46,6 +46,7 @@ SUBCOMMANDS: Final = (
                 "--ignore",
                 action="append",
                 metavar="KIND,...",
+                suggest=KINDS,
                 help="skip these findings; each shows its kind in brackets",
             ),
             flag("--quiet", help="print only warnings and critical findings, for cron"),

@@ -383,12 +383,18 @@ REPORT_OPTIONS: Final = (
     KEY_FILE,
     PROGRESS,
 )
-TO_HELP: Final = (
-    "the server that will load it: redis-6.2, redis-7.0, redis-7.2, redis-7.4, redis-8, redis-8.6, "
-    "redis-8.8, redis-8.10, redis-8.12, valkey-8, valkey-9, valkey-9.1, valkey-9.2"
-)
+RELEASES: Final = (
+    "redis-6.2 redis-7.0 redis-7.2 redis-7.4 redis-8 redis-8.6 redis-8.8 redis-8.10 redis-8.12 "
+    "valkey-8 valkey-9 valkey-9.1 valkey-9.2"
+).split()
+TO_HELP: Final = f"the server that will load it: {', '.join(RELEASES)}"
 TO: Final = Option(
-    "--to", default="", metavar="SERVER", help=f"{TO_HELP} (default: as the sources)", overridable=True
+    "--to",
+    default="",
+    metavar="SERVER",
+    suggest=RELEASES,
+    help=f"{TO_HELP} (default: as the sources)",
+    overridable=True,
 )
 ALLOW_LOSS: Final = flag("--allow-loss", help="write the file even if it cannot hold everything")
 STRICT: Final = flag(
@@ -441,7 +447,7 @@ SUBCOMMANDS: Final = (
         [
             Option("source", means=Means.DATA, help=SOURCE_HELP),
             Option("output", help="the new file; - for standard output"),
-            Option("--to", required=True, metavar="SERVER", help=TO_HELP, overridable=True),
+            Option("--to", required=True, metavar="SERVER", suggest=RELEASES, help=TO_HELP, overridable=True),
             flag("--keep-modules", help="keep module values and aux data; the server must have the modules"),
             FORCE,
             ALLOW_LOSS,

@@ -192,6 +192,7 @@ SUBCOMMANDS: Final = (
             *BOTH_SITES,
             Option(
                 "--to",
+                means=Means.SERVER,
                 metavar="SITE",
                 help="A or B; if it is active already, only disconnect the other's clients",
             ),
