@@ -18,6 +18,9 @@ def test_version_reports_the_build_mode(capsys):
     said = capsys.readouterr().out
     assert said.startswith(f"gossamer {__version__}\n")
     assert ("compiled: yes\n" if build.compiled() else "compiled: no (interpreted)\n") in said
+    assert len(said.splitlines()) <= 4
+    assert main(["--version", "--verbose"]) == 0
+    assert (build.HOT_MODULES[0] in capsys.readouterr().out) == build.compiled()
 
 
 def test_help_lists_the_subcommands(capsys):

@@ -31,7 +31,7 @@ def links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     (tmp_path / "gossamer").chmod(0o755)
     monkeypatch.setattr(sys, "executable", str(tmp_path / "python"))
     directory = tmp_path / "links"
-    assert main(["link", str(directory)]) == main(["link", "--valkey", str(directory)]) == 0
+    assert main(["link", "--legacy", str(directory)]) == main(["link", "--valkey", str(directory)]) == 0
     return directory
 
 
@@ -85,21 +85,21 @@ def test_symlinks_are_recreated_but_nothing_else_is_replaced(
     assert main(["link"]) == 2
 
 
+def test_legacy_links_are_made_only_on_request_and_replace_no_program(links: Path) -> None:
+    other = links.parent / "other"
+    assert main(["link", str(other)]) == 0 and len(os.listdir(other)) == 5
+    (other / "redis-trib.rb").write_text("the original")
+    (other / "redis-stat").symlink_to("unmounted")
+    assert main(["link", "--legacy", str(other)]) == 1
+    assert (other / "redis-trib.rb").read_text() == "the original"
+    assert os.readlink(other / "redis-stat") == "unmounted"
+    assert (other / "rdb").samefile(links / "rdb")
+
+
 @pytest.mark.processes
 def test_a_link_named_rdb_is_the_program_of_rdbtools(links: Path) -> None:
-    (links / "rdb").symlink_to(links.parent / "gossamer")
     dump = old_file(links, "databases")
     assert said(links / "rdb", "-c", "justkeys", "-n", "2", str(dump)) == "third\n"
-
-
-@pytest.mark.processes
-@pytest.mark.parametrize("name", ["redis-trib.rb", "redis-trib"])
-def test_a_link_that_the_user_makes_for_redis_trib_manages_clusters(links: Path, name: str) -> None:
-    (links / name).symlink_to(links.parent / "gossamer")
-    done = subprocess.run(
-        [links / name, "check", f"127.0.0.1:{free_port()}"], capture_output=True, text=True, check=False
-    )
-    assert (done.returncode, done.stderr[:30]) == (1, "Could not connect to Redis at ")
 
 
 @pytest.mark.processes

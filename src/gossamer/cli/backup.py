@@ -204,7 +204,10 @@ SUBCOMMANDS: Final = (
             PROGRESS,
         ],
         Writes.FILES,
-        ["gossamer backup 10.0.0.1:6379 /var/backups/redis --keep daily=7,weekly=4"],
+        [
+            "gossamer backup 10.0.0.1:6379 /var/backups/redis --keep daily=7,weekly=4",
+            "gossamer backup @orders s3://backups/orders --key-file backup.key",
+        ],
         needs=SNAPSHOT_COMMANDS,
         exit_status=RETENTION_STATUS,
         if_interrupted="The store may have an unfinished backup, which no restore uses. Run the same command again.",

@@ -148,7 +148,7 @@ def del_node(line: Line) -> Job:
     from gossamer.ops.cluster.members import run_del_node
 
     node_id = line.after_seed(1)[0]
-    return lambda session: run_del_node(session, node_id)
+    return lambda session: run_del_node(session, node_id, "stops_removed_node" in line.arguments)
 
 
 def move(line: Line) -> Job:

@@ -14,7 +14,7 @@ from typing import Final
 from gossamer.cli.cluster_options import WITHOUT_EFFECT
 from gossamer.cli.connection import CONNECTION_OPTIONS, access_of, target_of
 from gossamer.cli.options import Arguments, Option, UsageError
-from gossamer.cli.runner import ERROR, execute, overview, print_refusal
+from gossamer.cli.runner import ERROR, execute, print_refusal
 from gossamer.cli.session import fields_of, options_of
 from gossamer.cli.subcommand import Subcommand
 from gossamer.cli.suggestions import suggestion, unrecognized_option
@@ -33,13 +33,6 @@ WRONG_NUMBER: Final = "[ERR] Wrong number of arguments for specified --cluster s
 AFTER_CALL: Final = ("--only-", "--dry-run", "--simulate")  # still options at the end of a called command
 # Every subcommand accepts these options: one that does not declare them never prompts and changes nothing anyway.
 ALWAYS_MET: Final = ("--yes", "-y", "--dry-run", "--simulate", "--no-auth-warning")
-HELP: Final = """\
-usage: gossamer cluster SUBCOMMAND [options] ...
-
-{}
-
-The options of redis-cli --cluster work with and without their prefix: --cluster-replicas 1, --replicas 1.
-To resume an interrupted command, run it again."""
 
 
 class HelpRequested(Exception):
@@ -68,7 +61,9 @@ def parse(subcommands: Sequence[Subcommand], argv: list[str]) -> tuple[Subcomman
     name = "".join(rest[1:2] if wants_help else rest[:1])
     subcommand = next((each for each in subcommands if each.name == f"cluster {name}"), None)
     if wants_help:
-        raise HelpRequested(HELP.format(overview(subcommands)) if subcommand is None else subcommand.help())
+        from gossamer.cli.help.contents import tool_page
+
+        raise HelpRequested(tool_page("cluster").text() if subcommand is None else subcommand.help())
     if subcommand is None:
         hint = suggestion(name, [each.name.split()[1] for each in subcommands])
         raise UsageError(

@@ -21,11 +21,22 @@ def link(arguments: Arguments) -> None:
     directory.mkdir(parents=True, exist_ok=True)
     links: list[str] = []
     arguments.outcome.document.update(program=str(program), links=links)
-    for role in roles.SUBCOMMANDS:
-        link_path = directory / f"{'valkey' if arguments.valkey else 'redis'}-{role}{program.suffix}"
-        if link_program(program, link_path):
-            links.append(str(link_path))
-            print(link_path)
+    family = "valkey" if arguments.valkey else "redis"
+    names = [f"{family}-{role}" for role in roles.SUBCOMMANDS]
+    taken: list[str] = []
+    for name in [*names, *roles.LEGACY] if arguments.legacy else names:
+        link_path = directory / f"{name}{program.suffix}"
+        try:
+            if link_program(program, link_path):
+                links.append(str(link_path))
+                print(link_path)
+        except FileExistsError:
+            taken.append(link_path.name)
+    if taken:
+        raise OSError(
+            f"{directory} has other files with these names, which were not replaced: {', '.join(taken)}. "
+            "Remove them, or choose another directory and put it first on PATH"
+        )
 
 
 SUBCOMMANDS: Final = (
@@ -36,9 +47,10 @@ SUBCOMMANDS: Final = (
         [
             Option("directory", help="where to create them"),
             flag("--valkey", help="name them valkey-server and so on; these emulate Valkey"),
+            flag("--legacy", help=f"also create {', '.join(roles.LEGACY)}, for old runbooks"),
         ],
         Writes.FILES,
-        ["gossamer link ~/.local/bin"],
+        ["gossamer link ~/.local/bin", "gossamer link ~/.local/bin --legacy"],
         details="The links are redis-server, redis-sentinel, redis-check-rdb, redis-check-aof and redis-cli. "
         "Existing files are never replaced. On Windows they are copies of the launcher gossamer.exe.",
     ),

@@ -69,7 +69,7 @@ def dispatch(argv: list[str] | None) -> int:
         from gossamer.cli.completion.protocol import answer
 
         return answer(words[1])
-    if asks_server_for_help(first, words[1:]):
+    if words[1:] == ["--help"] or asks_server_for_help(first, words[1:]):
         return show_help([first])
     if first == "serve" and "--sentinel" in words:
         first = "sentinel"
@@ -85,7 +85,7 @@ def dispatch(argv: list[str] | None) -> int:
     if subcommand is None:
         return refuse_unknown(first, [*COMMANDS, "--help", "--version"])
     if argv is None and first in TOOLS:
-        hide_passwords(words[1:], first)
+        hide_passwords(words[1:], f"gossamer {first}")
     return subcommand(words[1:])
 
 
@@ -119,21 +119,25 @@ def refuse_unknown(word: str, known: list[str]) -> int:
     return 2
 
 
-def hide_passwords(words: list[str], tool: str) -> None:
+def hide_passwords(words: list[str], program: str) -> None:
     """End the process title before the first argument that may lead to a password: `ps` shows it to everyone."""
     for at, word in enumerate(words):
         if hints_at_password(word):
-            from gossamer.system.command_line import overwrite, title_memory
-
-            overwrite(*title_memory(), os.fsencode(" ".join(["gossamer", tool, *words[:at], "..."])))
+            set_title(" ".join([program, *words[:at], "..."]))
             return
+
+
+def set_title(title: str) -> None:
+    from gossamer.system.command_line import overwrite, title_memory
+
+    overwrite(*title_memory(), os.fsencode(title))
 
 
 def hints_at_password(word: str) -> bool:
     """Whether a word takes a password, or is a target that can have one: LOGIN@HOST or HOST[:PORT]/PASSWORD."""
     lower = word.lower()
     if (
-        lower.startswith("-a")
+        lower.startswith(("-a", "-va"))
         or "@" in word[1:]
         or any(part.endswith(PASSWORD_WORDS) for part in lower.split("="))
     ):
@@ -148,11 +152,13 @@ def hints_at_password(word: str) -> bool:
 
 def run_as_link(program: str, words: list[str]) -> int | None:
     """Run as the program that a link such as `redis-server` is named after. Returns None for any other name."""
-    from gossamer.cli.roles import product_of_client, role_of, version_line
+    from gossamer.cli.roles import LEGACY, product_of_client, role_of, version_line
 
+    if (name := os.path.basename(program)) in LEGACY:
+        return run_as_legacy(name, LEGACY[name], words)
     asks_for_version = words[:1] in (["--version"], ["-v"])
     if (product := product_of_client(program)) and not asks_for_version:
-        hide_passwords(words, "cli")
+        hide_passwords(words, "gossamer cli")
         return load_shell()(words, product)
     role = role_of(program)
     if role is None:
@@ -174,6 +180,22 @@ def run_as_link(program: str, words: list[str]) -> int | None:
     if name.startswith("check-") and not os.path.basename(program).startswith("gossamer"):
         words = ["--redis-output", *words]
     subcommand = find(name)
+    return None if subcommand is None else subcommand(words)
+
+
+def run_as_legacy(program: str, tool: str, words: list[str]) -> int | None:
+    """Run a tool under the name of the program that it replaces, such as `redis-trib.rb`."""
+    from gossamer import __version__
+    from gossamer.cli import legacy
+
+    if words == ["--version"]:
+        print(f"{program} (gossamer {__version__})")
+        return 0
+    words = legacy.translated(tool, words)
+    hide_passwords(words, program)
+    if tool == "stat" and "--daemon" in words:
+        set_title("redis-stat-daemon")  # scripts find the process by this name
+    subcommand = legacy.run_trib if tool == "cluster" else find(tool)
     return None if subcommand is None else subcommand(words)
 
 

@@ -218,6 +218,7 @@ SUBCOMMANDS: Final = (
         [
             "gossamer restore /var/backups/redis 10.0.0.1:6379",
             "gossamer restore s3://backups/orders @staging --to '2026-11-22 07:00:00' --keys 'cart:*'",
+            "gossamer restore old.example:6379 new.example:6379 --follow --hold",
             "gossamer restore /var/lib/redis 10.0.0.1:6379 --undo-flush",
         ],
         needs=f"{SNAPSHOT_COMMANDS} {SCAN_COMMANDS} mget {WRITE_COMMANDS} get {FIND_SENTINELS}",

@@ -25,20 +25,15 @@ SUBCOMMANDS: Final = {
     "check-aof": "check-aof",
     "cli": "cli",
 }
-OTHERS: Final = {"rdb": "rdb", "redis-trib.rb": "cluster", "redis-trib": "cluster"}
+# Discontinued programs, and the tools that replace them. `rdb` is the program of rdbtools.
+LEGACY: Final = {"redis-trib.rb": "cluster", "redis-trib": "cluster", "redis-stat": "stat", "rdb": "rdb"}
 FAMILIES: Final = {"gossamer": "redis", "redis": "redis", "valkey": "valkey"}
 
 
 def role_of(program: str) -> tuple[str, Compat] | None:
-    """The subcommand behind a name like `redis-server`, and the server that it emulates; None for other names.
-
-    `rdb` is the program of rdbtools, and `redis-trib.rb` the tool of old clusters. `gossamer link` makes no
-    links with these two names: the original programs may be installed too.
-    """
+    """The subcommand behind a name like `redis-server`, and the server that it emulates; None for other names."""
     from gossamer.base.compat import REDIS_72, VALKEY_80
 
-    if os.path.basename(program) in OTHERS:
-        return OTHERS[os.path.basename(program)], REDIS_72
     family, _, role = os.path.basename(program).partition("-")
     if family not in FAMILIES or role not in SUBCOMMANDS:
         return None

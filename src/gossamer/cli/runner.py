@@ -42,10 +42,10 @@ def run_tool(tool: str, subcommands: Sequence[Subcommand], argv: list[str]) -> i
         if status in (ERROR, USAGE, INTERRUPTED) and names and argv:
             suggest_subcommand(tool, argv[0], names)
         return status
-    head = f"usage: gossamer {tool} SUBCOMMAND ..." if default is None else default.help()
-    text = f"{head}\n\n{overview(list(by_name.values()))}"
     if wants_overview:
-        print(text)
+        from gossamer.cli.help.contents import tool_page
+
+        print(tool_page(tool).text())
         return 0
     from gossamer.cli.suggestions import unknown_subcommand
 
@@ -61,12 +61,6 @@ def suggest_subcommand(tool: str, word: str, names: list[str]) -> None:
 
     if word.isalpha() and not os.path.exists(word) and (meant := similar(word, names)):
         print_error(f"gossamer {tool}: {word} was taken as the source; did you mean '{tool} {meant}'?")
-
-
-def overview(subcommands: Sequence[Subcommand]) -> str:
-    width = max(len(subcommand.name) for subcommand in subcommands)
-    lines = [f"  gossamer {each.name:{width}}  {each.summary}" for each in subcommands]
-    return "\n".join(["subcommands (each has --help):", *lines])
 
 
 def before_separator(argv: list[str]) -> list[str]:

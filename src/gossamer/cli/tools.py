@@ -32,7 +32,7 @@ TOOLS: Final = {
     "check-rdb": ("check", "check an RDB file, and salvage the keys of a damaged one"),
     "check-aof": ("check", "check an append-only file, and fix a truncated one"),
     "acl": ("acl", "print the least-privileged ACL user for a subcommand"),
-    "link": ("link", "create links named redis-server, redis-cli and so on"),
+    "link": ("link", "create links named redis-server, redis-cli, redis-trib.rb and so on"),
     "completion": ("installing", "print the completion script for bash, zsh or fish"),
     "man": ("installing", "write the man pages"),
 }

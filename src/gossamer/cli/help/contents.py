@@ -16,6 +16,10 @@ GROUPS: Final = {
     "work with files": "rdb check-rdb check-aof",
     "set up this machine": "completion man link",
 }
+DETAILS: Final = {  # of tools that are only a set of subcommands
+    "cluster": "The options of redis-cli --cluster work with and without their prefix: --cluster-replicas 1, "
+    "--replicas 1. To resume an interrupted command, run it again.",
+}
 EXAMPLES: Final = (
     "gossamer serve",
     "gossamer cli SET greeting hello",
@@ -55,7 +59,8 @@ def tool_page(tool: str) -> Page:
     if default is not None:
         return default.page(listed)
     examples = Section("examples", lines=[each.examples[0] for each in by_name.values()][:5])
-    sections = [listed, examples, pointers(tool, any(each.needs for each in by_name.values()))]
+    connects = any(each.needs for each in by_name.values())
+    sections = [Section(text=DETAILS.get(tool, "")), listed, examples, pointers(tool, connects)]
     return Page(f"gossamer {tool}", COMMANDS[tool][1], f"gossamer {tool} SUBCOMMAND [options] ...", sections)
 
 

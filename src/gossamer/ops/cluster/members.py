@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Final
 
 from gossamer.ops.cluster.bans import BAN_S, is_banned, renew_id
@@ -197,7 +198,7 @@ def copy_functions_to_new_primary(session: Session, member: Member, new: Member)
 # -- del-node -----------------------------------------------------------------------------------------------
 
 
-def run_del_node(session: Session, node_id: str) -> int:
+def run_del_node(session: Session, node_id: str, stops_node: bool) -> int:
     options = session.options
     session.print_line(f">>> Removing node {node_id} from cluster {format_address(options.seeds[0])}")
     journal = Journal("del-node", [node_id], options.journal)
@@ -238,9 +239,26 @@ def run_del_node(session: Session, node_id: str) -> int:
             if not confirm_forgotten(session, view, [full_id]):
                 raise Stop("[ERR] Gossip brings the node back. Run the same command again.")
             wait_for_removal(session, view, member_id)
+            if stops_node and is_complete and address:
+                stop_removed(session, full_id, address)
         if is_complete:
             journal.end()
         return 0
+
+
+def stop_removed(session: Session, node_id: str, address: str) -> None:
+    """Shut a removed node down, as redis-trib.rb does, unless the server at its address is in use again."""
+    try:
+        member = join_member(session, address_at(address))
+    except NoCluster:
+        return
+    with member.connection:
+        if member.node_id == node_id and is_empty(member):
+            session.print_line(">>> SHUTDOWN the node.")
+            with suppress(Unreachable):  # on success, the connection ends without a reply
+                member.connection.call("SHUTDOWN")
+        else:
+            session.print_line(f"*** {member} is in use again: it is not shut down.")
 
 
 def remove_node(session: Session, view: ClusterView, node_id: str, address: str) -> bool:
