@@ -29,6 +29,7 @@ EXPECTED: Final = (
 # The tools wrap an error in others, or store it as text, so only its text tells the kind. "with error:" begins the
 # reply of another server to MIGRATE.
 KINDS: Final = {
+    "usage": r"^\[ERR\] Wrong number of arguments for",
     "login": rf"(?<!with error): (NOAUTH|WRONGPASS) |{LOGIN_REFUSED}",
     "permission": r"(?<!with error): NOPERM ",
     "unreachable": r"(?i):\d+( does not answer)?: (connection refused|no answer in time|no route to host|"

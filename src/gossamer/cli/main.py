@@ -83,7 +83,7 @@ def dispatch(argv: list[str] | None) -> int:
         return 1
     subcommand = load_shell() if first == "cli" and argv is None else find(first)
     if subcommand is None:
-        return refuse_unknown(first, [*COMMANDS, "--help", "--version"])
+        return refuse_unknown(words, [*COMMANDS, "--help", "--version"])
     if argv is None and first in TOOLS:
         hide_passwords(words[1:], f"gossamer {first}")
     return subcommand(words[1:])
@@ -107,15 +107,18 @@ def show_help(names: list[str]) -> int:
         named = [each for each in subcommands_of(names[0]) if each.name == " ".join(names[:2])]
         page = named[0].page() if named and names[1:] else tool_page(names[0])
     else:
-        return refuse_unknown(names[0], [*COMMANDS, *TOPICS])
+        return refuse_unknown(names, [*COMMANDS, *TOPICS])
     print(page.text())
     return 0
 
 
-def refuse_unknown(word: str, known: list[str]) -> int:
+def refuse_unknown(words: list[str], known: list[str]) -> int:
+    from gossamer.cli.runner import print_refusal
     from gossamer.cli.suggestions import unknown_subcommand
 
-    print(f"gossamer: {unknown_subcommand(word, known, 'gossamer')}", file=sys.stderr)
+    problem = unknown_subcommand(words[0], known, "gossamer")
+    print(f"gossamer: {problem}", file=sys.stderr)
+    print_refusal(problem, words)
     return 2
 
 

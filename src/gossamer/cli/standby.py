@@ -202,6 +202,8 @@ SUBCOMMANDS: Final = (
         Writes.SERVERS | Writes.FILES,
         ["gossamer standby switchover @paris @oslo --to @oslo"],
         needs=COPYING,
+        if_interrupted="The roles may have changed, or both sites may refuse writes. Run it again, and name the site "
+        "that is to be active with --to.",
         details="Compares the sites, stops the writes of the active one, waits for the last of them, and opens the "
         "standby. If it is interrupted, repeat it.",
         failures=failures,

@@ -192,7 +192,11 @@ OPTIONS: Final = (
         help="characters for the lines",
         overridable=True,
     ),
-    flag("--json", help="print each sample as a JSON object on a line", not_with="--csv --server --version"),
+    flag(
+        "--json",
+        help="print each sample as a JSON object on a line",
+        not_with="--csv --server --verbose --version",
+    ),
     flag("--no-color", help="no colors; also $NO_COLOR"),
     Option(
         "--csv",

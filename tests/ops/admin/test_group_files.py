@@ -180,7 +180,7 @@ def test_apply_refuses_a_file_that_it_cannot_use_or_check_or_that_opens_the_grou
     group.group.replicas[1].kill()
     assert "does not answer" in tool(group, f"config apply TARGET {file} --yes")[1]["error"]
     with gossamer.Server() as single:
-        assert "no group" in run_tool(["config", "apply", single.url, str(file)])[1]
+        assert "no group" in run_tool(["config", "apply", single.url, str(file)])[2]
 
 
 def test_apply_fails_if_a_member_does_not_get_the_change(group, tmp_path):

@@ -13,7 +13,7 @@ from pathlib import Path
 from gossamer.base.event_log import EventLog
 from gossamer.engine.dispatch.shared_changes import USER
 from gossamer.ops.admin.member_copy import COPY_AGAIN, LocalFiles, MemberCopy
-from gossamer.ops.common.guard import check_change
+from gossamer.ops.common.guard import check_change, record_change
 from gossamer.ops.common.session import Session, Stop
 from gossamer.replication.group.kept_state import kept_file
 from gossamer.replication.group.shared_file import SharedFile
@@ -43,9 +43,10 @@ def run_clone(session: Session, paths: Sequence[str], keeps_settings: bool = Fal
             kept_state = latest_state(session, copies)
         else:
             report_dropped(session, copies)
-        check_change(f"clone {', '.join(copy.name for copy in copies)}")
+        check_change(f"clone {', '.join(copy.name for copy in copies)}", is_deferred=True)
         if not session.accepts("Are these copies, and not the members' own directories?"):
             return 1
+        record_change()
         for copy in copies:
             copy.clone(kept_state)
     session.print_line(

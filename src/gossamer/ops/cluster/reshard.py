@@ -74,7 +74,7 @@ def ask_count(count: int) -> int:
     for answer in answers(f"How many slots do you want to move (from 1 to {SLOTS})? "):
         if answer.isascii() and answer.isdigit() and len(answer) < 6 and 0 < int(answer) <= SLOTS:
             return int(answer)
-    raise Stop("[ERR] The number of slots is missing (--cluster-slots).")
+    raise Stop("[ERR] The number of slots is missing (--cluster-slots), so no slot was moved.")
 
 
 def primary_named(session: Session, view: ClusterView, name: str) -> Member | None:
@@ -92,7 +92,7 @@ def ask_target(session: Session, view: ClusterView, name: str) -> Member:
     for answer in [name] if name else answers("What is the receiving node ID? "):
         if (member := primary_named(session, view, answer)) is not None:
             return member
-    raise Stop("" if name else "[ERR] The receiving node is missing (--cluster-to).")
+    raise Stop("" if name else "[ERR] The receiving node is missing (--cluster-to), so no slot was moved.")
 
 
 def ask_sources(session: Session, view: ClusterView, target: Member, names: list[str]) -> list[Member]:
