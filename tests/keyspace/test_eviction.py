@@ -15,7 +15,7 @@ from gossamer.base.rng import Random64
 from gossamer.keyspace.events import NOTIFY_EVICTED, KeyspaceListener
 from gossamer.keyspace.eviction import Evictor, eviction_time_limit_us
 from gossamer.keyspace.keyspace import Keyspace
-from gossamer.keyspace.state import ACCESS_LFU, KeyspaceState
+from gossamer.keyspace.state import KeyspaceState
 
 MINUTE_MS = 60_000
 DAY_MS = 86_400_000
@@ -58,9 +58,8 @@ def keyspace_with(policy: bytes, samples: int = 5) -> tuple[Keyspace, Evictor, R
     limits.maxmemory_samples = samples
     recorder = Recorder()
     state = KeyspaceState(limits, Random64(7), recorder)
-    if policy.endswith(b"lfu"):
-        state.access_mode = ACCESS_LFU
     state.set_time(DAY_MS * 20_000)
+    state.apply_policy()
     keyspace = Keyspace(state, 4)
     return keyspace, Evictor(keyspace), recorder
 

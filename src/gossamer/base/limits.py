@@ -18,6 +18,8 @@ POLICY_LFU: Final = 1 << 2
 POLICY_RANDOM: Final = 1 << 3
 POLICY_TTL: Final = 1 << 4
 POLICY_WRITES_TOUCH: Final = 1 << 5  # with POLICY_LRU: least recently modified
+POLICY_WEIGHTED: Final = 1 << 6
+POLICY_TRACKS_USE: Final = POLICY_LRU | POLICY_LFU | POLICY_WEIGHTED
 POLICY_NOEVICTION: Final = 0
 POLICIES: Final[dict[bytes, int]] = {
     b"volatile-lru": POLICY_VOLATILE | POLICY_LRU,
@@ -30,6 +32,8 @@ POLICIES: Final[dict[bytes, int]] = {
     b"allkeys-random": POLICY_RANDOM,
     b"allkeys-lrm": POLICY_LRU | POLICY_WRITES_TOUCH,
     b"noeviction": POLICY_NOEVICTION,
+    b"volatile-weighted": POLICY_VOLATILE | POLICY_WEIGHTED,
+    b"allkeys-weighted": POLICY_WEIGHTED,
 }
 
 # Replaces `proto-max-bulk-len` for writes that another server or an earlier run has already accepted.

@@ -15,9 +15,9 @@ from gossamer.datatypes.back_lengths import UNKNOWN
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
+from gossamer.keyspace.access import restored_field
 from gossamer.keyspace.database import NO_EXPIRE
 from gossamer.keyspace.events import NOTIFY_GENERIC
-from gossamer.keyspace.state import ACCESS_LFU
 from gossamer.rdb.format import (
     PAYLOAD_FOOTER_BYTES,
     TYPE_ARRAY,
@@ -186,21 +186,12 @@ def restore(session: Session, argv: list[bytes]) -> None:
         db.set_string(key, value, expire_ms, False)
     else:
         db.store_with_expire(key, value, expire_ms)
-    set_access(session, key, options)
+    if options.idle_seconds >= 0 or options.frequency >= 0:
+        db.set_access_field(key, restored_field(options.idle_seconds, options.frequency, session.state))
     propagate_restore(session, argv, value, 0 if options.absolute_ttl else expire_ms)
     session.changed(key, NOTIFY_GENERIC, b"restore")
     session.replaced(db, key, old_type, b"string" if isinstance(value, bytes) else value.type_name())
     session.reply.ok()
-
-
-def set_access(session: Session, key: bytes, options: RestoreOptions) -> None:
-    """Give a restored key the idle time or frequency that it had, whichever the eviction policy tracks."""
-    state = session.state
-    if state.access_mode == ACCESS_LFU:
-        if options.frequency >= 0:
-            session.db.set_access_field(key, (state.access_now & 0xFFFF00) | options.frequency)
-    elif options.idle_seconds >= 0:
-        session.db.set_access_field(key, (state.now_ms // 1000 - options.idle_seconds) & 0xFFFFFF)
 
 
 _KEY_SPEC: Final = (KeySpec("OW update", index=1),)

@@ -5,11 +5,11 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.base.limits import POLICY_LFU, POLICY_LRU
+from gossamer.base.limits import POLICY_TRACKS_USE
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
-from gossamer.keyspace.access import lfu_decayed, lru_idle_seconds
-from gossamer.keyspace.state import ACCESS_LRU
+from gossamer.keyspace.access import frequency_of, idle_seconds_of
+from gossamer.keyspace.state import ACCESS_LFU, ACCESS_LRU
 
 _SHARED_REFERENCES: Final = 2147483647  # the refcount that Redis reports for shared integers
 _SHARED_DIGITS: Final = 4
@@ -59,8 +59,7 @@ def freq(session: Session, argv: list[bytes]) -> None:
     state = session.state
     if state.access_mode == ACCESS_LRU:
         raise CommandError(_NOT_LFU)
-    now_minutes: i64 = (state.now_ms // 60000) & 0xFFFF
-    session.reply.integer(lfu_decayed(session.db.access_field(argv[2]), now_minutes, session.limits))
+    session.reply.integer(frequency_of(session.db.access_field(argv[2]), state))
 
 
 def idletime(session: Session, argv: list[bytes]) -> None:
@@ -68,9 +67,9 @@ def idletime(session: Session, argv: list[bytes]) -> None:
     if not exists_or_reply_null(session, argv[2]):
         return
     state = session.state
-    if state.access_mode != ACCESS_LRU:
+    if state.access_mode == ACCESS_LFU:
         raise CommandError(_IS_LFU)
-    session.reply.integer(lru_idle_seconds(session.db.access_field(argv[2]), state.now_ms))
+    session.reply.integer(idle_seconds_of(session.db.access_field(argv[2]), state))
 
 
 def refcount(session: Session, argv: list[bytes]) -> None:
@@ -86,7 +85,7 @@ def references(session: Session, key: bytes) -> i64:
     limits = session.limits
     if limits.compat.embeds_key_in_value:
         return 1
-    if limits.maxmemory_bytes != 0 and limits.maxmemory_policy & (POLICY_LRU | POLICY_LFU):
+    if limits.maxmemory_bytes != 0 and limits.maxmemory_policy & POLICY_TRACKS_USE:
         return 1
     if db.encoding(key) == b"int" and db.exists(key):
         shared = db.found_string_length(key) <= _SHARED_DIGITS and db.found_string_cut(key, 0, 1) != b"-"

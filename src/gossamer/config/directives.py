@@ -13,7 +13,14 @@ import math
 from typing import Final
 
 from gossamer.base.compat import COMPATS, REDIS_72, Compat
-from gossamer.base.limits import POLICIES, POLICY_NOEVICTION, SANITIZE_NOBODY, SEARCH_DEFAULTS, SEARCH_SCORERS
+from gossamer.base.limits import (
+    POLICIES,
+    POLICY_NOEVICTION,
+    POLICY_WEIGHTED,
+    SANITIZE_NOBODY,
+    SEARCH_DEFAULTS,
+    SEARCH_SCORERS,
+)
 from gossamer.config.checks import (
     check_announced_address,
     check_cluster_file,
@@ -159,9 +166,10 @@ def valkey(directive: Directive, default: object) -> Directive:
     return directive
 
 
-def words_only(directive: Choice, versions: dict[bytes, str]) -> Choice:
+def words_only(directive: Choice, versions: dict[bytes, str], own_bits: int = 0) -> Choice:
     """Restrict individual words of a choice to some releases."""
     directive.only_in = versions
+    directive.own_bits = own_bits
     return directive
 
 
@@ -403,6 +411,7 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
         words_only(
             choice("maxmemory-policy", POLICY_NOEVICTION, tuple(POLICIES.items())),
             {b"volatile-lrm": "redis_88", b"allkeys-lrm": "redis_88"},
+            POLICY_WEIGHTED,
         ),
         "maxmemory_policy",
     ),

@@ -302,6 +302,9 @@ class Choice(Directive):
         super().__init__(name, default, flags)
         self.choices: tuple[tuple[bytes, int], ...] = choices
         self.only_in: dict[bytes, str] = {}  # word -> the releases that know it, like `only`
+        self.own_bits: int = (
+            0  # mark the words that only Gossamer has, which Redis's error message does not list
+        )
 
     def parse(self, words: list[bytes], current: object, compat: Compat) -> object:
         if len(words) != 1 and not self.flags & MULTIPLE:
@@ -317,7 +320,7 @@ class Choice(Directive):
             if words:
                 self.check(value)
                 return value
-        names = ", ".join(word.decode() for word, _ in choices)
+        names = ", ".join(word.decode() for word, number in choices if not number & self.own_bits)
         raise ConfigError(f"argument(s) must be one of the following: {names}")
 
     def check(self, value: int) -> None:

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from gossamer.base.event_log import LOG_VERBOSE
-from gossamer.base.limits import POLICY_LFU, POLICY_LRU
+from gossamer.base.limits import POLICY_TRACKS_USE
 from gossamer.embedded.disk_space import DiskSpace
 from gossamer.embedded.installation import ImportGuard, is_replaced
 from gossamer.persistence.persistence import Persistence
@@ -122,7 +122,7 @@ class EmbeddedHost(Host):
     def save_accesses(self) -> bool:
         """Start a last rewrite if eviction depends on reads, which only a base records. Returns whether it did."""
         persistence, engine = self.persistence, self.persistence.engine
-        if self.has_saved_accesses or not engine.limits.maxmemory_policy & (POLICY_LRU | POLICY_LFU):
+        if self.has_saved_accesses or not engine.limits.maxmemory_policy & POLICY_TRACKS_USE:
             return False
         self.has_saved_accesses = True
         rewrites = persistence.rewrites

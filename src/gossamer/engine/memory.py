@@ -1,7 +1,8 @@
 """Memory accounting for INFO memory, maxmemory and MEMORY STATS.
 
-`used_memory` counts keys and values with their tables, client and cluster bus buffers, and the Lua runtimes. It
-excludes the program itself (Python, the compiled code, the command table), which therefore counts against no limit.
+`used_memory` counts keys and values with their tables, client and cluster bus buffers, the Lua runtimes, and the tables
+of a weighted policy. It excludes the program itself (Python, the compiled code, the command table), which therefore
+counts against no limit.
 Resident memory is reported by the OS; INFO shows the program's share of it.
 """
 
@@ -68,4 +69,7 @@ class MemoryAccount:
         if self.engine.keyspace.modules.active:
             self.engine.keyspace.modules.deliver()
         buffers: i64 = self.engine.client_memory.used_bytes() + self.cluster_links_bytes
+        weighted = self.engine.state.weighted
+        if weighted is not None:
+            buffers += weighted.used_bytes()
         return buffers + self.scripts_bytes + self.engine.keyspace.used_bytes()

@@ -164,11 +164,17 @@ class Database:
     def touch_found(self) -> None:
         """Update the access field of the entry at the cursor."""
         state = self.state
-        if not state.touches or state.has_child:
+        if not state.touches:
             return
         old: i64 = self.table.at_extra
         new: i64 = state.access_now
-        if state.access_mode != ACCESS_LRU:
+        if state.weighted is not None:
+            if not state.weighted.records_reads(state.has_child):
+                return
+            new = state.weighted.touched(old, self.table.at_expire != 0)
+        elif state.has_child:
+            return
+        elif state.access_mode != ACCESS_LRU:
             new = lfu_touched(old, new >> 8, state.limits, state.rng)
         if new != old:
             self.table.set_found_extra(new)
@@ -178,8 +184,18 @@ class Database:
         state = self.state
         if state.touches and state.access_mode == ACCESS_LRU:
             self.table.new_extra = state.access_now
+        elif state.touches and state.weighted is not None:
+            self.table.new_extra = state.weighted.touched(self.table.at_extra, self.table.at_expire != 0)
         else:
             self.table.new_extra = self.table.at_extra
+
+    def new_access(self, key: bytes, value: bytes | Value) -> i64:
+        """The access field of a key that is being created."""
+        weighted = self.state.weighted
+        if weighted is None:
+            return self.state.access_now
+        size: i64 = i64(len(value)) if isinstance(value, bytes) else value.memory_bytes()
+        return weighted.created(key, self.index, size)
 
     def find_read(self, key: bytes) -> bool:
         """find() for a read: counts the hit or miss, updates the access field."""
@@ -189,21 +205,24 @@ class Database:
             if not state.limits.maxmemory_policy & POLICY_WRITES_TOUCH:
                 self.touch_found()
             return True
-        state.misses += 1
-        if state.notify_mask & NOTIFY_KEY_MISS:
-            state.notify(NOTIFY_KEY_MISS, b"keymiss", key, self.index)
+        self.record_miss(key)
         return False
 
     def find_read_untouched(self, key: bytes) -> bool:
         """find_read() that leaves the access field alone (EXISTS, TYPE, TTL)."""
-        state = self.state
         if self.find(key):
-            state.hits += 1
+            self.state.hits += 1
             return True
+        self.record_miss(key)
+        return False
+
+    def record_miss(self, key: bytes) -> None:
+        state = self.state
         state.misses += 1
+        if state.weighted is not None and state.weighted.was_evicted(key, self.index):
+            state.evicted_misses += 1
         if state.notify_mask & NOTIFY_KEY_MISS:
             state.notify(NOTIFY_KEY_MISS, b"keymiss", key, self.index)
-        return False
 
     def find_write(self, key: bytes) -> bool:
         """find() for a write: updates the access field, and removes an expired key that find() only hid."""
@@ -430,7 +449,7 @@ class Database:
         state = self.state
         self.remove_hidden(key)
         table = self.table
-        table.new_extra = state.access_now
+        table.new_extra = self.new_access(key, value)
         table.insert(key, kind, value, expire_ms)
         if state.notify_mask & NOTIFY_NEW:
             state.notify(NOTIFY_NEW, b"new", key, self.index)
@@ -556,7 +575,7 @@ class Database:
             return
         assert value.ref < 0, "a held value belongs to one key"
         self.remove_hidden(key)
-        table.new_extra = self.state.access_now
+        table.new_extra = self.new_access(key, value)
         if expire_ms < 0:
             expire_ms = 0
         self.insert_value(key, value, expire_ms)
@@ -606,7 +625,7 @@ class Database:
         state = self.state
         kind: i64 = table.at_meta & META_KIND
         expire_ms: i64 = table.at_expire
-        access: i64 = state.access_now if keep else table.at_extra
+        access: i64 = table.at_extra
         held: Value | None = None
         payload: bytes = b""
         if kind == KIND_OBJECT:
@@ -629,6 +648,8 @@ class Database:
         key_exists = target.find(new_key)
         assert not key_exists
         target.remove_hidden(new_key)
+        if keep:
+            access = target.new_access(new_key, payload if held is None else held)
         target.table.new_extra = access
         if held is not None:
             target.insert_value(new_key, held, expire_ms)
@@ -929,7 +950,7 @@ class Database:
         if is_interpreted():
             self.check_cursor(key)
         state = self.state
-        self.table.new_extra = state.access_now
+        self.table.new_extra = self.new_access(key, value)
         if isinstance(value, bytes):
             self.discard_found_value()
             self.table.replace_found(KIND_STRING, value, expire_ms)
@@ -1110,6 +1131,8 @@ class Database:
 
     def clear(self) -> None:
         """Remove every key."""
+        if self.state.weighted is not None and self.size() > 0:
+            self.state.weighted.evicted.clear()  # more memory would not have kept these keys
         capture = self.capture
         self.capture = None
         if capture is not None and not capture.is_complete():

@@ -9,10 +9,11 @@ Invariants: every evicted key is reported to the listener (replicas get a DEL); 
 
 from typing import Final, final
 
+from librt.strings import read_i64_le
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.clock import Clock
-from gossamer.base.intrinsics import prefetch_item, same_bytes
+from gossamer.base.intrinsics import double_bits, lent, load, prefetch_item, same_bytes
 from gossamer.base.limits import (
     POLICY_LFU,
     POLICY_LRU,
@@ -20,20 +21,32 @@ from gossamer.base.limits import (
     POLICY_RANDOM,
     POLICY_TTL,
     POLICY_VOLATILE,
+    POLICY_WEIGHTED,
     Limits,
 )
-from gossamer.datatypes.buckets import META_ARENA
+from gossamer.datatypes.buckets import (
+    DIRECTORY_SLOT_BYTES,
+    META_ARENA,
+    META_EXPIRE,
+    META_KEY_OBJECT,
+    META_OBJECT,
+    reference_before,
+)
 from gossamer.datatypes.packed_table import NEVER, find_random
-from gossamer.keyspace.access import lfu_decayed, lru_idle_seconds
+from gossamer.keyspace.access import lfu_decayed
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.events import NOTIFY_EVICTED
 from gossamer.keyspace.free_blocks import sort_free_blocks
 from gossamer.keyspace.keyspace import Keyspace
+from gossamer.keyspace.stored_entry import prefetch_values
+from gossamer.keyspace.weighted import AGE_MAX, WeightedPolicy
 
 POOL_SIZE: Final = 16
 KEYS_PER_CLOCK_CHECK: Final = 16  # keys evicted between clock checks
 SAMPLES_MAX: Final = 100  # give up after this many samples that found only protected or hidden keys
 BUCKET_BYTES: Final = 512  # typical size of a bucket, for prefetching
+HEAD_BYTES: Final = 5  # of an entry: the key's length, the meta byte and the access field
+CHECKED_BUCKETS_MAX: Final = 256  # by one call of limit_ages()
 _TENACITY_STEP: Final = 1.15
 
 
@@ -42,10 +55,11 @@ _TENACITY_STEP: Final = 1.15
 class Candidate:
     """A key that may be evicted; the highest score is evicted first."""
 
-    def __init__(self, score: i64, key: bytes, db_index: i64) -> None:
-        self.score: i64 = score
-        self.key: bytes = key
-        self.db_index: i64 = db_index
+    def __init__(self) -> None:
+        self.score: i64 = 0
+        self.key: bytes = b""
+        self.db_index: i64 = 0
+        self.access: i64 = 0  # the key's access field when it was sampled
 
 
 @final
@@ -56,6 +70,7 @@ class Evictor:
         self.keyspace: Keyspace = keyspace
         self.limits: Limits = keyspace.state.limits
         self.pool: list[Candidate] = []  # by score, lowest first
+        self.spare: Candidate | None = None  # reused, which is faster than a new one
         self.pool_policy: i64 = POLICY_NOEVICTION
         self.next_db: i64 = 0
         self.freed_bytes: i64 = 0
@@ -71,15 +86,21 @@ class Evictor:
         self.unfinished = False
         limits = self.limits
         excess: i64 = used_bytes - limits.maxmemory_bytes
-        if limits.maxmemory_bytes == 0 or excess <= 0:
+        if limits.maxmemory_bytes == 0:
             return True
         state = self.keyspace.state
+        weighted = state.weighted
+        if weighted is not None and weighted.is_tick_due():
+            self.measure(weighted)
+            weighted.tick(weighted.clock.second, state.has_child)
+        if excess <= 0:
+            return True
         if state.expiry_paused:
             return True  # the data set must not change: a replica may be about to take over
         if limits.maxmemory_policy == POLICY_NOEVICTION or state.importing:
             return False
         limit_us: i64 = eviction_time_limit_us(limits.maxmemory_eviction_tenacity)
-        until_us: i64 = clock.now_us() + limit_us
+        until_us: i64 = -1  # most calls evict one key, and need not read the clock
         self.freed_bytes = 0
         self.saw_protected = False
         evicted: i64 = 0
@@ -87,6 +108,8 @@ class Evictor:
             if state.guard.is_backlogged:  # an evicted key would only move into the snapshot's buffer
                 state.guard.defers_eviction = True
                 return True
+            if evicted == 1:
+                until_us = clock.now_us() + limit_us
             if not self.evict_one():
                 return self.saw_protected and excess - self.freed_bytes <= limits.maxmemory_bytes // 4
             evicted += 1
@@ -106,6 +129,11 @@ class Evictor:
         if policy != self.pool_policy:
             self.pool = []
             self.pool_policy = policy
+        weighted = keyspace.state.weighted
+        if weighted is not None and weighted.eviction_tick != weighted.clock.now:
+            self.measure(weighted)
+            if weighted.begin_evicting():
+                self.pool = []
         samples: i64 = 0
         while samples < SAMPLES_MAX:
             samples += 1
@@ -113,8 +141,9 @@ class Evictor:
                 return False
             while self.pool:
                 candidate = self.pool.pop()
+                self.spare = candidate
                 database = self.keyspace.databases[candidate.db_index]
-                if self.is_eligible(database, candidate.key, policy):
+                if self.is_eligible(database, candidate, policy):
                     self.evict(database, candidate.key)
                     return True
         return False
@@ -128,15 +157,16 @@ class Evictor:
             self.next_db = (self.next_db + 1) % i64(len(databases))
             database = databases[self.next_db]
             if database.eligible_keys(volatile) > 0:
-                if volatile:
-                    self.pool = []
-                    self.sample(database, policy, 1)
-                    key = self.pool[self.keyspace.state.rng.below(len(self.pool))].key
-                    self.pool = []
-                else:
+                if not volatile or database.by_slot is None:
                     database.enter_random()
                     find_random(database.table, self.keyspace.state.rng)
-                    key = database.table.found_key()
+                    if not volatile or database.table.at_expire != 0:
+                        self.evict(database, database.table.found_key())
+                        return True
+                self.pool = []
+                self.sample(database, policy, 1)
+                key = self.pool[self.keyspace.state.rng.below(len(self.pool))].key
+                self.pool = []
                 self.evict(database, key)
                 return True
             tries -= 1
@@ -150,9 +180,13 @@ class Evictor:
         if table.at_meta & META_ARENA:
             # The next value is likely to take its cell.
             table.own_arena().prefetch_value(table.found_reference())
+        access: i64 = table.at_extra
         database.discard_found_timed(b"eviction-del")
-        self.freed_bytes += before - database.used_bytes()
+        freed: i64 = before - database.used_bytes()
         state = self.keyspace.state
+        if state.weighted is not None:
+            freed -= state.weighted.record_eviction(key, database.index, access, freed, state.has_child)
+        self.freed_bytes += freed
         state.evicted_keys += 1
         state.listener.on_modified(key, database.index)
         state.notify(NOTIFY_EVICTED, b"evicted", key, database.index)
@@ -163,32 +197,72 @@ class Evictor:
             modules.deliver()
             self.freed_bytes += max(i64(0), before - modules.used_bytes())
 
-    def is_eligible(self, database: Database, key: bytes, policy: i64) -> bool:
+    def is_eligible(self, database: Database, candidate: Candidate, policy: i64) -> bool:
         """Whether a candidate from the pool still exists and may still be evicted."""
-        if database.is_hidden(key) or database.protected.contains(key):
+        key = candidate.key
+        if database.is_hidden(key) or database.protected.contains(key) or not database.locate(key):
             return False
-        return database.locate(key) and (policy & POLICY_VOLATILE == 0 or database.table.at_expire != 0)
+        if policy & POLICY_WEIGHTED and database.table.at_extra != candidate.access:
+            return False
+        return policy & POLICY_VOLATILE == 0 or database.table.at_expire != 0
+
+    # -- what the weighted policies need from the databases -----------------------------------------------
+
+    def measure(self, weighted: WeightedPolicy) -> None:
+        keyspace = self.keyspace
+        eligible: i64 = 0
+        for database in keyspace.databases:
+            eligible += database.eligible_keys(self.limits.maxmemory_policy & POLICY_VOLATILE != 0)
+        weighted.measure(eligible, keyspace.used_bytes() // max(keyspace.size(), i64(1)))
+
+    def on_cron(self, now_ms: i64) -> None:
+        state = self.keyspace.state
+        weighted = state.weighted
+        if weighted is not None and not state.has_child and not state.guard.is_on:
+            self.measure(weighted)
+            weighted.evicted.fit(weighted.keys, self.limits.maxmemory_bytes)
+            self.limit_ages(weighted)
+
+    def limit_ages(self, weighted: WeightedPolicy) -> None:
+        """Visit every key within AGE_MAX ticks, so that no age overflows and makes an unused key look new."""
+        ticks: i64 = weighted.clock.now - weighted.checked_tick
+        weighted.checked_tick = weighted.clock.now
+        databases = self.keyspace.databases
+        for _ in range(min(ticks * (1 + self.keyspace.size() // AGE_MAX), i64(CHECKED_BUCKETS_MAX))):
+            database = databases[weighted.checked_db]
+            keys: list[bytes] = []
+            weighted.checked_cursor = database.scan(weighted.checked_cursor, keys)
+            if weighted.checked_cursor == 0:
+                weighted.checked_db = (weighted.checked_db + 1) % i64(len(databases))
+            for key in keys:
+                if database.locate(key) and weighted.age_of(database.table.at_extra) > AGE_MAX:
+                    uses = weighted.uses_of(database.table.at_extra)
+                    database.table.set_found_extra(weighted.field_with(uses, AGE_MAX))
 
     # -- the pool -----------------------------------------------------------------------------------------
 
     def fill_pool(self, policy: i64) -> i64:
         """Offer a sample of every database to the pool; returns the total number of evictable keys."""
         eligible: i64 = 0
-        for database in self.keyspace.databases:
-            if database.by_slot is None and database.table.count == 0:
+        databases = self.keyspace.databases
+        for i in range(i64(len(databases))):
+            if databases[i].by_slot is None and databases[i].table.count == 0:
                 continue
+            database = databases[i]
             count: i64 = database.eligible_keys(policy & POLICY_VOLATILE != 0)
             if count > 0:
                 eligible += count
                 self.sample(database, policy, self.limits.maxmemory_samples)
         return eligible
 
+    def worst_score(self) -> i64:
+        """The score that a key must exceed to enter the pool."""
+        return self.pool[0].score if len(self.pool) >= POOL_SIZE else i64(-1)
+
     def offer_found(self, database: Database, score: i64) -> None:
-        """Insert the entry at the table's cursor into the pool if it scores higher than the worst candidate."""
+        """Insert the entry at the table's cursor into the pool. Its score must exceed worst_score()."""
         pool = self.pool
         n: i64 = len(pool)
-        if n >= POOL_SIZE and score <= pool[0].score:
-            return
         table = database.table
         key = table.found_key()
         if database.is_hidden(key):  # its slot is being imported, and the source node may still change it
@@ -208,7 +282,14 @@ class Evictor:
                 if pool[i].db_index == database.index:
                     return
             i += 1
-        candidate = Candidate(score, key, database.index)
+        candidate = pool[0] if n >= POOL_SIZE else self.spare
+        self.spare = None
+        if candidate is None:
+            candidate = Candidate()
+        candidate.score = score
+        candidate.key = key
+        candidate.db_index = database.index
+        candidate.access = table.at_extra
         if n < POOL_SIZE:
             pool.insert(at, candidate)
             return
@@ -247,41 +328,69 @@ class Evictor:
         tries_left: i64 = buckets
         while tries_left > 0 and count > 0:
             if not volatile or table.earliest[index] != NEVER:
-                count -= self.sample_bucket(database, index, policy)
+                count -= self.sample_bucket(database, index, lent(table.buckets[index]), policy)
             index += 1
             if index == buckets:
                 index = 0
             tries_left -= 1
         database.next_sample = index
-        prefetch_item(table.buckets, index, BUCKET_BYTES)
+        if database.by_slot is None and not policy & POLICY_RANDOM:
+            prefetch_item(table.buckets, index + 1, BUCKET_BYTES)
+            prefetch_item(table.buckets, index + 2, 1)
+            if table.arena is not None:
+                prefetch_values(table.arena, lent(table.buckets[index]), False)
         return count
 
-    def sample_bucket(self, database: Database, index: i64, policy: i64) -> i64:
-        """Offer the eligible entries of one bucket; returns their number."""
+    def sample_bucket(self, database: Database, index: i64, bucket: bytes, policy: i64) -> i64:
+        """Offer the eligible entries of one bucket; returns their number. Most need only their head read."""
         table = database.table
+        state = self.keyspace.state
+        weighted = state.weighted
         volatile: bool = policy & POLICY_VOLATILE != 0
+        keys: float = float(database.eligible_keys(volatile))
+        worst = self.worst_score()
         n: i64 = 0
-        has_entry: bool = table.cursor_to_first(index)
-        while has_entry:
-            if not volatile or table.at_expire != 0:
-                self.offer_found(database, self.score_found(database, policy))
+        slot: i64 = 0
+        end: i64 = len(bucket)
+        while slot < end:
+            entry: i64 = end - load(bucket, slot + 1, 2)
+            head = load(bucket, entry, HEAD_BYTES)
+            if not volatile or head >> 8 & META_EXPIRE:
                 n += 1
-            has_entry = table.cursor_to_next()
+                score: i64 = 0
+                if policy & POLICY_LRU:
+                    score = (state.access_now - (head >> 16)) & 0xFFFFFF
+                elif weighted is not None:
+                    cost = weighted.sampled_cost(head >> 16, keys)
+                    score = double_bits(cost)  # positive doubles have the order of their bits
+                    if score > worst:
+                        size = entry_size(database, index, bucket, slot, end)
+                        score = double_bits(cost * weighted.weight(size))
+                elif policy & POLICY_LFU:
+                    score = 255 - lfu_decayed(head >> 16, state.access_now >> 8, self.limits)
+                elif policy & POLICY_TTL:
+                    score = NEVER - read_i64_le(bucket, entry + HEAD_BYTES)
+                if score > worst:
+                    table.cursor_to_slot(index, slot, end)
+                    self.offer_found(database, score)
+                    worst = self.worst_score()
+            end = entry
+            slot += DIRECTORY_SLOT_BYTES
         if volatile and n == 0:
             table.earliest[index] = NEVER  # no expiring keys are left here: skip it next time
         return n
 
-    def score_found(self, database: Database, policy: i64) -> i64:
-        """The score of the entry at the cursor: the highest is evicted first."""
-        table = database.table
-        state = self.keyspace.state
-        if policy & POLICY_LRU:
-            return lru_idle_seconds(table.at_extra, state.now_ms)
-        if policy & POLICY_LFU:
-            return 255 - lfu_decayed(table.at_extra, (state.now_ms // 60000) & 0xFFFF, self.limits)
-        if policy & POLICY_TTL:
-            return NEVER - table.at_expire
-        return 0
+
+def entry_size(database: Database, index: i64, bucket: bytes, slot: i64, end: i64) -> i64:
+    """About the bytes of the entry that has this slot and end in a bucket of the current table."""
+    size = load(bucket, slot + 1, 2)
+    meta: i64 = bucket[end - size + 1]
+    if meta & (META_OBJECT | META_KEY_OBJECT):
+        database.table.cursor_to_slot(index, slot, end)
+        return database.found_bytes(database.table.found_key())
+    if meta & META_ARENA:
+        size += database.table.own_arena().length(reference_before(bucket, end))
+    return size
 
 
 def eviction_time_limit_us(tenacity: i64) -> i64:

@@ -11,15 +11,17 @@ from mypy_extensions import i64
 
 from gossamer.base.clock import Clock, no_delay
 from gossamer.base.compat import Compat
-from gossamer.base.limits import Limits
+from gossamer.base.limits import POLICY_LFU, POLICY_WEIGHTED, Limits
 from gossamer.base.rng import Random64
 from gossamer.keyspace.change_guard import ChangeGuard
 from gossamer.keyspace.events import NOTIFY_SUBKEYS, KeyspaceListener
 from gossamer.keyspace.lazyfree import LazyFree
 from gossamer.keyspace.prefetch import Prefetcher
+from gossamer.keyspace.weighted import WeightedPolicy
 
 ACCESS_LRU: Final = 0
 ACCESS_LFU: Final = 1
+ACCESS_WEIGHTED: Final = 2
 LFU_INIT_VALUE: Final = 5
 
 
@@ -37,6 +39,7 @@ class KeyspaceState:
         self.access_mode: i64 = ACCESS_LRU
         # The access field (access.py) of a key created now. LRU: seconds, 24 bits; LFU: 16-bit minutes << 8 | counter.
         self.access_now: i64 = 0
+        self.weighted: WeightedPolicy | None = None  # set with ACCESS_WEIGHTED
         self.idle_added_at_load_s: i64 = 0  # added to the idle times that a snapshot states
         self.notify_mask: i64 = 0
         self.cursor_tag: i64 = 0  # set in a group: marks this process's scan cursors (commands/scan.py)
@@ -61,6 +64,7 @@ class KeyspaceState:
         self.scratch: BytesWriter = BytesWriter()  # for short strings; valid within one call
         self.hits: i64 = 0
         self.misses: i64 = 0
+        self.evicted_misses: i64 = 0  # the misses of keys that a weighted policy has evicted
         self.expired_keys: i64 = 0
         self.expired_fields: i64 = 0
         self.expired_keys_active: i64 = 0  # the subset removed by the expire cycle
@@ -116,11 +120,24 @@ class KeyspaceState:
         changes: i64 = self.dirty + self.forgotten_changes + self.expired_fields
         return changes, keys, self.now_ms // 1000
 
+    def apply_policy(self) -> None:
+        """Keep access fields as `maxmemory-policy` needs them. Those of existing keys are not converted."""
+        if not self.limits.maxmemory_policy & POLICY_WEIGHTED:
+            self.access_mode = ACCESS_LFU if self.limits.maxmemory_policy & POLICY_LFU else ACCESS_LRU
+            self.weighted = None
+        elif self.weighted is None:
+            self.access_mode = ACCESS_WEIGHTED
+            self.weighted = WeightedPolicy(self.limits, self.now_ms // 1000)
+        self.set_time(self.now_ms)
+
     def set_time(self, now_ms: i64) -> None:
-        """Set the current time and the LRU/LFU clock."""
+        """Set the current time and the clock of the access fields."""
         self.now_ms = now_ms
         if self.access_mode == ACCESS_LRU:
             self.access_now = (now_ms // 1000) & 0xFFFFFF
+        elif self.weighted is not None:
+            if now_ms // 1000 != self.weighted.clock.second:
+                self.weighted.set_second(now_ms // 1000, self.has_child)
         else:
             self.access_now = ((now_ms // 60000) & 0xFFFF) << 8 | LFU_INIT_VALUE
 

@@ -14,10 +14,10 @@ from gossamer.base.disk import Disk, InputFile
 from gossamer.base.errors import CorruptError
 from gossamer.base.limits import SANITIZE_ALWAYS
 from gossamer.datatypes.value import Value
+from gossamer.keyspace.access import restored_field
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.lazyfree import LazyFree
 from gossamer.keyspace.module_states import ModuleStates
-from gossamer.keyspace.state import ACCESS_LFU
 from gossamer.keyspace.walker import load_entry
 from gossamer.rdb.input import Input
 from gossamer.rdb.loader import Loader, LoadReport, LoadTarget
@@ -76,12 +76,9 @@ class KeyspaceTarget(LoadTarget):
         state = self.keyspace.state
         if needs_newer_rdb(value):
             state.may_need_newer_rdb = True
-        access: i64 = state.access_now
-        if state.access_mode == ACCESS_LFU:
-            if frequency >= 0:
-                access = (access & 0xFFFF00) | frequency
-        elif idle_seconds >= 0:
-            access = (state.now_ms // 1000 - idle_seconds - state.idle_added_at_load_s) & 0xFFFFFF
+        if idle_seconds >= 0:
+            idle_seconds += state.idle_added_at_load_s
+        access = restored_field(idle_seconds, frequency, state)
         # 0 means "never" in the keyspace; a time at or before the epoch has passed either way.
         expire_ms: i64 = 0
         if expire_at_ms != -1:

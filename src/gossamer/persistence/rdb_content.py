@@ -5,12 +5,12 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
-from gossamer.base.limits import POLICY_LFU, POLICY_LRU
+from gossamer.base.limits import POLICY_LFU, POLICY_LRU, POLICY_WEIGHTED
 from gossamer.base.processes import Processes
 from gossamer.config.config import Config
 from gossamer.datatypes.back_lengths import UNKNOWN
 from gossamer.datatypes.streams import Stream
-from gossamer.keyspace.access import lfu_decayed, lru_idle_seconds
+from gossamer.keyspace.access import frequency_of, idle_seconds_of
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.stored_entry import StoredEntry
 from gossamer.keyspace.walker import Walker
@@ -217,13 +217,13 @@ class RdbEncoder(Encoder):
         )
 
     def idle_s(self, entry: StoredEntry) -> i64:
-        if self.policy & POLICY_LRU and not self.policy & POLICY_LFU:
-            return lru_idle_seconds(entry.access, entry.state.now_ms)
+        if self.policy & (POLICY_LRU | POLICY_WEIGHTED):
+            return idle_seconds_of(entry.access, entry.state)
         return -1
 
     def frequency(self, entry: StoredEntry) -> i64:
-        if self.policy & POLICY_LFU:
-            return lfu_decayed(entry.access, entry.state.now_ms // 60000, entry.state.limits)
+        if self.policy & (POLICY_LFU | POLICY_WEIGHTED):
+            return frequency_of(entry.access, entry.state)
         return -1
 
     def branch(self, sink: Callable[[bytes], None]) -> Encoder:

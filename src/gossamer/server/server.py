@@ -206,6 +206,7 @@ class Server:
         self.cron.tasks.append(self.persistence.on_cron)
         self.allocator: Allocator = Allocator(self.memory, config.settings)
         self.cron.tasks.append(self.allocator.on_cron)
+        self.cron.tasks.append(self.evictor.on_cron)
         environment = ServerEnvironment(self.engine, self.loop, log, self.oom_score)
         self.replication: Replication = Replication(self.engine, self.persistence, environment)
         self.group: GroupSwitch = GroupSwitch(

@@ -9,7 +9,6 @@ from librt.vecs import vec
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError, ConfigError
-from gossamer.base.limits import POLICY_LFU
 from gossamer.commands.table import Command
 from gossamer.config.config import MOST, NORMAL, Config, SetError, bounded, pairs_of, set_error
 from gossamer.config.file import FileError, rewrite
@@ -19,7 +18,6 @@ from gossamer.engine.dispatch.shared_changes import SETTING, USER
 from gossamer.engine.engine import Caller, Engine
 from gossamer.engine.observation.command_log import NEVER
 from gossamer.engine.server_flags import SERVER_ASYNC_LOADING, SERVER_LOADING, SERVER_MAXMEMORY
-from gossamer.keyspace.state import ACCESS_LFU, ACCESS_LRU
 
 HELP: Final = (
     b"CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -146,6 +144,7 @@ def reset_statistics(engine: Engine) -> None:
     state = engine.state
     state.hits = 0
     state.misses = 0
+    state.evicted_misses = 0
     state.expired_keys = 0
     state.expired_fields = 0
     state.expired_keys_active = 0
@@ -198,7 +197,7 @@ class EngineSettings:
             config.on_change(name, self.apply_thresholds)
         config.on_change("notify-keyspace-events", self.apply_events)
         config.on_change("latency-tracking", self.apply_latency_tracking)
-        config.on_change("maxmemory-policy", self.apply_policy)
+        config.on_change("maxmemory-policy", self.engine.state.apply_policy)
         config.on_change("maxmemory", self.apply_memory_limit)
         config.on_change("maxmemory-clients", self.apply_memory_limit)
         config.on_change("client-output-buffer-limit", self.apply_memory_limit)
@@ -214,7 +213,7 @@ class EngineSettings:
         self.apply_thresholds()
         self.apply_events()
         self.apply_latency_tracking()
-        self.apply_policy()
+        self.engine.state.apply_policy()
         self.apply_memory_limit()
         self.apply_password()
         self.apply_acl()
@@ -249,11 +248,6 @@ class EngineSettings:
 
     def apply_latency_tracking(self) -> None:
         self.engine.logs.measures_commands = self.config.settings.latency_tracking
-
-    def apply_policy(self) -> None:
-        state = self.engine.state
-        state.access_mode = ACCESS_LFU if self.engine.limits.maxmemory_policy & POLICY_LFU else ACCESS_LRU
-        state.set_time(state.now_ms)
 
     def apply_memory_limit(self) -> None:
         self.engine.server_flags.set(SERVER_MAXMEMORY, self.config.settings.maxmemory != 0)

@@ -18,7 +18,7 @@ from gossamer.datatypes.sets import Set
 from gossamer.datatypes.value import Value
 from gossamer.datatypes.zsets import ZSet
 from gossamer.engine.engine import Caller
-from gossamer.keyspace.access import lfu_decayed, lru_idle_seconds
+from gossamer.keyspace.access import frequency_of, idle_seconds_of
 from gossamer.keyspace.state import ACCESS_LFU
 from gossamer.rdb.payload import dump
 from gossamer.resp.errors import NO_SUCH_KEY
@@ -59,9 +59,9 @@ def describe_object(client: Caller, argv: list[bytes]) -> None:
         words.append(f"serializedlength:{len(dump(value, 10)) - PAYLOAD_ENVELOPE_BYTES}")
     compat, is_lfu = client.limits.compat, client.state.access_mode == ACCESS_LFU
     if not (compat.debug_object_by_policy and is_lfu):
-        words.append(f"lru:{field} lru_seconds_idle:{lru_idle_seconds(field, client.state.now_ms)}")
+        words.append(f"lru:{field} lru_seconds_idle:{idle_seconds_of(field, client.state)}")
     if compat.debug_object_lfu and (is_lfu or not compat.debug_object_by_policy):
-        counter = lfu_decayed(field, client.state.now_ms // 60000, client.limits)
+        counter = frequency_of(field, client.state)
         words.append(f"lfu_freq:{counter} lfu_access_time_minutes:{field >> 8}")
     if encoding == b"quicklist" and isinstance(value, List):
         words.append(quicklist_words(value, fast))

@@ -272,6 +272,8 @@ class EngineInfo:
         info_fields[b"latest_fork_usec"] = statistics.latest_fork_us
         info_fields[b"keyspace_hits"] = state.hits
         info_fields[b"keyspace_misses"] = state.misses
+        if state.weighted is not None:
+            info_fields[b"keyspace_misses_evicted"] = state.evicted_misses
         info_fields[b"pubsub_channels"] = len(engine.pubsub.channels)
         info_fields[b"pubsub_patterns"] = len(engine.pubsub.patterns)
         info_fields[b"pubsubshard_channels"] = len(engine.pubsub.shard_channels)

@@ -223,6 +223,7 @@ SECTIONS: Final = {
         current_eviction_exceeded_time 0
         keyspace_hits -
         keyspace_misses -
+        keyspace_misses_evicted -
         pubsub_channels -
         pubsub_patterns -
         pubsubshard_channels -
