@@ -375,7 +375,7 @@ platforms: setup $(STAMPS)/test-tools $(STAMPS)/dist-tools ## install and try th
 
 installs: setup ## install the wheel and the last commit outside the checkout; run a server, a backup and a fixture from each
 	@tools/try-install $(BIN)/python "$$(echo $(CURDIR)/build/wheel/*.whl)[ops,testing]"
-	@GOSSAMER_COMPILE=0 tools/try-install $(BIN)/python "gossamer[ops,testing] @ git+file://localhost$(CURDIR)"
+	@GOSSAMER_COMPILE=0 tools/try-install $(BIN)/python "gossamer[ops,testing] @ $(if $(wildcard .git),git+)file://localhost$(CURDIR)"
 
 versions: $(STAMPS)/venv ## test the kit with old and new Python, redis-py, valkey-py and pytest, and scripts on Lua 5.1; ARGS="oldest"
 	@$(BIN)/python tools/try_versions.py $(ARGS)

@@ -51,4 +51,7 @@ def changed_tests(base: str) -> list[str]:
 
 
 if __name__ == "__main__":
-    print(*changed_tests(sys.argv[1] if sys.argv[1:] else default_base()))
+    if Path(".git").exists():
+        print(*changed_tests(sys.argv[1] if sys.argv[1:] else default_base()))
+    else:
+        print("This is no clone, so no test counts as changed.", file=sys.stderr)

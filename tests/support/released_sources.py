@@ -1,6 +1,8 @@
 """Servers that run an earlier release, from this repository's history."""
 
 import io
+import os
+import shutil
 import subprocess
 import tarfile
 from pathlib import Path
@@ -14,10 +16,15 @@ RELEASED_COMMITS = {"0.6.0": "e1b223db", "0.5.0": "d1be3f9a"}  # the newest firs
 
 def released_sources(directory, version):
     commit = RELEASED_COMMITS[version]
+    give_up = pytest.fail if os.environ.get("GOSSAMER_REQUIRE_PEERS") == "1" else pytest.skip
+    if not shutil.which("git"):
+        give_up("needs git")
     words = ["git", "archive", commit, "src"]
     archive = subprocess.run(words, cwd=Path(__file__).parents[2], capture_output=True, check=False)
     if archive.returncode:
-        pytest.skip(f"git cannot read commit {commit}: {archive.stderr.decode(errors='replace')}")
+        give_up(
+            f"needs a clone with the history, for commit {commit}: {archive.stderr.decode(errors='replace')}"
+        )
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
         tar.extraction_filter = getattr(tarfile, "data_filter", None)
         tar.extractall(directory)
