@@ -5,6 +5,7 @@ copy-on-write size; the parent reads them on demand.
 """
 
 import mmap
+import os
 import struct
 from typing import Final, final
 
@@ -29,14 +30,18 @@ class ChildProgress:
         self.shared: mmap.mmap = mmap.mmap(-1, FIELDS.size)
         self.runs: bool = False
         self.keys: i64 = 0  # the number of keys when the child started
+        self.parent_id: int = 0  # until the first fork
 
     def begin(self, keys: i64) -> None:
         """A child is about to start writing `keys` keys."""
         FIELDS.pack_into(self.shared, 0, 0, 0, 0, int(self.clock.now_us()))
         self.keys = keys
+        self.parent_id = os.getpid()
 
     def record_written(self, keys: i64) -> None:
         """In the child: report the number of keys written."""
+        if self.parent_id in (0, os.getpid()):
+            return  # a save in the server's own process, which measuring all its pages would stall
         _, copied, peak, counted_us = FIELDS.unpack_from(self.shared)
         now_us = int(self.clock.now_us())
         if now_us - counted_us >= COUNTED_EACH_US:
