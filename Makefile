@@ -373,9 +373,18 @@ dist: $(STAMPS)/dist-tools ## build the source archive, the plain wheel and a co
 platforms: setup $(STAMPS)/test-tools $(STAMPS)/dist-tools ## install and try the wheels; run on Arm (qemu) and Windows (Wine); build for macOS; ARGS="--only arm"
 	@PYTHONPATH=tests:. $(BIN)/python -m campaigns.platforms.run $(ARGS)
 
-installs: setup ## install the wheel and the last commit outside the checkout; run a server, a backup and a fixture from each
+installs: install-wheel install-commit ## install the wheel and the last commit outside the checkout; run a server, a backup and a fixture from each
+
+.PHONY: install-wheel install-commit
+install-wheel: setup
 	@tools/try-install $(BIN)/python "$$(echo $(CURDIR)/build/wheel/*.whl)[ops,testing]"
-	@GOSSAMER_COMPILE=0 tools/try-install $(BIN)/python "gossamer[ops,testing] @ $(if $(wildcard .git),git+)file://localhost$(CURDIR)"
+
+install-commit: $(STAMPS)/venv
+ifeq ($(wildcard .git),)
+	@echo "gossamer: this is no clone, so there is no commit to install"
+else
+	@GOSSAMER_COMPILE=0 tools/try-install $(BIN)/python "gossamer[ops,testing] @ git+file://localhost$(CURDIR)"
+endif
 
 versions: $(STAMPS)/venv ## test the kit with old and new Python, redis-py, valkey-py and pytest, and scripts on Lua 5.1; ARGS="oldest"
 	@$(BIN)/python tools/try_versions.py $(ARGS)

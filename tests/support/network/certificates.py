@@ -1,11 +1,13 @@
 """Certificates for tests of TLS, made on the spot."""
 
+import os
 import subprocess
 from pathlib import Path
 
 
 def openssl(directory: Path, *arguments: str) -> None:
-    subprocess.run(["openssl", *arguments], cwd=directory, check=True, capture_output=True)
+    environment = {**os.environ, "SSL_CERT_FILE": os.devnull}  # reading the system's CAs is most of a signing
+    subprocess.run(["openssl", *arguments], cwd=directory, env=environment, check=True, capture_output=True)
 
 
 def make_certificates(directory: Path) -> Path:
