@@ -63,7 +63,7 @@ def test_every_page_fits_the_window_and_needs_no_other_host(site, browser, width
 
 def test_cells_and_paragraphs_that_do_not_wrap_are_detected(site, browser):
     browser.look_like(DESKTOP, 900, "light")
-    browser.open(site["recovery.md"])
+    browser.open(site["reference/acl.md"])
     assert not browser.read("document.querySelector('article table').hasAttribute('data-stacked')")
     browser.read("document.querySelector('article').style.whiteSpace = 'nowrap'")
     assert browser.read(CUT_OFF_TABLES) and browser.read(PAGE_WIDTH) > DESKTOP
