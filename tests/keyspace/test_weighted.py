@@ -156,7 +156,7 @@ def test_object_shows_idle_time_and_uses_across_a_switch_and_a_reload(redis_serv
     def usage(key):
         return redis_client.object("idletime", key), redis_client.object("freq", key)
 
-    redis_server.clock.freeze()
+    redis_server.clock.stop()
     redis_client.mset({"unused": 1, "used": 2})
     redis_server.clock.shift(100)
     redis_client.config_set("maxmemory-policy", "allkeys-weighted")
