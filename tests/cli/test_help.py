@@ -1,10 +1,12 @@
 """The help's pages and topics, and the man pages that are made from them."""
 
+import io
 import os
 import re
 import shlex
 import subprocess
 import tomllib
+from string import Template
 
 import pytest
 
@@ -14,16 +16,23 @@ from gossamer.cli.help.directives import descriptions
 from gossamer.cli.help.page import Page, Section
 from gossamer.cli.help.roff import man_name, roff_of
 from gossamer.cli.help.topics import TOPICS
+from gossamer.cli.main import main
 from gossamer.cli.tools import COMMANDS, all_subcommands, subcommands_of
 from gossamer.ops.common.targets import ENTRY_TYPES, LOGIN_PARAMETERS, TLS_PARAMETERS, check_entry
 from support.programs import require
 from support.tools.manager import run_tool
+from support.tools.tool_runs import Server
 
 SUBCOMMANDS = all_subcommands()
 
 
 def shown_lines(topic):
     return "\n".join(line for section in topic_page(topic).sections for line in section.lines)
+
+
+def commands_of(topic, variables):
+    text = Template(shown_lines(topic).replace("\\\n", "")).safe_substitute(variables)
+    return [shlex.split(line) for line in re.findall(r"^gossamer (.*?)(?: [|&] .*)?$", text, re.MULTILINE)]
 
 
 def test_the_first_page_has_every_subcommand_once_and_every_topic():
@@ -47,10 +56,9 @@ def test_a_mistyped_topic_gets_a_suggestion():
 
 @pytest.mark.parametrize("topic", [topic for topic in TOPICS if topic not in ("targets", "connection")])
 def test_the_commands_of_a_topic_parse_without_a_warning(topic, capsys):
-    text = re.sub(r"\$(SERVER|OLD|NEW|A|B)\b", "10.0.0.1:6379", shown_lines(topic).replace("\\\n", ""))
-    lines = re.findall(r"^gossamer (.*?)(?: [|&] .*)?$", text, re.MULTILINE)
-    assert lines
-    for tool, *words in map(shlex.split, lines):
+    commands = commands_of(topic, dict.fromkeys(("SERVER", "OLD", "NEW", "A", "B"), "10.0.0.1:6379"))
+    assert commands
+    for tool, *words in commands:
         if tool == "serve":
             assert {word[2:] for word in words if word.startswith("--")} <= set(descriptions())
         elif tool == "cli":
@@ -62,6 +70,23 @@ def test_the_commands_of_a_topic_parse_without_a_warning(topic, capsys):
         else:
             SUBCOMMANDS[tool].parse(words)
     assert capsys.readouterr().err == ""
+
+
+@pytest.mark.processes
+def test_the_tasks_on_memory_and_backups_can_be_followed(tmp_path, monkeypatch):
+    pytest.importorskip("cryptography", reason="cryptography is not installed")
+    pytest.importorskip("zstandard", reason="zstandard is not installed")
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "backup.key").write_text("ab" * 32)
+    with Server("gossamer", ["--repl-diskless-sync-delay", "0"]) as server, Server("gossamer") as new:
+        server.value("SET", "greeting", "hello")
+        names = {"SERVER": f"127.0.0.1:{server.port}", "NEW": f"127.0.0.1:{new.port}", "STORE": "store"}
+        for words in commands_of("memory", names | {"POLICY": "allkeys-lru"}) + commands_of("backups", names):
+            monkeypatch.setattr("sys.stdin", io.StringIO("yes\n"))
+            assert main(words) == 0, words
+        assert new.value("GET", "greeting") == b"hello"
+        assert server.value("CONFIG", "GET", "appendonly")[1] == b"yes"
+        assert int(server.value("CONFIG", "GET", "maxmemory")[1]) == 3 << 30
 
 
 def test_the_options_of_the_servers_are_directives():
