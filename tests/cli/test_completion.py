@@ -24,12 +24,10 @@ password-command = "touch ran"
 """
 NAMES = {"@orders", ODD_NAME}
 # What is typed before Tab, and the last argument that the program then gets.
-MAIN_LINES = {
-    "doctor @x": ODD_NAME,
+MAIN_LINES = {"doctor @x": ODD_NAME, "link m": "more"}
+FURTHER_LINES = {
     "check-rdb my": "my dump.rdb",
     "doctor --ignore=x:1,no-maxm": "--ignore=x:1,no-maxmemory",
-}
-FURTHER_LINES = {
     "doct": "doctor",
     "doctor @o": "@orders",
     "doctor '@x": ODD_NAME,
@@ -43,7 +41,6 @@ FURTHER_LINES = {
     "serve --appendfs": "--appendfsync",
     "rdb ~/my": "{home}/my dump.rdb",
     "rdb 'my d": "my dump.rdb",
-    "link m": "more",
 }
 SHELLS = {
     "bash": ["bash", "--norc", "--noprofile"],
@@ -141,13 +138,16 @@ def test_tab_in_a_real_shell_gives_the_program_the_exact_word(shell, home, all_c
     (home / "more").mkdir()
     (home / "gossamer").write_text(PROGRAM)
     (home / "gossamer").chmod(0o755)
-    (home / "script").write_text(run_tool(["completion", shell])[1])
+    (home / "_gossamer").write_text(run_tool(["completion", shell])[1])
     (home / ".local/share/fish/generated_completions").mkdir(parents=True)  # or fish reads all man pages
     environment = {name: value for name, value in server_environment().items() if not name.startswith("XDG_")}
     environment |= {"HOME": str(home), "PATH": f"{home}:{os.environ['PATH']}", "TERM": "xterm"}
     person = Person(lambda: os.execve(shutil.which(shell), SHELLS[shell], environment))
     try:
-        person.type("source ./script; gossamer\n")
+        load = "source ./_gossamer"
+        if shell == "zsh" and not all_cases:  # the other way to install it, which needs less CPU time
+            load = "fpath+=~; autoload compinit; compinit -uD"
+        person.type(f"{load}; gossamer\n")
         person.wait_for("FINISHED", 120)
         for typed, expected in (MAIN_LINES | FURTHER_LINES if all_cases else MAIN_LINES).items():
             person.type(f"gossamer {typed}\t\n")
