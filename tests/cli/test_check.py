@@ -50,7 +50,7 @@ def test_fix_prompts_on_standard_input_and_treats_eof_as_no(tmp_path: Path):
     def fix(answer: str, *more: str) -> int:
         line = [sys.executable, "-m", "gossamer", "check-aof", "--fix", *more, str(path)]
         done = subprocess.run(line, input=answer, capture_output=True, text=True, check=False)
-        assert done.stderr == ""
+        assert "Nothing was changed" in done.stderr if done.returncode else done.stderr == ""
         return done.returncode
 
     assert fix("") == 1 and path.read_bytes() == SET + b"*3\r\n"

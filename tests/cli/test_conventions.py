@@ -10,6 +10,7 @@ import re
 import shlex
 from collections import defaultdict
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -27,8 +28,7 @@ pytest.importorskip("zstandard", reason="zstandard is not installed")
 SUBCOMMANDS = all_subcommands()
 WITH_JSON = [name for name, each in SUBCOMMANDS.items() if each.json != Json.NONE]
 FAILURE = {"error", "error_kind", "hint", "may_have_changed"}
-# An absent server is a result for `backup check`. The others wait for it to return.
-PATIENT = ("backup check", "backup follow", "standby run", "cluster join")
+PATIENT = ("standby run", "cluster join")  # these log the problem, and wait for the server
 
 
 @pytest.fixture(autouse=True)
@@ -184,3 +184,8 @@ def test_only_yes_confirms(servers, answers, monkeypatch, capsys):
     monkeypatch.setattr("sys.stdin", answers and io.StringIO(answers))  # None, if the descriptor is closed
     assert main(["keys", "delete", at(servers[0]), "*"]) == 1
     assert "Nothing was changed" in capsys.readouterr().err and servers[0].value("DBSIZE") == 3000
+
+
+def test_an_unanswered_password_prompt_is_an_error():
+    with mock.patch("getpass.getpass", side_effect=EOFError):
+        assert "--password-file" in result("doctor", "./absent.sock", "--askpass", status=1)["error"]

@@ -6,7 +6,6 @@ in `cluster_options.py`, and the syntax of redis-cli --cluster in `cluster_synta
 
 from __future__ import annotations
 
-import getpass
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -20,6 +19,7 @@ from gossamer.cli.connection import (
     DISCOVERY,
     FIND_SENTINELS,
     READ_SNAPSHOT,
+    ask_password,
     checked_word,
     node_name,
 )
@@ -190,7 +190,7 @@ def import_keys(line: Line) -> Job:
     given = line.arguments
     if not given.source:
         raise Stop("[ERR] Option '--cluster-from' is required for subcommand 'import'.", to_stderr=True)
-    password = getpass.getpass("Please input source's password: ") if given.from_askpass else given.from_pass
+    password = ask_password("Please input source's password: ") if given.from_askpass else given.from_pass
     source = target_of_text(checked_word(given, given.source), Access(given.from_user, password))
     if given.timeout_ms is not None:
         given.warn("--timeout has no effect with cluster import, which does not use MIGRATE")

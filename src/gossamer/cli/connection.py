@@ -76,12 +76,19 @@ CONNECTION_OPTIONS: Final = (
 )
 
 
+def ask_password(prompt: str) -> str:
+    import getpass
+
+    try:
+        return getpass.getpass(prompt)
+    except EOFError:
+        raise OSError("no password was entered; without a terminal, use --password-file or a URL") from None
+
+
 def access_of(arguments: Arguments) -> Access:
     """The login, TLS and jump host from the options. `parse_target` adds the targets file and the environment."""
     if arguments.askpass:
-        import getpass
-
-        arguments.password, arguments.askpass = getpass.getpass("Please input password: "), False
+        arguments.password, arguments.askpass = ask_password("Please input password: "), False
     elif arguments.password_file:  # read only once: it may be a pipe
         arguments.password, arguments.password_file = password_from_file(arguments.password_file), ""
     tls = Tls(
