@@ -17,7 +17,6 @@ from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.targets import Address, TargetError, parse_target, without_passwords
 from gossamer.ops.files import check_rdb, rdb_report
-from gossamer.ops.monitor import alerts
 from gossamer.ops.shell.modes import human
 from support.tools.data_path import fails, succeeds, tool
 
@@ -131,7 +130,7 @@ def test_printed_times_durations_and_sizes_are_read_back(in_china):
         assert values.moment_ms(text) == at_ms
     assert [values.duration_s(duration_text(each)) for each in (5, 90, 5400)] == [5, 90, 5400]
     for size in (783, 1536, 3 << 29):
-        assert {values.size_bytes(text(size)) for text in (size_text, alerts.size, human)} == {size}
+        assert {values.size_bytes(text(size)) for text in (size_text, human)} == {size}
     assert values.number(f"{1_234_567:,}") == 1_234_567
 
 

@@ -170,8 +170,7 @@ class Losses:
         if evictable == 0:
             self.warnings.append(
                 f"{self.server} uses {size_text(used)} and can evict nothing: "
-                f"with maxmemory {size_text(limit)}, it will refuse "
-                "writes."
+                f"with maxmemory {size_text(limit)}, it will refuse writes."
             )
             return
         excess, startup = max(used - limit, 0), memory.number("used_memory_startup")

@@ -182,8 +182,7 @@ class ServerRestore:
         if count and not options.replaces and not options.is_selective():
             raise DataError(
                 f"{self.target} holds {number_of(count, 'key')}; --keys '*' adds only the missing ones; "
-                "--replace overwrites "
-                "those that the backup has too, and keeps the others; --exact deletes the others"
+                "--replace overwrites those that the backup has too, and keeps the others; --exact deletes the others"
             )
         self.check_source(info_snapshot)
         if marker is None:

@@ -244,8 +244,7 @@ class Import:
             others = sum(databases.values()) - databases.get(0, 0)
             self.left_out = (
                 f"{number_of(others, 'key of another database was', 'keys of other databases were')} not "
-                f"imported: {error}. "
-                f"--from redis://{self.source.address}/N imports database N alone"
+                f"imported: {error}. --from redis://{self.source.address}/N imports database N alone"
             )
             self.scope, databases = Scope((), 0), {0: databases.get(0, 0)}
         for db_index, count in databases.items():

@@ -157,8 +157,7 @@ class KeyCountsBefore:
         if evicted > 0 and not migration.allows_eviction:
             raise Stop(
                 f"\n[ERR] {self.target} evicted {number_of(evicted, 'key')} while slots {slots} moved there: "
-                "it is at its "
-                "maxmemory. Raise that and run the same command again, or pass --allow-eviction."
+                "it is at its maxmemory. Raise that and run the same command again, or pass --allow-eviction."
             )
         if missing > 0 and not calls:
             raise Stop(

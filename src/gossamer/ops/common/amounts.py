@@ -10,8 +10,8 @@ def number_of(count: float, one: str, many: str = "") -> str:
 
     `many` is needed unless it only adds an s, as in `number_of(count, "key was", "keys were")`.
     """
-    whole = round(count)
-    return f"{whole:,} {one if abs(whole) == 1 else many or one + 's'}"
+    digits = f"{count:,.0f}"
+    return f"{digits} {one if digits == '1' else many or one + 's'}"
 
 
 def size_text(size_bytes: float) -> str:

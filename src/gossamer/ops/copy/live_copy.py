@@ -140,8 +140,7 @@ class LiveCopy(CopyJob):
         if is_restart and (count := self.own_key_count(marker.found_scope)):
             raise DataError(
                 f"{self.target} holds {number_of(count, 'key')} that the interrupted copy did not select, "
-                "and this one would "
-                "delete; repeat its --keys, --db and --into-db"
+                "and this one would delete; repeat its --keys, --db and --into-db"
             )
         if not is_restart and (count := self.occupied(target)):
             if not self.options.if_empty:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Refused, text_of, unless_denied
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.inquiries import counted_info_of
@@ -53,7 +53,8 @@ def free_bytes(fields: Info) -> int | None:
 
 
 def limit_text(fields: Info) -> str:
-    return f"maxmemory {fields.get('maxmemory_human') or fields.get('maxmemory') or 'unknown'}"
+    limit = fields.number("maxmemory")
+    return f"maxmemory {'unknown' if limit is None else size_text(limit)}"
 
 
 class InfoSnapshot:

@@ -167,8 +167,7 @@ def room_to_fork(nodes: Sequence[NodeSample], evidence: Evidence) -> Iterator[Fi
             yield Finding(
                 WARNING, "no-room-to-fork", host, "There is no room for a fork",
                 f"The servers may take {size_text(used)} of {size_text(whole)}; while one saves, "
-                "each page that is written "
-                f"is copied: up to {size_text(largest)} more.",
+                f"each page that is written is copied: up to {size_text(largest)} more.",
                 "Lower maxmemory, or add memory.",
             )  # fmt: skip
 

@@ -62,8 +62,7 @@ def backlog(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
     yield Finding(
         WARNING, "short-backlog", node.address, f"The backlog lasts {kept / rate:.0f} s",
         f"It keeps {size_text(kept)}, and {size_text(rate)} are written a second: "
-        "a replica that is away for longer copies "
-        "everything again.", remedy,
+        "a replica that is away for longer copies everything again.", remedy,
     )  # fmt: skip
 
 

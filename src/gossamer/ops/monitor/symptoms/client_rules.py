@@ -255,8 +255,7 @@ def killed_clients(server: Server) -> Iterator[Alert]:
         yield server.alert(
             WARNING, "killed-clients", "A client keeps closing the connections of others",
             f"CLIENT KILL ran {number_of(server.successes('client|kill'), 'time')}, "
-            f"and {number_of(server.closed, 'connection')} ended "
-            f"{server.span}.",
+            f"and {number_of(server.closed, 'connection')} ended {server.span}.",
             [Step("Stop the client that sends CLIENT KILL")], who=server.senders(["client|kill"]),
             leads_to=["connection-churn"],
         )  # fmt: skip

@@ -142,8 +142,7 @@ def script_cache(server: Server) -> Iterator[Alert]:
     yield server.alert(
         WARNING, "script-cache", "Scripts fill the memory" if is_large else "Clients send ever new scripts",
         f"{number_of(count, 'cached script takes', 'cached scripts take')} {size_text(used)}; "
-        f"{number_of(new, 'was', 'were')} added {server.span}. "
-        "Probably values are written into the scripts' text.",
+        f"{number_of(new, 'was', 'were')} added {server.span}. Probably values are written into the scripts' text.",
         [
             Step("Empty the cache", server.cli("SCRIPT", "FLUSH"), "the cached scripts, until clients load them again"),
             Step("Pass values as KEYS and ARGV", phase=PREVENT),

@@ -289,8 +289,7 @@ def waits(system: SystemWindow) -> Iterator[Alert]:
         if (is_long or is_alone or is_in_vain) and not system.has_new_role(node.shard):
             yield Alert(
                 WARNING, "wait", node.address, "WAIT asks for more replicas than acknowledge the writes",
-                f"{heard} of "
-                f"{number_of(len(node.status.entries), 'connected replica')} "
+                f"{heard} of {number_of(len(node.status.entries), 'connected replica')} "
                 f"{'acknowledges' if heard == 1 else 'acknowledge'}."
                 f"{missing_replicas(system, node, HEARD_WITHIN_S)} Each WAIT lasts until its timeout.",
                 who=f"WAIT from {waiting[0].label}" if waiting else system.senders(node, ["wait"]),
