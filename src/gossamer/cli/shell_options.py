@@ -102,7 +102,7 @@ OPTIONS: Final = (
     ),
     option(
         "--hotkeys",
-        "find the most used keys; needs an LFU or weighted policy",
+        "find the most used keys; needs an LFU policy (a weighted one counts only 8 uses)",
         needs="dbsize scan object|freq",
     ),
     option("--hotkeys-count N", "the same, listing N keys (default: 16)", needs="dbsize scan object|freq"),

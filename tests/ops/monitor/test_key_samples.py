@@ -52,20 +52,22 @@ def test_the_pace_is_kept_over_all_servers() -> None:
         assert 50 <= sampler.findings.looked_at <= 200
 
 
-def test_a_primary_with_lfu_reports_its_hottest_keys() -> None:
+@pytest.mark.parametrize("policy", ["allkeys-lfu", "allkeys-weighted"])
+def test_a_primary_that_counts_uses_reports_its_hottest_keys(policy: str) -> None:
     with (
-        ServerProcess("gossamer", ["--maxmemory-policy", "allkeys-lfu"]) as server,
+        ServerProcess("gossamer", ["--maxmemory-policy", policy, "--lfu-decay-time", "0"]) as server,
         server.client() as client,
     ):
         client.call("SET", "cold", "x" * 1000)
-        for _ in range(300):
-            client.call("INCR", "hot")
+        cold = server.value("OBJECT", "FREQ", "cold")
+        wait_until(lambda: server.value("INCR", "hot") and server.value("OBJECT", "FREQ", "hot") > cold)
         monitor = Monitor([Target((Address("127.0.0.1", server.port),))], timeout_s=60)
         sampler = KeySampler(monitor, 100)
         sampler.step(monitor.poll().nodes)
         monitor.close()
         assert [row.name for row in sampler.findings.hottest] == ["hot", "cold"]
         assert sampler.findings.heat_unit == "uses"
+        assert ("may be hotter" in sampler.findings.heat_note) == (policy == "allkeys-weighted")
 
 
 @pytest.mark.peers

@@ -35,6 +35,7 @@ COMMANDS: Final = "total_commands_processed"
 NO_LFU: Final = (
     "Sampling finds hot keys only with an LFU or weighted maxmemory-policy; --hot-keys needs neither."
 )
+FEW_USES: Final = "A weighted policy counts only 8 uses, so other keys may be hotter; --hot-keys ranks them."
 MEASURES: Final = {"size": ("MEMORY", "USAGE"), "heat": ("OBJECT", "FREQ")}
 
 
@@ -161,8 +162,16 @@ class KeySampler:
         self.findings = KeyFindings(
             list(self.numbers["size"].values()), hottest or slots, "uses" if hottest else "microseconds",
             self.findings.looked_at, self.findings.note,
-            "" if any(what == "heat" for what, _ in self.wanted) else NO_LFU,
+            self.heat_note(),
         )  # fmt: skip
+
+    def heat_note(self) -> str:
+        policies = [
+            node.fields["maxmemory_policy"] for (what, _), node in self.wanted.items() if what == "heat"
+        ]
+        if not policies:
+            return NO_LFU
+        return FEW_USES if any(policy.endswith("weighted") for policy in policies) else ""
 
 
 def call_counted(

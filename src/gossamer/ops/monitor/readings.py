@@ -60,7 +60,7 @@ class KeyFindings:
     heat_unit: str = "uses"
     looked_at: int = 0
     note: str = ""
-    heat_note: str = ""  # why there are no hot keys
+    heat_note: str = ""  # why there are no hot keys, or why their order is uncertain
 
 
 @dataclass
