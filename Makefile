@@ -379,12 +379,12 @@ installs: install-wheel install-commit ## install the wheel and the last commit 
 install-wheel: setup
 	@tools/try-install $(BIN)/python "$$(echo $(CURDIR)/build/wheel/*.whl)[ops,testing]"
 
+# pip makes a partial clone. If its source is shallow, git 2.39 then starts processes without end.
 install-commit: $(STAMPS)/venv
-ifeq ($(wildcard .git),)
-	@echo "gossamer: this is no clone, so there is no commit to install"
-else
-	@GOSSAMER_COMPILE=0 tools/try-install $(BIN)/python "gossamer[ops,testing] @ git+file://localhost$(CURDIR)"
-endif
+	@if [ ! -e .git ]; then echo "gossamer: this is no clone, so there is no commit to install"; \
+	elif [ "$$(git rev-parse --is-shallow-repository)" = true ]; then \
+		echo "gossamer: pip cannot install from a shallow clone; run: git fetch --unshallow" >&2; exit 1; \
+	else GOSSAMER_COMPILE=0 tools/try-install $(BIN)/python "gossamer[ops,testing] @ git+file://localhost$(CURDIR)"; fi
 
 versions: $(STAMPS)/venv ## test the kit with old and new Python, redis-py, valkey-py and pytest, and scripts on Lua 5.1; ARGS="oldest"
 	@$(BIN)/python tools/try_versions.py $(ARGS)
