@@ -189,8 +189,11 @@ def check_early_ends(stage, line, before):
     assert (status, document["error_kind"], document["may_have_changed"]) == (130, "interrupted", False)
     assert errors.endswith(f"gossamer {name}: interrupted. Nothing was changed.\n")
     files, *rest = stage.state()
-    files = {path: data for path, data in files.items() if data is not False or path in before[0]}
-    assert [files, *rest] == before  # apart from new empty directories, such as that of the journals
+    for path in (
+        files.keys() - before[0].keys()
+    ):  # the journals' directory, and the lock that excludes a server
+        assert not files.pop(path) and (path.is_dir() or path.suffix == ".lock"), path
+    assert [files, *rest] == before
 
 
 def test_every_subcommand_that_writes_or_connects_has_a_line():

@@ -107,7 +107,7 @@ def test_the_first_prompt_appears_before_the_editor_loads_and_keeps_typed_keys(s
 def test_there_is_a_prompt_without_the_editor(shell, tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "gossamer.ops.shell.terminal", None)
     person = at_terminal(shell, tmp_path / "history")
-    person.wait_for("need prompt_toolkit")
+    person.wait_for("needs prompt_toolkit")
     person.type("echo plain\r")
     person.wait_for('"plain"')
     person.type("quit\r")

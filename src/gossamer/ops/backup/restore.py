@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import json
 import os
+import sys
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, replace
@@ -273,6 +274,7 @@ class ServerRestore:
         self.print_line(
             f"warning: --exact deletes {keys} of {self.target} that the source lacks, and keeps no copy"
         )
+        sys.stdout.flush()  # or a pipe would get it after the deletion
 
     def check_contents(self, reads_all: bool) -> None:
         """Check the source for damage, for keys that it has twice, and for databases that the target lacks."""
