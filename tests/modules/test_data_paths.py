@@ -222,7 +222,7 @@ def test_a_copy_into_a_cluster_names_the_rules_that_would_stop(two):
     do(source, "DEL deleted")
     with ClusterOfProcesses(["gossamer"], 1) as cluster:
         output = fails("restore", source, cluster.nodes[0])
-    assert "1 compaction rule" in output and "far" in output
+    assert "lost: compaction rules" in output and output.count(" and ") == 1 and "far" in output
 
 
 def test_slots_move_with_their_values_and_queries_are_never_partial():
