@@ -167,3 +167,12 @@ def test_the_totals_are_unknown_while_no_server_answers(browser):
         browser.wait_for("document.querySelector('#charts .mark.critical[d^=M]')")
         assert browser.read(shows("#charts .memory_bytes .y-axis", "iB"))
         assert browser.read("runsOf([0, 2, 4, 6, 8, 90], [1, 0, null, 1, 1, 1])") == [[0, 1], [3, 4], [5]]
+
+
+def test_misses_by_eviction_appear_with_a_weighted_policy(browser):
+    with ServerProcess("gossamer") as server, served(server) as page:
+        open_page(browser, page)
+        browser.wait_for(shows("#titles th[hidden]", "Misses by eviction"))
+        server.call("CONFIG", "SET", "maxmemory-policy", "allkeys-weighted")
+        share = shows('#rows td[data-title="Misses by eviction"]:not([hidden])', "0")
+        wait_until(lambda: server.value("GET", "new") is None and browser.read(share))
