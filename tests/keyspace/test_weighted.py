@@ -152,6 +152,7 @@ def test_the_clock_knows_roughly_when_each_tick_was():
         assert clock.seconds_of(age) == pytest.approx(second - then, rel=0.15, abs=1)
 
 
+@pytest.mark.gossamer(enable_debug_command="yes")
 def test_object_shows_idle_time_and_uses_across_a_switch_and_a_reload(redis_server, redis_client):
     def usage(key):
         return redis_client.object("idletime", key), redis_client.object("freq", key)

@@ -95,6 +95,8 @@ class ProcessInfo:
         startup = int(memory.startup_bytes)
         clients = int(memory.engine.client_memory.used_bytes())
         overhead = startup + clients + int(memory.cluster_links_bytes)
+        if memory.engine.state.weighted is not None:
+            overhead += int(memory.engine.state.weighted.used_bytes())
         dataset = max(0, used - overhead)
         system = self.system_bytes
         info_fields[b"mem_allocator"] = self.allocator

@@ -240,7 +240,7 @@ def check_cost(router: SourceRouter, db_index: int, words: Sequence[bytes], keys
             cost = sum(key.call_each([("HSTRLEN", each, field) for field in words[2:]]))
         elif count is not None and kind != "string" and not size.has_outliers:
             cost = count * size.element_bytes() if size.length else 0
-        elif kind != "string" and (size.length or 0) > EXACT_MAX_ELEMENTS:
+        elif kind != "string" and size.length is not None and size.length > EXACT_MAX_ELEMENTS:
             raise NeedsConfirmation(
                 f"{escape(each)} has {number_of(size.length, 'element')}, so {name} can block the server."
             )

@@ -5,7 +5,7 @@ from typing import Final
 UNITS: Final = ("KiB", "MiB", "GiB", "TiB")
 
 
-def number_of(count: float, one: str, many: str = "") -> str:
+def number_of(count: int | float, one: str, many: str = "") -> str:
     """A count with its noun: `1 key`, `20,000 keys`.
 
     `many` is needed unless it only adds an s, as in `number_of(count, "key was", "keys were")`.

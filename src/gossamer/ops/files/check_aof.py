@@ -13,6 +13,7 @@ import sys
 from dataclasses import dataclass, field
 from typing import Final
 
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.outcome import Document, Outcome
 from gossamer.ops.common.progress import Progress
@@ -29,7 +30,6 @@ from gossamer.ops.files.check_rdb import (
     CheckError,
     checksum_text,
     damage_lines,
-    number_of,
     open_file,
     time_text,
 )
