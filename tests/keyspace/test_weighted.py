@@ -190,7 +190,7 @@ def test_misses_of_evicted_keys_are_counted_in_memory_that_counts_against_the_li
     for number in range(1500):
         redis_client.set(number, bytes(SIZE))
     assert used() < limit + 2 * SIZE
-    assert evicted_misses(range(1500)) > 0.8
+    assert evicted_misses(range(1500)) > 0.95
     assert evicted_misses(range(2000, 3000)) < 0.01
     before = used()
     redis_client.config_set("maxmemory-policy", "allkeys-lru")

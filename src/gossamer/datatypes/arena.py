@@ -96,6 +96,10 @@ class Arena:
     def length(self, handle: i64) -> i64:
         return self.location_of(handle) & VALUE_MAX_BYTES
 
+    def longest(self) -> i64:
+        """An upper bound of the values' lengths."""
+        return i64(len(self.classes)) << 3
+
     def get(self, handle: i64) -> bytes:
         """A copy of a value."""
         location = self.location_of(handle)

@@ -1203,6 +1203,8 @@ class Database:
                 if len(first) > 1:
                     with_keys.insert(0, first)
             prefetcher.finish(self.table, self.by_slot, with_keys)
+            if self.state.weighted is not None:
+                prefetcher.fetch_evicted(self.state.weighted.evicted, self.index)
 
     # -- iteration ----------------------------------------------------------------------------------------------
 

@@ -13,7 +13,7 @@ from librt.strings import read_i64_le
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.clock import Clock
-from gossamer.base.intrinsics import double_bits, lent, load, prefetch_item, same_bytes
+from gossamer.base.intrinsics import double_bits, hash_of, lent, load, prefetch_item, same_bytes
 from gossamer.base.limits import (
     POLICY_LFU,
     POLICY_LRU,
@@ -36,12 +36,14 @@ from gossamer.datatypes.packed_table import NEVER, find_random
 from gossamer.keyspace.access import lfu_decayed
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.events import NOTIFY_EVICTED
+from gossamer.keyspace.evicted_keys import identity_of
 from gossamer.keyspace.free_blocks import sort_free_blocks
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.stored_entry import prefetch_values
 from gossamer.keyspace.weighted import AGE_MAX, WeightedPolicy
 
 POOL_SIZE: Final = 16
+WEIGHTED_POOL_MIN: Final = 4
 KEYS_PER_CLOCK_CHECK: Final = 16  # keys evicted between clock checks
 SAMPLES_MAX: Final = 100  # give up after this many samples that found only protected or hidden keys
 BUCKET_BYTES: Final = 512  # typical size of a bucket, for prefetching
@@ -257,7 +259,9 @@ class Evictor:
 
     def worst_score(self) -> i64:
         """The score that a key must exceed to enter the pool."""
-        return self.pool[0].score if len(self.pool) >= POOL_SIZE else i64(-1)
+        # Filling up the pool with poor candidates takes time, and the weighted policies gain nothing from it.
+        enough: i64 = i64(WEIGHTED_POOL_MIN) if self.pool_policy & POLICY_WEIGHTED else POOL_SIZE
+        return self.pool[0].score if len(self.pool) >= enough else i64(-1)
 
     def offer_found(self, database: Database, score: i64) -> None:
         """Insert the entry at the table's cursor into the pool. Its score must exceed worst_score()."""
@@ -270,12 +274,17 @@ class Evictor:
         if database.protected.contains(key):
             self.saw_protected = True
             return
-        if table.at_meta & META_ARENA:
+        weighted = self.keyspace.state.weighted
+        if weighted is not None:
+            if table.at_meta & META_ARENA:
+                table.own_arena().prefetch_page(table.found_reference())  # its location gave the size
+            weighted.evicted.prefetch(identity_of(hash_of(key), database.index))
+        elif table.at_meta & META_ARENA:
             table.own_arena().prefetch_location(table.found_reference())
         size: i64 = len(key)
-        at: i64 = 0
-        while at < n and pool[at].score < score:
-            at += 1
+        at: i64 = n
+        while at > 0 and pool[at - 1].score >= score:
+            at -= 1
         i: i64 = at
         while i < n and pool[i].score == score:
             if len(pool[i].key) == size and same_bytes(pool[i].key, 0, key, 0, size):
@@ -290,12 +299,14 @@ class Evictor:
         candidate.key = key
         candidate.db_index = database.index
         candidate.access = table.at_extra
-        if n < POOL_SIZE:
+        if n >= POOL_SIZE:
+            for i in range(i64(1), at):  # drop the worst
+                pool[i - 1] = pool[i]
+            pool[at - 1] = candidate
+        elif at == n:
+            pool.append(candidate)
+        else:
             pool.insert(at, candidate)
-            return
-        for i in range(i64(1), at):  # drop the worst
-            pool[i - 1] = pool[i]
-        pool[at - 1] = candidate
 
     # -- sampling -----------------------------------------------------------------------------------------
 
@@ -336,8 +347,13 @@ class Evictor:
         database.next_sample = index
         if database.by_slot is None and not policy & POLICY_RANDOM:
             prefetch_item(table.buckets, index + 1, BUCKET_BYTES)
-            prefetch_item(table.buckets, index + 2, 1)
-            if table.arena is not None:
+            weighted = self.keyspace.state.weighted
+            # If the sizes differ widely, most of them will be needed.
+            if (
+                weighted is not None
+                and table.arena is not None
+                and float(table.arena.longest()) > 2.0 * weighted.mean_bytes
+            ):
                 prefetch_values(table.arena, lent(table.buckets[index]), False)
         return count
 
@@ -349,6 +365,7 @@ class Evictor:
         volatile: bool = policy & POLICY_VOLATILE != 0
         keys: float = float(database.eligible_keys(volatile))
         worst = self.worst_score()
+        longest: i64 = i64(0) if table.arena is None else table.arena.longest()
         n: i64 = 0
         slot: i64 = 0
         end: i64 = len(bucket)
@@ -363,7 +380,9 @@ class Evictor:
                 elif weighted is not None:
                     cost = weighted.sampled_cost(head >> 16, keys)
                     score = double_bits(cost)  # positive doubles have the order of their bits
-                    if score > worst:
+                    if score > worst and head >> 8 & (META_ARENA | META_KEY_OBJECT) == META_ARENA:
+                        score = double_bits(cost * weighted.most_weight(end - entry + longest))
+                    if score > worst:  # that was an upper bound, because the size costs a cache miss
                         size = entry_size(database, index, bucket, slot, end)
                         score = double_bits(cost * weighted.weight(size))
                 elif policy & POLICY_LFU:

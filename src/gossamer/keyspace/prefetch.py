@@ -27,6 +27,7 @@ from gossamer.datatypes.buckets import (
 )
 from gossamer.datatypes.packed_table import TABLE_BYTES, PackedTable
 from gossamer.datatypes.value import KIND_LAST_STRING, KIND_OBJECT, PREFETCH_STEPS, Value
+from gossamer.keyspace.evicted_keys import EvictedKeys, identity_of
 from gossamer.keyspace.slot_tables import GROUP_BITS, SlotTables
 
 BATCH_KEYS: Final = 32
@@ -47,7 +48,10 @@ class Prefetcher:
         self.idle: PackedTable = PackedTable(0)  # placeholder, so that no real table is kept alive
         self.tables: list[PackedTable] = [self.idle] * BATCH_KEYS
         self.indexes: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # per key: its hash slot, later its bucket
-        self.found: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # per key: its hash, then entry, then handle
+        self.hashes: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # after finish(): those of the missing keys
+        self.missing: i64 = 0
+        self.earliest_read: i64 = 0  # a vector cannot be prefetched, so it is read
+        self.found: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # per key: its entry, then its handle
         self.numbers: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # overflow object numbers; -1: none
 
     def add(self, by_slot: SlotTables | None, key: bytes) -> None:
@@ -57,7 +61,7 @@ class Prefetcher:
             slot = key_slot(key)
             self.indexes[self.count] = slot
             prefetch_item(by_slot.shared, slot >> GROUP_BITS, TABLE_BYTES)
-        self.found[self.count] = hash_of(key)
+        self.hashes[self.count] = hash_of(key)
         self.count += 1
 
     def finish(
@@ -69,16 +73,24 @@ class Prefetcher:
         tables = self.tables
         indexes = self.indexes
         found = self.found
+        hashes = self.hashes
         arena = table.arena  # the tables of a database share it
         for i in range(count):
             tables[i] = table if by_slot is None else by_slot.peek(indexes[i])
-            indexes[i] = tables[i].bucket_of(found[i])
+            indexes[i] = tables[i].bucket_of(hashes[i])
         for i in range(count):
             prefetch_slot(tables[i].buckets, indexes[i])
         for i in range(count):
             prefetch_item(tables[i].buckets, indexes[i], DIRECTORY_BYTES)
         for i in range(count):
-            found[i] = prefetch_entry(lent(tables[i].buckets[indexes[i]]), found[i] >> TAG_SHIFT & 0xFF)
+            found[i] = prefetch_entry(lent(tables[i].buckets[indexes[i]]), hashes[i] >> TAG_SHIFT & 0xFF)
+        self.missing = 0
+        for i in range(count):
+            if found[i] == 0:
+                hashes[self.missing] = hashes[i]
+                self.missing += 1
+                if tables[i].tracks_expires:
+                    self.earliest_read ^= tables[i].earliest[indexes[i]]
         if by_slot is not None or table.overflow.count > 0:
             self.fetch_objects(count, requests)
         if arena is not None and arena.count > 0:
@@ -95,6 +107,11 @@ class Prefetcher:
                 arena.prefetch_value(found[i])
         for i in range(count):
             tables[i] = self.idle
+
+    def fetch_evicted(self, evicted: EvictedKeys, db_index: i64) -> None:
+        """Prefetch the records of the keys that finish() has not found."""
+        for i in range(self.missing):
+            evicted.prefetch(identity_of(self.hashes[i], db_index))
 
     def fetch_objects(self, count: i64, requests: list[list[bytes]] | None) -> None:
         tables = self.tables

@@ -10,7 +10,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
-from gossamer.base.intrinsics import double_bits
+from gossamer.base.intrinsics import double_bits, hash_of
 from gossamer.base.limits import POLICY_VOLATILE, Limits
 from gossamer.keyspace.access_clock import AccessClock
 from gossamer.keyspace.evicted_keys import RECORD_BYTES, EvictedKeys, identity_of
@@ -29,6 +29,7 @@ EVICTED_SAMPLES_MAX: Final = 2048
 # A key of this many times the mean size weighs half as much as a very large one. If the weight were proportional to the
 # size, there would be slightly fewer misses, but more missed bytes than under LRU.
 HALF_WEIGHT_SIZE: Final = 3.0
+MEAN_WEIGHT: Final = 1.0 / (1.0 + HALF_WEIGHT_SIZE)
 
 
 @final
@@ -127,16 +128,14 @@ class WeightedPolicy:
     def created(self, key: bytes, db_index: i64, size: i64) -> i64:
         """The field of a new key. One that was evicted continues its count of uses."""
         self.tick_bytes += size + i64(len(key))
-        identity = identity_of(key, db_index)
-        field = self.evicted.find(identity)
+        field = self.evicted.pop(identity_of(hash_of(key), db_index))
         if field >= 0:
-            self.evicted.remove(identity)
             return self.touched(field, True)
         self.tick_uses += 1
         return self.field_with(1, 0)
 
     def was_evicted(self, key: bytes, db_index: i64) -> bool:
-        return self.evicted.find(identity_of(key, db_index)) >= 0
+        return self.evicted.contains(identity_of(hash_of(key), db_index))
 
     # -- evicting -----------------------------------------------------------------------------------------
 
@@ -154,9 +153,10 @@ class WeightedPolicy:
     def weight(self, size: i64) -> float:
         """A factor for a key's size, below 1."""
         if size > self.limits.maxmemory_bytes // BYTES_SHARE:
-            return 1.0 / (
-                1.0 + HALF_WEIGHT_SIZE
-            )  # as for the mean size: its return would evict many keys again
+            return MEAN_WEIGHT  # its return would evict many keys again
+        return self.most_weight(size)
+
+    def most_weight(self, size: i64) -> float:
         return float(size) / (float(size) + HALF_WEIGHT_SIZE * self.mean_bytes)
 
     def record_eviction(
@@ -167,7 +167,7 @@ class WeightedPolicy:
         if has_child:
             self.evictions_during_fork += 1
         taken = self.evicted.grow(freed_bytes // 2)
-        self.evicted.add(identity_of(key, db_index), field)
+        self.evicted.add(identity_of(hash_of(key), db_index), field)
         return taken
 
     def begin_evicting(self) -> bool:
