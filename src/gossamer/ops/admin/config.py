@@ -342,12 +342,24 @@ def change_all(
                 if is_undone
                 else "the rollback is incomplete (the same command completes the change)"
             )
+            if is_undone and any(
+                may_have_evicted(before[str(each)], wanted)
+                for each in touched
+                if each is not server and each.is_primary
+            ):
+                outcome = "the settings were restored, but any keys that were evicted meanwhile are gone"
             if reloaded := [
                 str(each) for each in touched if each is not server and reloads(before[str(each)], wanted)
             ]:
                 kept = f"{', '.join(reloaded)} reloaded the files, which cannot be undone"
                 outcome = kept if is_undone else f"{outcome}, and {kept}"
             raise Stop(f"[ERR] {error}; {outcome}") from None
+
+
+def may_have_evicted(before: Settings, wanted: Settings) -> bool:
+    return any(
+        name in wanted and wanted[name] != before.get(name) for name in ("maxmemory", "maxmemory-policy")
+    )
 
 
 def reloads(before: Settings, wanted: Settings) -> bool:
