@@ -157,3 +157,22 @@ def test_users_come_from_their_owner_when_there_is_one():
     content = rewritten(config, b"user a on\nuser z on\nuser y on\n")
     assert content.startswith(b"user b on\nuser c off\n")
     assert b"user y" not in content
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["requirpass SEKRET", "requirepsas SEKRET", "requirepass=SEKRET", "requirepassSEKRET", "requirepass a SEKRET",
+     'masterauth "SEKRET', "masterath SEKRET", "password: SEKRET", "usr ada on >SEKRET", 'port "1" "-a" "SEKRET"',
+     "port 1 requirepass SEKRET", "tls-key-file-pas SEKRET", "requirepass\u00a0SEKRET"],
+)  # fmt: skip
+def test_a_refused_line_is_shown_without_its_password(line):
+    with pytest.raises(FileError) as caught:
+        loaded(line.encode())
+    assert " ***'\n" in caught.value.explained() and "sekret" not in caught.value.explained().lower()
+
+
+def test_a_refused_line_without_a_password_is_shown_whole():
+    for line in ("tls-auth-clients maybe", "maxmemroy 1gb", "hz passive", "masteruser a b", "requirepass"):
+        with pytest.raises(FileError) as caught:
+            loaded(line.encode())
+        assert f">>> '{line}'\n" in caught.value.explained()

@@ -50,10 +50,25 @@ class FileError(ConfigError):
         self.hints: list[str] = []  # extra hints from the code that parsed this line
 
     def explained(self) -> str:
-        """The report, followed by the likely cause and fix."""
+        """The report, followed by the likely cause and fix. The line ends where a password may begin."""
+        import re
+        from difflib import get_close_matches
+
         from gossamer.config.hints import line_hints
 
-        return self.report() + "".join(
+        line = self.line
+        words = line.split()
+        is_plain = len(words) == 2 and find_in_any_version(words[0]) is not None
+        searched = (words[0] if is_plain else line).decode("latin-1").lower()
+        names = ["requirepass", "masterauth", "primaryauth", "auth-pass", "sentinel-pass", "password"]
+        marks = r'pass(word)?|pas\b|auth(?![-_])|secret\b|^a |"-a"|[<>]|://'
+        ends = [found.end() for found in re.finditer(marks, searched)]
+        for found in re.finditer(r"[a-z_-]+", searched):
+            if get_close_matches(found.group(), names, 1, 0.8):
+                ends.append(found.end())
+        if ends and min(ends) < len(line):
+            line = line[: min(ends)].rstrip() + b" ***"
+        return FileError(self.number, line, self.reason, self.compat).report() + "".join(
             [f"Hint: {hint}\n" for hint in self.hints + line_hints(self.line, self.compat)]
         )
 

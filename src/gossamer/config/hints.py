@@ -22,6 +22,8 @@ def unknown_name(name: str, known: list[str]) -> str:
     """The hint that a name is unknown, with the likely intended one."""
     from difflib import get_close_matches
 
+    # A wrong or missing separator joins the name to its value, which may be a password.
+    name = re.sub(r"(?s)(?:(?<=\w)[^\w.-]|(?<=requirepass)(?!word$)|(?<=masterauth)).*", "", name)
     similar = get_close_matches(name, known, 1, 0.7)
     return f"{name!r} is unknown" + (f"; did you mean '{similar[0]}'?" if similar else ".")
 
