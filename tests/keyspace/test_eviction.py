@@ -144,6 +144,20 @@ def test_a_key_that_is_often_used_survives_under_lfu() -> None:
     assert sum(database.exists(b"%d" % n) for n in range(0, 500, 10)) == 50
 
 
+@pytest.mark.parametrize("policy", [b"allkeys-random", b"volatile-random"])
+def test_old_and_new_keys_of_a_large_table_have_equal_chances(policy: bytes) -> None:
+    keyspace, evictor, recorder = keyspace_with(policy)
+    for n in range(8000):
+        keyspace.databases[0].set_string(
+            b"%d" % n, b"", keyspace.state.now_ms + DAY_MS if n % 2 else 0, False
+        )
+    for _ in range(2000):
+        assert evictor.evict_one()
+    evicted = [int(key) for key, _ in recorder.removed]
+    assert 900 < sum(number < 4000 for number in evicted) < 1100
+    assert all(number % 2 for number in evicted) == (policy == b"volatile-random")
+
+
 def test_an_eviction_is_notified_and_propagated() -> None:
     keyspace, evictor, recorder = keyspace_with(b"allkeys-random")
     keyspace.state.notify_mask = NOTIFY_EVICTED

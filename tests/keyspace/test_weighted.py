@@ -85,6 +85,13 @@ def test_among_keys_that_nobody_reads_the_newest_stay():
     assert sum(cache.db.exists(b"%d" % number) for number in range(9750, 10_000)) >= 245
 
 
+def test_popular_keys_outlast_a_scan_of_ten_times_the_cache():
+    cache = Cache()
+    for number in [*range(50)] * 10 + [*range(50, 10 * RESIDENT)]:
+        cache.misses(number)
+    assert sum(map(cache.misses, range(50))) <= 5
+
+
 def test_small_values_are_preferred():
     rng, cache = random.Random(1), Cache()
     for number in rng.choices(range(2000), k=10_000):

@@ -32,7 +32,7 @@ from gossamer.datatypes.buckets import (
     META_OBJECT,
     reference_before,
 )
-from gossamer.datatypes.packed_table import NEVER, find_random
+from gossamer.datatypes.packed_table import NEVER, PackedTable, cursor_to_nth, find_random
 from gossamer.keyspace.access import lfu_decayed
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.events import NOTIFY_EVICTED
@@ -40,13 +40,16 @@ from gossamer.keyspace.evicted_keys import identity_of
 from gossamer.keyspace.free_blocks import sort_free_blocks
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.stored_entry import prefetch_values
-from gossamer.keyspace.weighted import AGE_MAX, WeightedPolicy
+from gossamer.keyspace.weighted import AGE_MAX, MEAN_WEIGHT, NEW_AGE, WeightedPolicy
 
 POOL_SIZE: Final = 16
 WEIGHTED_POOL_MIN: Final = 4
 KEYS_PER_CLOCK_CHECK: Final = 16  # keys evicted between clock checks
 SAMPLES_MAX: Final = 100  # give up after this many samples that found only protected or hidden keys
 BUCKET_BYTES: Final = 512  # typical size of a bucket, for prefetching
+DRAWN_MIN_BUCKETS: Final = 256
+DRAWN_SLOTS: Final = 16  # few buckets have more entries
+DRAWS_MAX: Final = 8
 HEAD_BYTES: Final = 5  # of an entry: the key's length, the meta byte and the access field
 CHECKED_BUCKETS_MAX: Final = 256  # by one call of limit_ages()
 _TENACITY_STEP: Final = 1.15
@@ -136,42 +139,74 @@ class Evictor:
             self.measure(weighted)
             if weighted.begin_evicting():
                 self.pool = []
-        samples: i64 = 0
-        while samples < SAMPLES_MAX:
-            samples += 1
+        if weighted is None:
+            return self.evict_sampled(policy)
+        # The sample for the next eviction is taken now, so that its victim's memory is prefetched in time.
+        if not (self.pool and weighted.age_of(self.pool[-1].access) > NEW_AGE and self.evict_best(policy)):
+            if not self.evict_sampled(policy):
+                return False
+        self.fill_pool(policy)
+        return True
+
+    def evict_sampled(self, policy: i64) -> bool:
+        for _ in range(i64(SAMPLES_MAX)):
             if self.fill_pool(policy) == 0:
                 return False
             while self.pool:
-                candidate = self.pool.pop()
-                self.spare = candidate
-                database = self.keyspace.databases[candidate.db_index]
-                if self.is_eligible(database, candidate, policy):
-                    self.evict(database, candidate.key)
+                if self.evict_best(policy):
                     return True
         return False
+
+    def evict_best(self, policy: i64) -> bool:
+        """Take the best candidate from the pool; False if it may no longer be evicted."""
+        candidate = self.pool.pop()
+        self.spare = candidate
+        database = self.keyspace.databases[candidate.db_index]
+        if not self.is_eligible(database, candidate, policy):
+            return False
+        self.evict(database, candidate.key)
+        return True
 
     def evict_random(self, policy: i64) -> bool:
         """Evict a random key of the next database that has one."""
         databases = self.keyspace.databases
         volatile: bool = policy & POLICY_VOLATILE != 0
-        tries: i64 = len(databases)
-        while tries > 0:
-            self.next_db = (self.next_db + 1) % i64(len(databases))
-            database = databases[self.next_db]
-            if database.eligible_keys(volatile) > 0:
-                if not volatile or database.by_slot is None:
+        for _ in range(i64(len(databases))):
+            self.next_db = self.next_db + 1 if self.next_db + 1 < len(databases) else i64(0)
+            if databases[self.next_db].eligible_keys(volatile) > 0:
+                database = databases[self.next_db]
+                if self.draw_in_sequence(database, volatile):
+                    key = database.table.found_key()
+                elif volatile:
+                    self.pool = []
+                    self.sample(database, policy, 1)
+                    key = self.pool[self.keyspace.state.rng.below(len(self.pool))].key
+                    self.pool = []
+                else:
                     database.enter_random()
                     find_random(database.table, self.keyspace.state.rng)
-                    if not volatile or database.table.at_expire != 0:
-                        self.evict(database, database.table.found_key())
-                        return True
-                self.pool = []
-                self.sample(database, policy, 1)
-                key = self.pool[self.keyspace.state.rng.below(len(self.pool))].key
-                self.pool = []
+                    key = database.table.found_key()
                 self.evict(database, key)
                 return True
-            tries -= 1
+        return False
+
+    def draw_in_sequence(self, database: Database, volatile: bool) -> bool:
+        """Give each key of a large table's next buckets an equal chance. If one is drawn, the cursor is on it."""
+        table = database.table
+        buckets: i64 = table.bucket_count()
+        if database.by_slot is not None or buckets < DRAWN_MIN_BUCKETS:
+            return False
+        for _ in range(i64(DRAWS_MAX)):
+            index: i64 = database.next_sample if database.next_sample < buckets else i64(0)
+            database.next_sample = index + 1
+            prefetch_item(table.buckets, index + 4, BUCKET_BYTES)
+            nth: i64 = self.keyspace.state.rng.next_u32() & (DRAWN_SLOTS - 1)
+            if cursor_to_nth(table, index, lent(table.buckets[index]), nth) and (
+                table.at_expire != 0 or not volatile
+            ):
+                if table.at_meta & META_ARENA:
+                    table.own_arena().prefetch_location(table.found_reference())
+                return True
         return False
 
     def evict(self, database: Database, key: bytes) -> None:
@@ -276,10 +311,8 @@ class Evictor:
             return
         weighted = self.keyspace.state.weighted
         if weighted is not None:
-            if table.at_meta & META_ARENA:
-                table.own_arena().prefetch_page(table.found_reference())  # its location gave the size
             weighted.evicted.prefetch(identity_of(hash_of(key), database.index))
-        elif table.at_meta & META_ARENA:
+        if table.at_meta & META_ARENA:
             table.own_arena().prefetch_location(table.found_reference())
         size: i64 = len(key)
         at: i64 = n
@@ -348,12 +381,7 @@ class Evictor:
         if database.by_slot is None and not policy & POLICY_RANDOM:
             prefetch_item(table.buckets, index + 1, BUCKET_BYTES)
             weighted = self.keyspace.state.weighted
-            # If the sizes differ widely, most of them will be needed.
-            if (
-                weighted is not None
-                and table.arena is not None
-                and float(table.arena.longest()) > 2.0 * weighted.mean_bytes
-            ):
+            if weighted is not None and table.arena is not None and not has_equal_sizes(table, weighted):
                 prefetch_values(table.arena, lent(table.buckets[index]), False)
         return count
 
@@ -365,7 +393,7 @@ class Evictor:
         volatile: bool = policy & POLICY_VOLATILE != 0
         keys: float = float(database.eligible_keys(volatile))
         worst = self.worst_score()
-        longest: i64 = i64(0) if table.arena is None else table.arena.longest()
+        skips_sizes: bool = weighted is not None and has_equal_sizes(table, weighted)
         n: i64 = 0
         slot: i64 = 0
         end: i64 = len(bucket)
@@ -380,9 +408,9 @@ class Evictor:
                 elif weighted is not None:
                     cost = weighted.sampled_cost(head >> 16, keys)
                     score = double_bits(cost)  # positive doubles have the order of their bits
-                    if score > worst and head >> 8 & (META_ARENA | META_KEY_OBJECT) == META_ARENA:
-                        score = double_bits(cost * weighted.most_weight(end - entry + longest))
-                    if score > worst:  # that was an upper bound, because the size costs a cache miss
+                    if skips_sizes and head >> 8 & META_ARENA:
+                        score = double_bits(cost * MEAN_WEIGHT)
+                    elif score > worst:  # a weight can only lower it
                         size = entry_size(database, index, bucket, slot, end)
                         score = double_bits(cost * weighted.weight(size))
                 elif policy & POLICY_LFU:
@@ -398,6 +426,11 @@ class Evictor:
         if volatile and n == 0:
             table.earliest[index] = NEVER  # no expiring keys are left here: skip it next time
         return n
+
+
+def has_equal_sizes(table: PackedTable, weighted: WeightedPolicy) -> bool:
+    """Whether the longest value in the arena is of about the mean size. Reading a size costs a cache miss."""
+    return table.arena is not None and 0.75 < float(table.arena.longest()) / weighted.mean_bytes < 1.125
 
 
 def entry_size(database: Database, index: i64, bucket: bytes, slot: i64, end: i64) -> i64:

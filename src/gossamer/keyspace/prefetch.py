@@ -50,7 +50,6 @@ class Prefetcher:
         self.indexes: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # per key: its hash slot, later its bucket
         self.hashes: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # after finish(): those of the missing keys
         self.missing: i64 = 0
-        self.earliest_read: i64 = 0  # a vector cannot be prefetched, so it is read
         self.found: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # per key: its entry, then its handle
         self.numbers: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # overflow object numbers; -1: none
 
@@ -89,8 +88,6 @@ class Prefetcher:
             if found[i] == 0:
                 hashes[self.missing] = hashes[i]
                 self.missing += 1
-                if tables[i].tracks_expires:
-                    self.earliest_read ^= tables[i].earliest[indexes[i]]
         if by_slot is not None or table.overflow.count > 0:
             self.fetch_objects(count, requests)
         if arena is not None and arena.count > 0:

@@ -25,6 +25,7 @@ ASSUMED_HITS: Final = 2.0  # the assumption weighs as much as this many observed
 LEAST_SHARE: Final = (
     0.1  # of the assumed rate; so among keys that are never used again, the oldest goes first
 )
+SCAN_SHARE: Final = LEAST_SHARE / 8  # the same for keys that were used once, while none of those return
 
 
 def cell_of(usage: i64) -> i64:
@@ -64,11 +65,20 @@ class ReuseModel:
             self.hits[cell] = self.hits[cell] * kept_share if self.hits[cell] > 1e-6 else 0.0
             self.exposure[cell] = self.exposure[cell] * kept_share if self.exposure[cell] > 1e-6 else 0.0
 
+    def share_of_new_keys(self) -> float:
+        """The hits of keys that were used once, as a share of those that the assumption predicts."""
+        hits = predicted = ASSUMED_HITS
+        for cell in range(i64(AGE_RANGES)):
+            hits += self.hits[cell]
+            predicted += self.exposure[cell] * ASSUMED_RATE / (first_age(cell) + 1.0)
+        return hits / predicted
+
     def compute_costs(self, uses: i64) -> None:
         first: i64 = (uses - 1) * AGE_RANGES
         exposure_until: float = 0.0  # of all ages up to the current one
         for cell in range(first, first + AGE_RANGES):
             exposure_until += self.exposure[cell]
+        least_share = LEAST_SHARE if uses > 1 else max(SCAN_SHARE, min(self.share_of_new_keys(), LEAST_SHARE))
         chance: float = 0.0  # of a hit, for a key that is kept from the current age on
         ticks: float = 1.0  # that it is then expected to stay
         for age_range in range(i64(AGE_RANGES - 1), -1, -1):
@@ -84,5 +94,5 @@ class ReuseModel:
             chance = rate * stay + unused * chance
             ticks = stay + unused * ticks
             unobserved = ASSUMED_HITS / (max(exposure_until, 0.0) + ASSUMED_HITS / assumed)
-            self.costs[cell] = 1.0 / max(chance / ticks + unobserved, LEAST_SHARE * assumed)
+            self.costs[cell] = 1.0 / max(chance / ticks + unobserved, least_share * assumed)
             exposure_until -= self.exposure[cell]

@@ -64,7 +64,7 @@ class WeightedPolicy:
 
     def measure(self, keys: i64, mean_bytes: i64) -> None:
         self.keys = keys
-        self.mean_bytes = float(mean_bytes)
+        self.mean_bytes = float(max(mean_bytes, i64(1)))
 
     # -- the clock ----------------------------------------------------------------------------------------
 
@@ -154,9 +154,6 @@ class WeightedPolicy:
         """A factor for a key's size, below 1."""
         if size > self.limits.maxmemory_bytes // BYTES_SHARE:
             return MEAN_WEIGHT  # its return would evict many keys again
-        return self.most_weight(size)
-
-    def most_weight(self, size: i64) -> float:
         return float(size) / (float(size) + HALF_WEIGHT_SIZE * self.mean_bytes)
 
     def record_eviction(
