@@ -44,6 +44,9 @@ def replicated(stage, replicas):
 @scenario(
     "acl doctor",
     "acl doctor --standby",
+    "acl keys delete",
+    "help migrating",
+    "help sites",
     "compare {primary} {replica}",
     "doctor {primary} --json",
     "restore {primary} out.rdb",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
@@ -15,6 +16,7 @@ from gossamer.cli.signals import event_on
 from gossamer.cli.subcommand import Json, Subcommand, Writes
 from gossamer.cli.values import duration_s, not_empty
 from gossamer.ops.common.console import print_line
+from gossamer.ops.common.targets import Access, TargetError, target_of_text, without_passwords
 
 if TYPE_CHECKING:
     from gossamer.ops.backup.restore_source import BackupRestoreOptions
@@ -91,16 +93,35 @@ def status(arguments: Arguments) -> int:
     return 0 if found.is_healthy() else UNHEALTHY
 
 
+def addresses_in(text: str) -> set[tuple[str, str]]:
+    """Each seed of a target in one spelling, with the name of the primary if the seed is a Sentinel."""
+    target = target_of_text(text, Access())
+    return {(re.sub("^localhost:", "127.0.0.1:", str(seed)), target.sentinel_name) for seed in target.seeds}
+
+
+def site_index(wanted: str, texts: list[str]) -> int:
+    """Which site --to means. A @NAME must be repeated: behind its tunnel, an address may be another server's."""
+    if wanted in texts:
+        return texts.index(wanted)
+    problem = f"--to must repeat one of the two sites: {' or '.join(map(without_passwords, texts))}"
+    try:
+        matches = [index for index, text in enumerate(texts) if addresses_in(text) & addresses_in(wanted)]
+    except TargetError as error:
+        raise UsageError(f"{error}; {problem}") from None
+    if len(matches) != 1 or wanted.startswith("@"):
+        raise UsageError(problem)
+    return matches[0]
+
+
 def switchover(arguments: Arguments) -> int:
     from dataclasses import asdict
 
     from gossamer.ops.standby.switchover import switch_over
 
     texts = [arguments.first, arguments.second]
-    if arguments.to is not None and arguments.to not in texts:
-        raise UsageError("--to must repeat one of the two sites")
+    index = None if arguments.to is None else site_index(arguments.to, texts)
     with sites(arguments, *texts) as both:
-        wanted = None if arguments.to is None else both[texts.index(arguments.to)]
+        wanted = None if index is None else both[index]
         arguments.outcome.document.update(
             asdict(switch_over(both[0], both[1], wanted, options_of(arguments), print_at_once))
         )
@@ -162,7 +183,7 @@ SUBCOMMANDS: Final = (
         json=Json.LINES,
         details="The first time, B becomes the standby, and must be empty. Afterwards the sites store their roles, so "
         "the order does not matter. It runs until it is stopped. A second process waits, and takes over when the "
-        "first ends.",
+        "first ends. Stopping it leaves the standby read-only; `gossamer help sites` shows how to end a pair.",
         failures=failures,
     ),
     Subcommand(

@@ -71,7 +71,7 @@ def test_a_gap_is_reported_with_the_backlog_size_that_would_have_been_enough(tmp
             client.call("EXEC")
             wait_until(lambda: sum("archived" in line for line in lines) == 2, 60, "another backup")
             gap = next(line for line in lines if "gap" in line)
-            assert int(gap.split("repl-backlog-size of ")[1].split()[0]) > 500_000
+            assert int(gap.split("repl-backlog-size of ")[1].split()[0].replace(",", "")) > 500_000
             at_ms = settle()
             client.call("SET", "after", 1)
             archived_until(tmp_path, at_ms)

@@ -5,6 +5,7 @@ import pytest
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.replace_nodes import spread_roles
 from gossamer.ops.cluster.view import address_at, join_member
+from gossamer.ops.common import runtime
 from gossamer.ops.common.session import Session, SessionOptions
 from sim.tools.histories import check
 from sim.tools.kit import KitWorld
@@ -112,6 +113,27 @@ def test_a_rerun_refuses_another_cluster_at_the_same_address_unless_that_has_no_
     assert run.status == 1 and f"delete {journals(world)[0]}" in run.text
     old.value("DEL", "key")
     assert "starting over" in world.succeed(rolling).text
+
+
+def test_an_interrupted_restart_says_how_to_resume(world, monkeypatch):
+    primary, replica = cluster_of(world, "a0 a1").servers
+    rolling = f"cluster rolling {primary} --restart-command 'restart {{port}}' --yes"
+    assert f"restart {replica.port}" in world.succeed(f"{rolling} --dry-run").text
+    for word, is_misspelled in (("{prot}", True), ("${PORT} {print}", False)):
+        run = world.succeed(rolling.replace("{port}", word) + " --dry-run")
+        assert ("did you mean {port}" in run.text) == is_misspelled
+
+    def interrupted(command):
+        replica.kill()
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(runtime, "run_shell", interrupted)
+        assert f"If {replica} is down now, start it" in world.run(rolling).text
+    assert "Start it yourself" in world.run(rolling).text
+    replica.start()
+    world.sleep(5)
+    assert "2 nodes restarted" in world.succeed(rolling).text
 
 
 def test_a_quorum_member_that_has_just_stepped_down_stays_empty_after_its_reset():

@@ -52,7 +52,7 @@ def test_a_target_without_key_counts_is_not_empty(start, rewrite, denied):
     live, target = start(rewrite, denied, key="live")
     assert "holds 1 key" in fails("restore", source, target)
     assert "nothing to do" in succeeds("restore", source, target, "--if-empty")
-    assert "needs an empty target" in fails("restore", source, target, "--follow", "--dry-run")
+    assert "gossamer help migrating" in fails("restore", source, target, "--follow", "--dry-run")
     assert live.execute("MGET", "key", "deleted") == [b"live", None]
 
 

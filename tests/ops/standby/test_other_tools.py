@@ -8,6 +8,8 @@ from contextlib import closing, contextmanager
 
 import pytest
 
+from gossamer.cli.options import UsageError
+from gossamer.cli.standby import site_index
 from gossamer.ops.admin.group_files import without_protection
 from gossamer.ops.common.parallel import GrowingPool
 from gossamer.ops.common.targets import parse_target
@@ -187,9 +189,21 @@ def test_the_records_are_no_data(stage):
     for options in (["--replace"], ["--dry-run"], ["--follow"]):
         assert f"write to the active site, {at(a)}" in fails("restore", other, b, *options)
     assert "nothing to do" in succeeds("restore", other, b, "--if-empty")
+    refusal = fails("keys", "delete", b, "*", "--yes")
+    assert "[OK] 0" not in refusal and "the active site" in refusal
 
     assert f"[OK] {count:,} keys deleted" in succeeds("keys", "delete", a, "*", "--all-databases", "--yes")
     assert do(a, "KEYS *") == [ANCHOR_KEY]
     assert f"the target now holds {count}" in succeeds("restore", "store", a, "--if-empty")
     succeeds("restore", "store", a, "--exact")
     assert user_data(a) == wanted and status(a)["role"] == "active"
+
+
+def test_the_site_to_switch_to_may_be_spelled_differently():
+    for wanted in ("localhost:7402", "127.0.0.1:7402", "redis://localhost:7402"):
+        assert site_index(wanted, [":7401", ":7402"]) == 1
+    assert site_index("sentinel://s:1/b", ["sentinel://s:1,t:1/a", "sentinel://s:1,t:1/b"]) == 1
+    for wanted in ("c:1", "a:1", ""):  # neither, both, no target
+        with pytest.raises(UsageError, match=r"sites: a:1,b:1 or .*a:1") as raised:
+            site_index(wanted, ["a:1,b:1", "redis://:secret@a:1"])
+        assert "secret" not in str(raised.value)

@@ -294,7 +294,7 @@ def change(
         error.add_note(progress_text(job, done, unanswered))
         raise
     word = "deleted" if job.verb == "delete" else "will expire"
-    session.print_line(f"[OK] {number_of(done, 'key')} {word}.")
+    session.print_line(f"{'' if refused else '[OK] '}{number_of(done, 'key')} {word}.")
     if job.verb == "expire" and not job.extends and (sooner := seen - done - refused.total()) > 0:
         session.print_line(
             f"    {number_of(sooner, 'key already expires', 'keys already expire')} sooner; "
@@ -304,6 +304,13 @@ def change(
     errors = []
     for code, times in refused.items():
         hint = ": slots are migrating; run the command again for the rest" if code in ("MOVED", "ASK") else ""
+        if code == "READONLY":
+            hint = ": the server is a replica or a standby; name the primary or the active site"
+        elif code == "NOPERM":
+            hint = (
+                f": the user lacks a permission (`gossamer acl keys {job.verb}`), "
+                "or this is a standby and not the active site"
+            )
         errors.append(f"[ERR] {number_of(times, 'was', 'were')} refused with {code}{hint}")
     if errors:
         raise Stop("\n".join(errors))

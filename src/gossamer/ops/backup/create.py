@@ -35,12 +35,13 @@ from gossamer.ops.backup.systems import identify
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import DiscoveredNode, Shard, System
 from gossamer.ops.common.inquiries import counted_info_of, info_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.reports import Info
-from gossamer.ops.common.targets import Target
+from gossamer.ops.common.targets import Target, without_passwords
 from gossamer.ops.data.dataset import DataError, PrintLine, key_text, now_ms
 from gossamer.ops.data.live_source import READ_FAILURES, LiveSource
 from gossamer.ops.data.reader import UNLIMITED, Discarding
@@ -175,6 +176,22 @@ def shards_to_save(system: System) -> list[Shard]:
     return data_shards(system)
 
 
+def warn_of_missing_key(target: Target, system: System, store: Store, options: BackupOptions) -> None:
+    """Warn if there is no key, but the system has encrypted backups. For a new system, the whole store counts."""
+    if options.key is not None:
+        return
+    catalog = read_catalog(store)
+    if not any(each.encrypted for each in catalog.backups):
+        return
+    planned = Manifest("", str(target), system.kind, "", 0, system=options.system)
+    identify(planned, catalog.backups, target, system, read_reports(data_shards(system), target.access))
+    if any(each.encrypted for each in catalog.of_system(planned.system) or catalog.backups):
+        print_error(
+            f"warning: {without_passwords(store.location)} has encrypted backups, "
+            "but without --key-file the new one is not encrypted"
+        )
+
+
 def server_name(fields: Info) -> str:
     """The server's own name and version, from its INFO."""
     if "valkey_version" in fields:
@@ -199,6 +216,7 @@ class Backup:
             raise BackupError(f"no backup: {error}") from None
         self.system, self.shards = self.source.layout.system, self.source.layout.shards
         self.slots = SlotCounts()
+        warn_of_missing_key(target, self.system, store, options)
         self.predecessors = set(store.folders())
         self.started_s = runtime.monotonic()
         now = runtime.utc_now()
@@ -400,7 +418,10 @@ def check_path(target: Target, store: Store, options: BackupOptions) -> Iterator
             yield True, source.read_shard(shard, partial(try_snapshot, options))
         except (*READ_FAILURES, BackupError) as error:
             yield False, str(error)
-    yield try_store(store, options.key)
+    works, line = try_store(store, options.key)
+    yield works, line
+    if works:
+        warn_of_missing_key(target, source.layout.system, store, options)
 
 
 def try_snapshot(options: BackupOptions, node: DiscoveredNode, snapshot: Readable) -> str:

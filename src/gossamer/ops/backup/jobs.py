@@ -17,6 +17,7 @@ from gossamer.ops.backup.create import (
     check_path,
     create_backup,
     shards_to_save,
+    warn_of_missing_key,
 )
 from gossamer.ops.backup.drops import census_at, counted, read_census, take_census, write_census
 from gossamer.ops.backup.evidence import read_reports
@@ -87,7 +88,8 @@ def show_plan(
             keys = {str(index): count for index, count in databases_of(connection).items()}
         slots = [list(each) for each in shard.primary.slots]
         manifest.shards.append(ShardRecord("", str(node.address), node.role, slots, 0, keys))
-    manifest.system = options.system
+    manifest.system, manifest.encrypted = options.system, options.key is not None
+    warn_of_missing_key(source, system, store, options)
     catalog = read_catalog(store)
     reports = read_reports(shards_to_save(system), source.access)
     identify(manifest, catalog.backups, source, system, reports)

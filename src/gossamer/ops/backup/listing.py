@@ -36,12 +36,14 @@ class ListedBackup:
     damage: list[str]
     recoveries: list[Recovery] = field(default_factory=list)
 
-    def line(self) -> str:
+    def line(self, expects_encryption: bool = False) -> str:
         backup, shards = self.backup, len(self.backup.shards)
         words = [backup.name, backup.system, number_of(shards, "shard")]
         words += [number_of(backup.key_count(), "key"), size_text(backup.stored_bytes())]
         if time.localtime(backup.begun_ms // 1000).tm_gmtoff:  # its name is in UTC
             words.append(f"taken {moment_text(backup.begun_ms)}")
+        if expects_encryption:
+            words.append("encrypted" if backup.encrypted else "NOT ENCRYPTED")
         if backup.method == "scan":
             words.append("no point in time")
         if self.damage:
@@ -113,7 +115,8 @@ def list_backups(
     elif form == "metrics":
         print_metrics(location, systems or {system: []}, len(catalog.unreadable), censuses)
     else:
-        for line in [each.line() for each in entries] or [
+        expects_encryption = key is not None or any(each.encrypted for each in backups)
+        for line in [each.line(expects_encryption) for each in entries] or [
             f"{location}: no backup{system and ' of ' + system}"
         ]:
             print_line(line)

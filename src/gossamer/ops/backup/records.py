@@ -266,7 +266,17 @@ def backups_in(store: Store, key: bytes | None = None, system: str = "") -> list
         )
     if catalog.backups and not backups:
         raise StoreError(f"{store.location} holds no system named {system}, only: {names}")
-    return [authenticated(store, backup, key) for backup in backups]
+    accepted: list[Manifest] = []
+    for backup in reversed(backups):  # so that a wrong key is reported for the newest
+        try:
+            accepted.append(authenticated(store, backup, key))
+        except StoreError as error:
+            if usable := next((each for each in accepted if each.encrypted), None):
+                raise StoreError(
+                    f"{error}; the key fits {store.where(usable.name)}, which you can name"
+                ) from None
+            raise
+    return accepted[::-1]
 
 
 def open_store(word: str) -> Store:

@@ -436,7 +436,7 @@ class ServerRestore:
                     f"{number_of(new.count, 'more key to delete has', 'more keys to delete have')} appeared "
                     "during the restore"
                 )
-                save_removed(self.options.removed_directory, reason, write, self.print_line)
+                save_removed(self.options.removed_directory, reason, write, self.print_line, new.count == 1)
 
     def close(self) -> None:
         if self.saved:

@@ -91,7 +91,7 @@ def run_restore(
     if tally is None:
         return 0
     print_line(f"{number_of(tally.written, 'key')} {'would be written' if options.dry_run else 'written'}")
-    print_line(f"{'dry run' if options.dry_run else 'checked'}: {tally}")
+    print_line(f"{'dry run' if options.dry_run else 'checked'}: {tally.summary(options.dry_run)}")
     if tally.read == tally.filtered:
         warn_of_empty_selection(options)
     for line in loss_lines(tally.notes):

@@ -5,7 +5,8 @@ A system is the server or cluster that was backed up. A backup's archive is the 
 
 Invariants: only the backups of one system are considered. None is removed before the newest one has been read
 back from the store. A backup is removed only if it precedes
-the newest one both by replication history and by time. An archive is kept or removed as a whole.
+the newest one both by replication history and by time. An archive is kept or removed as a whole. An unencrypted
+backup never replaces an encrypted one.
 """
 
 from __future__ import annotations
@@ -27,11 +28,14 @@ from gossamer.ops.backup.records import (
 )
 from gossamer.ops.backup.states import State, snapshot_state, states_of
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.stores.stores import CLAIMED, Store, StoreError
 
 ABANDONED_AFTER: Final = timedelta(days=1)  # without a manifest, or without a write to the archive
 READ_BYTES: Final = 1 << 20
+ENCRYPTED: Final = "encrypted, unlike the newest"
 PERIODS: Final[dict[str, Callable[[datetime], tuple[int, ...]]]] = {
     "hourly": lambda at: (at.toordinal(), at.hour),
     "daily": lambda at: (at.toordinal(),),
@@ -73,6 +77,14 @@ def kept_by_rules(backups: Sequence[Manifest], rules: Rules) -> Reasons:
     for period in PERIODS:
         for name in newest_by_period(backups, period, rules.get(period, 0)).values():
             yield name, period
+
+
+def kept_encrypted(
+    earlier: Sequence[Manifest], intact: Sequence[Manifest], newest: Manifest, rules: Rules
+) -> Reasons:
+    if newest.encrypted:
+        return kept_by_rules([each for each in (*intact, newest) if each.encrypted], rules)
+    return ((each.name, ENCRYPTED) for each in earlier if each.encrypted)
 
 
 def may_be_growing(end: State, snapshots: Sequence[State], now: datetime) -> bool:
@@ -139,6 +151,7 @@ def reasons_to_keep(
         *kept_by_rules([*earlier, newest], rules),
         *kept_by_rules([*intact, newest], rules),  # a damaged backup never replaces an intact one
         *kept_archives(states, [*earlier, newest], rules, now),
+        *kept_encrypted(earlier, intact, newest, rules),
         *pinned(states, census),
     ):
         if name in reasons and reason not in reasons[name]:
@@ -198,6 +211,11 @@ def apply_retention(
     catalog, now = read_catalog(store), runtime.utc_now()
     reasons = reasons_to_keep(store, catalog, newest, census, rules, now) if rules else {}
     names, unfinished = [name for name in reasons if not reasons[name]], leftovers(store, catalog, now)
+    if expired := [name for name, why in reasons.items() if why == [ENCRYPTED]]:
+        print_error(
+            f"warning: {number_of(len(expired), 'encrypted backup is', 'encrypted backups are')} kept beyond --keep, "
+            "because the newest backup is not encrypted; make one with --key-file"
+        )
     if is_dry_run():
         for line in [f"would keep {name}: {', '.join(why)}" for name, why in reasons.items() if name and why]:
             print_line(line)

@@ -7,6 +7,8 @@ a killed one.
 
 from __future__ import annotations
 
+import re
+from difflib import get_close_matches
 from typing import Final
 
 from gossamer.base.copies import has_collapsed
@@ -27,6 +29,7 @@ from gossamer.ops.topology.successor import (
 )
 from gossamer.system.programs import quote_word
 
+PLACEHOLDERS: Final = ("host", "port", "id")
 NO_SUCCESSOR: Final = "No other replica could take over during the restart: add one, or change that setting."
 
 
@@ -34,6 +37,11 @@ def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
     options = session.options
     journal = Journal("rolling", [*map(str, options.seeds), command], options.journal)
     with journal.open_view(session) as view:
+        if view.absent and journal.read():
+            absent = ", ".join(str(node.address) for node in view.absent)
+            raise Stop(
+                f"[ERR] {absent} does not answer; the earlier run may have stopped it. Start it yourself{RESUME}."
+            )
         view.refuse_absent()
         journaled = journal.read().get("done")
         done = [str(node_id) for node_id in journaled] if isinstance(journaled, list) else []
@@ -41,7 +49,8 @@ def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
             return 1
         order = [m for m in view.members if not m.is_primary] + view.primaries()
         order = [member for member in order if member.node_id not in done]
-        report_order(session, view, order, len(done))
+        report_order(session, view, order, len(done), command)
+        warn_of_misspellings(session, command)
         if not allows_loss and (volatile := [m for m in order if is_volatile(view, m)]):
             raise Stop(
                 f"[ERR] A restart would lose the keys of {', '.join(map(str, volatile))}: there is neither a "
@@ -93,7 +102,23 @@ def refuse_only_marked(replicas: list[Member]) -> None:
         raise Stop(f"[ERR] {replicas[0]} {marks[0]}. {NO_SUCCESSOR}")
 
 
-def report_order(session: Session, view: ClusterView, order: list[Member], done: int) -> None:
+def command_for(member: Member, command: str) -> str:
+    values = (member.address.host, str(member.address.port), member.node_id)
+    for name, value in zip(PLACEHOLDERS, values, strict=True):
+        command = command.replace("{" + name + "}", quote_word(value))
+    return command
+
+
+def warn_of_misspellings(session: Session, command: str) -> None:
+    """Only a warning: the braces may be meant for another program, such as awk."""
+    for name in re.findall(r"(?<![$%{])\{(\w+)\}", command):
+        if name not in PLACEHOLDERS and (
+            similar := get_close_matches(name.lower(), PLACEHOLDERS, cutoff=0.7)
+        ):
+            session.print_error(f"warning: {{{name}}} is not replaced; did you mean {{{similar[0]}}}?")
+
+
+def report_order(session: Session, view: ClusterView, order: list[Member], done: int, command: str) -> None:
     if done:
         session.print_line(f">>> Resuming: {number_of(done, 'node is', 'nodes are')} restarted already.")
     for number, member in enumerate(order, 1):
@@ -104,6 +129,7 @@ def report_order(session: Session, view: ClusterView, order: list[Member], done:
         else:
             how = "primary WITHOUT a replica: its slots pause"
         session.print_line(f"  {number}. {member} ({how})")
+        session.print_line(f"     {command_for(member, command)}")
     session.document["order"] = [str(member) for member in order]
 
 
@@ -124,15 +150,20 @@ def restart(session: Session, view: ClusterView, member: Member, command: str) -
     """Run the user's command, and wait until the node is back with all its data."""
     if (before := (info := member.info("server")).run_id) is None:
         raise info.lacks("run_id")
-    words = {"host": member.address.host, "port": str(member.address.port), "id": member.node_id}
-    for name, value in words.items():
-        command = command.replace("{" + name + "}", quote_word(value))
+    command = command_for(member, command)
     session.print_line(f">>> Restarting {member}: {command}")
-    status = runtime.run_shell(command)
+    advice = f"If {member} is down now, start it yourself"
+    try:
+        status = runtime.run_shell(command)
+    except KeyboardInterrupt as interrupt:
+        interrupt.add_note(f"The restart command was interrupted too. {advice}.")
+        raise
     if status != 0:
-        raise Stop(f"[ERR] The command ended with status {status}{RESUME}")
+        raise Stop(f"[ERR] The command ended with status {status}. {advice}{RESUME}")
     if not wait_for(lambda: is_back(session, view, member, before), session.options.wait_s):
-        raise Stop(f"[ERR] {member} did not come back within {session.options.wait_s:.0f} s{RESUME}")
+        raise Stop(
+            f"[ERR] {member} did not come back within {session.options.wait_s:.0f} s. {advice}{RESUME}"
+        )
 
 
 def is_back(session: Session, view: ClusterView, member: Member, before: str) -> bool:

@@ -145,7 +145,9 @@ class LiveCopy(CopyJob):
         if not is_restart and (count := self.occupied(target)):
             if not self.options.if_empty:
                 raise DataError(
-                    f"{self.target} holds {number_of(count, 'key')}; a live copy needs an empty target"
+                    f"{self.target} holds {number_of(count, 'key')}; a live copy needs an empty target, even with "
+                    "--replace. Check that the source is named first, and start an empty server as the target: "
+                    "see `gossamer help migrating`"
                 )
             self.print_line(f"{self.target} holds {number_of(count, 'key')}: nothing to do")
             return False

@@ -161,8 +161,14 @@ class KeyTally:
             raise DataError(f"the key counts do not add up: {self}")
 
     def __str__(self) -> str:
+        return self.summary(is_planned=False)
+
+    def summary(self, is_planned: bool) -> str:
+        counts = self.outcomes()
+        if is_planned:
+            counts = {"would be written": counts.pop("written"), **counts}
         outcomes = ", ".join(
-            number_of(count, what.removesuffix("s"), what) for what, count in self.outcomes().items() if count
+            number_of(count, what.removesuffix("s"), what) for what, count in counts.items() if count
         )
         held = f"; the target now holds {self.held:,}" if self.held >= 0 else ""
         return f"{number_of(self.read, 'key')} read{': ' if outcomes else ''}{outcomes}{held}"

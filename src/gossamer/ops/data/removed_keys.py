@@ -40,24 +40,27 @@ def default_directory() -> str:
     return directory if os.path.isdir(existing) and os.access(existing, os.W_OK) else tempfile.gettempdir()
 
 
-def save_removed(directory: str, reason: str, write: Callable[[str], None], print_line: PrintLine) -> None:
+def save_removed(
+    directory: str, reason: str, write: Callable[[str], None], print_line: PrintLine, is_one_key: bool = False
+) -> None:
     """Have `write` create a new file, and name it. Raises DataError, after which nothing may be removed."""
     if directory == NOWHERE:
         return
+    they, are = ("it", "is") if is_one_key else ("they", "are")
     try:
         directory = os.path.abspath(directory or default_directory())
         if is_dry_run():
-            print_line(f"warning: {reason}, so they would be saved in {directory}")
+            print_line(f"warning: {reason}, so {they} would be saved in {directory}")
             return
         os.makedirs(directory, 0o700, exist_ok=True)
         name = f"removed-{runtime.utc_now():%Y%m%d-%H%M%S}-{runtime.token_hex(4)}.rdb"
         write(path := os.path.join(directory, name))
     except (OSError, DataError, Refused) as error:
         raise DataError(
-            f"{reason}, and cannot be saved, so they are kept: {error}. "
+            f"{reason}, and cannot be saved, so {they} {are} kept: {error}. "
             f"Pass --save-removed with another directory, or with {NOWHERE}"
         ) from None
-    print_line(f"warning: {reason}, so they are saved in {path}")
+    print_line(f"warning: {reason}, so {they} {are} saved in {path}")
 
 
 def write_live_keys(router: Router, keys: KeyLog, print_line: PrintLine, path: str) -> None:

@@ -78,7 +78,7 @@ def audit_once(copy: StandbyCopy, job: CopyJob) -> tuple[int, str] | None:
         if foreign.count and (has_extra_keys or copy.is_switching or copy.findings.needs_audit):
             reason = f"{number_of(foreign.count, 'key')} of {copy.target} will be replaced or deleted"
             write = partial(write_live_keys, job.writing, foreign, copy.print_line)
-            save_removed(copy.options.removed_directory, reason, write, copy.print_line)
+            save_removed(copy.options.removed_directory, reason, write, copy.print_line, foreign.count == 1)
         for names in differing.batches(BATCH_KEYS):
             copy.applier.mark_stale(names)
             copy.wait_for_checkpoint()

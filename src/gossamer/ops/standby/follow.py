@@ -46,6 +46,10 @@ COUNTS_AS_REPLICA: Final = (
     "note: a primary that this tool reads from counts it for WAIT and min-replicas-to-write; it reads from a replica "
     "where there is one"
 )
+STILL_PAIRED: Final = (
+    "stopped; the standby stays read-only, and both sites keep their gossamer:standby:{* keys. Run the same command "
+    "to continue, or end the pair as `gossamer help sites` shows"
+)
 
 
 def is_outage(error: BaseException) -> bool:
@@ -76,6 +80,8 @@ class Follower:
         thread.join(STOP_S)
         if self.error is not None:
             raise self.error
+        if self.is_paired:
+            self.print_line(STILL_PAIRED)
 
     def run_or_fail(self) -> None:
         threads = [

@@ -247,7 +247,7 @@ def save_own_keys(pair: Pair, directory: str, print_line: PrintLine) -> Rejoined
                 f"{number_of(keys.count, 'key')} of {pair.standby} {'is' if keys.count == 1 else 'are'} missing "
                 f"or different in {pair.active}"
             )
-            save_removed(directory, reason, write, print_line)
+            save_removed(directory, reason, write, print_line, keys.count == 1)
             if directory == NOWHERE:
                 print_line(f"warning: {reason}, and will be discarded")
         else:
