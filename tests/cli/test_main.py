@@ -77,3 +77,12 @@ def test_ctrl_c_while_a_subcommand_is_loaded_ends_it_quietly(monkeypatch, capsys
     monkeypatch.setattr("gossamer.cli.main.find", interrupted)
     assert main(["cli"]) == 130
     assert capsys.readouterr() == ("", "")
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize(
+    ("line", "status"), [("cli ./absent.sock <&-", 0), ("--version >&-", 0), ("cli --nosuch 2>&-", 1)]
+)
+def test_a_closed_standard_stream_is_like_the_null_device(line, status):
+    done = subprocess.run(["sh", "-c", f'"$0" -m gossamer {line}', sys.executable], capture_output=True)
+    assert (done.returncode, done.stdout) == (status, b"") and b"Traceback" not in done.stderr

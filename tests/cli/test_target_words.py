@@ -157,6 +157,24 @@ def test_a_mistyped_subcommand_option_or_choice_gets_a_suggestion(name, contacte
         ("config get db -a secret", "TARGET and PATTERN", None),
         ("config set maxmemory 1gb", "name the target", None),
         ("cli -p 1 redis://:secret@db ping", "cannot be used", None),
+        ("cli --pipe name:6379", "", "name:6379"),
+        ("cli --pipe name", "HOST:PORT", None),
+        ("cli --pipe -p 1 name:6379", "cannot be used", None),
+        ("cli --rdb out.rdb name:6379", "", "name:6379"),
+        ("cli ::1:7301 ping", "[::1]:7301", "[::1:7301]:6379"),
+        ("cli redis:/localhost:7301 ping", "two slashes", None),
+        ("backup :7000 7001 --dry-run", "taken as a directory", "127.0.0.1:7000"),
+        ("help tls", "tls-port", None),
+        ("config set :7000 requirepass=secret", "two arguments", None),
+        ("config set :7000 requirepass=secret masterauth=secret --json", "two arguments", None),
+        ("config set requirepass=secret hz 10", "name the target", None),
+        ("config set :7000 requirepass my secret", "in quotes", None),
+        ("config set :7000 maxmemory 75% --dry-run", "probably refuse", "127.0.0.1:7000"),
+        ("config set :7000 maxmemory-policy allkeys-wieghted", "'allkeys-weighted'?", "127.0.0.1:7000"),
+        ("config set :7000 maxmemory 1.5gb maxmemory-clients 5% appendonly YES", "", "127.0.0.1:7000"),
+        ("doctor --password secret", "'--pass'?", None),
+        ("doctor --password-file secret", "cannot read the password file", None),
+        (f"backup list . --key-file {'secret' * 7}A=", "not the key itself", None),
         ("cli db.example.invalid ping", "HOST:PORT", LOCAL),
     ],
 )
@@ -179,6 +197,19 @@ def test_an_ambiguous_word(line, hint, address, contacted):
 def test_a_command_or_key_is_no_target(words, capsys):
     arguments = shell.split(words)
     assert (arguments.name, arguments.rest, capsys.readouterr().err) == ("", words[-1:], "")
+
+
+def test_a_warning_about_a_target_is_printed_once(contacted):
+    assert tool("compare", "redis://localhost:7000?pasword=x", ":7001")[1].count("has no effect") == 1
+
+
+def test_an_unknown_command_or_directive_gets_a_hint(monkeypatch):
+    with gossamer.Server() as server:
+        monkeypatch.setattr(shell, "DEFAULT_TARGET", at := f"127.0.0.1:{server.port}")
+        assert "add its port" in succeeds("cli", "myhost", "ping")
+        assert "add its port" not in succeeds("cli", at, "myhost", "ping")
+        assert "'maxmemory'?" in fails("config", "set", at, "maxmemroy", "1gb")
+        assert "secret" not in fails("config", "set", at, "requirepass", "my", "secret", "word")
 
 
 def test_the_link_redis_cli_takes_an_address_for_a_command(contacted):

@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
+import os
 import re
 from functools import partial
 from typing import Final
 
+from gossamer.base.compat import COMPATS
+from gossamer.base.errors import ConfigError
 from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, TARGET_HELP, target_of
 from gossamer.cli.options import Arguments, Means, Option, UsageError, flag
 from gossamer.cli.session import WAIT, session_of
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.suggestions import suggestion
 from gossamer.cli.values import size_bytes
+from gossamer.config.directives import DIRECTIVES
+from gossamer.config.kinds import Choice, Number, YesNo
 from gossamer.ops.admin.config import run_diff, run_get, run_set
 from gossamer.ops.common.targets import has_target_form
 
 
 def directive_names() -> list[str]:
-    from gossamer.config.directives import DIRECTIVES
-
     return [name for each in DIRECTIVES for name in (each.name, each.alias) if name]
 
 
@@ -48,20 +51,53 @@ def plain_value(name: str, value: str) -> str:
     """Servers do not read a size as the tools print it, such as `1.2 GiB`. Their own forms are left to them."""
     is_size = re.search(r"(memory|memory-clients|-size|-limit|-len|-bytes)$", name.lower())
     is_printed = re.fullmatch(
-        r"[0-9]+(,[0-9]{3})*(\.[0-9]+)?( ?[KMGT]iB| [KMGT]B| bytes?)|[0-9]+\.[0-9]+[KMGT]", value
+        r"[0-9]+(,[0-9]{3})*(\.[0-9]+)?(?i: ?[KMGT]iB| [KMGT]B| bytes?)|[0-9]+\.[0-9]+([KMGT]|(?i:[KMGT]B))",
+        value,
     )
     return str(size_bytes(value)) if is_size and is_printed else value
 
 
+def check_pairs(target: str, names: list[str], values: list[str]) -> None:
+    """Raise UsageError unless names and values alternate. An unknown word is not repeated: it may be a password."""
+    known = directive_names()
+    first = re.split(r"[=\s]", target.lower())[0]
+    if first in known and (len(names) != len(values) or first != target.lower()):
+        raise UsageError(f"name the target before {first}, such as {DEFAULT_TARGET}")
+    if any(re.search(r"[=:\s]", name) for name in names):
+        raise UsageError("give each name and its value as two arguments, as in: maxmemory 2gb")
+    if len(names) != len(values):
+        if names[-1].lower() in known:
+            raise UsageError(f"{names[-1]} has no value")
+        hint = suggestion(names[-1], known) or "; put a value with spaces in quotes, as in '100 mb'"
+        raise UsageError(f"the last argument is no known directive, and has no value{hint}")
+
+
+def doubt_about_value(name: str, value: str) -> str:
+    """A warning if no known release accepts a number or a choice. The server decides: it may be a later one."""
+    problem = ""
+    for directive in DIRECTIVES:
+        if name in (directive.name, directive.alias) and isinstance(directive, (Choice, Number, YesNo)):
+            for compat in COMPATS:
+                try:
+                    directive.parse(os.fsencode(value).split(), directive.default, compat)
+                    return ""
+                except ConfigError as error:
+                    problem = str(error)
+            if isinstance(directive, Choice):
+                choices = [word.decode() for word, _ in directive.choices]
+                problem = f"the choices on Gossamer are {', '.join(choices)}{suggestion(value, choices)}"
+    return problem and f"the server will probably refuse this value of {name}: {problem}"
+
+
 def config_set(arguments: Arguments) -> int:
     names, values = arguments.settings[::2], arguments.settings[1::2]
-    if len(names) != len(values):
-        if arguments.target.lower() in directive_names():
-            raise UsageError(f"name the target before {arguments.target}, such as {DEFAULT_TARGET}")
-        raise UsageError(f"{names[-1]} has no value")
+    check_pairs(arguments.target, names, values)
     wanted = {name.lower(): plain_value(name, value) for name, value in zip(names, values, strict=True)}
     if len(wanted) != len(names):
         raise UsageError("a directive is given twice")
+    for name, value in wanted.items():
+        if doubt := doubt_about_value(name, value):
+            arguments.warn(doubt)
     target = target_of(arguments, arguments.target, writes=True)
     return run_set(session_of(arguments), target, wanted, arguments.allows_eviction, arguments.allows_unsaved)
 

@@ -78,9 +78,12 @@ CONNECTION_OPTIONS: Final = (
 
 def ask_password(prompt: str) -> str:
     import getpass
+    import warnings
 
     try:
-        return getpass.getpass(prompt)
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore", getpass.GetPassWarning)  # it also prints a plain warning
+            return getpass.getpass(prompt)
     except EOFError:
         raise OSError("no password was entered; without a terminal, use --password-file or a URL") from None
 
@@ -90,6 +93,7 @@ def access_of(arguments: Arguments) -> Access:
     if arguments.askpass:
         arguments.password, arguments.askpass = ask_password("Please input password: "), False
     elif arguments.password_file:  # read only once: it may be a pipe
+        arguments.outcome.password_file = arguments.password_file
         arguments.password, arguments.password_file = password_from_file(arguments.password_file), ""
     tls = Tls(
         arguments.cacert,
@@ -138,6 +142,10 @@ def target_of(
         raise UsageError("--via cannot be used with a Unix socket")
     if target.database and not uses_database:
         arguments.warn(f"the database number of {target} has no effect: this applies to whole servers")
+    arguments.outcome.targets.append(target)
+    arguments.outcome.has_connection_options = any(
+        not arguments.given.isdisjoint(each.flags) for each in CONNECTION_OPTIONS
+    )
     return target
 
 

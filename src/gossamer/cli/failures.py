@@ -13,6 +13,7 @@ from itertools import pairwise
 from typing import Final
 
 from gossamer.cli.subcommand import Subcommand
+from gossamer.ops.common.channel import tls_hint
 from gossamer.ops.common.client import LOGIN_REFUSED, Refused, Unreachable
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import SeveralPrimaries
@@ -100,6 +101,9 @@ def report_error(
     if not text:
         return printed_failure(subcommand, outcome)
     failure = classified(subcommand, sentences(text, *getattr(error, "__notes__", ())))
+    if outcome.targets and not failure.hint:
+        failure.hint = tls_hint(text, all(each.access.tls for each in outcome.targets))
+    text, failure.text = outcome.advised(text), outcome.advised(failure.text)
     if not (subcommand.has_redis_cli_errors and isinstance(error, (Stop, Refused, Unreachable))):
         if not isinstance(error, Stop):  # only a Stop has lines; any other newline is part of a name
             failure.text = failure.text.replace("\n", "\\n")

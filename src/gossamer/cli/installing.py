@@ -44,7 +44,8 @@ SUBCOMMANDS: Final = (
             "gossamer completion zsh >> ~/.zshrc",
             "gossamer completion fish > ~/.config/fish/completions/gossamer.fish",
         ],
-        details="Run the example for your shell once, and start a new shell. Tab then completes subcommands, options, "
+        details="Run the example for your shell once, and start a new shell. For fish, first run "
+        "`mkdir -p ~/.config/fish/completions`. Tab then completes subcommands, options, "
         "directives, files and @NAME targets. It contacts no server, and the script stays valid after an upgrade.",
         json=Json.NONE,
     ),

@@ -31,6 +31,7 @@ TOOLS_GC_THRESHOLD: Final = 10_000  # the default makes it run a hundred times d
 
 def main(argv: list[str] | None = None) -> int:
     """Run the command line and return the exit status. Output is flushed; if that fails, the error is reported."""
+    replace_closed_streams()
     if argv is None and IS_WINDOWS:
         from gossamer.system.terminal import prepare_streams
 
@@ -50,6 +51,16 @@ def main(argv: list[str] | None = None) -> int:
         drop_output()
         print(f"gossamer: standard output: {error.strerror}", file=sys.stderr)
         return 1
+
+
+def replace_closed_streams() -> None:
+    """Open the null device for each closed standard stream. Otherwise a socket or file would get its descriptor."""
+    for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
+        if getattr(sys, name) is None:
+            descriptor = os.open(os.devnull, os.O_RDWR)  # the lowest free one
+            os.set_inheritable(descriptor, True)
+            stream = os.fdopen(descriptor, mode, encoding="utf-8", errors="backslashreplace", closefd=False)
+            setattr(sys, name, stream)
 
 
 def dispatch(argv: list[str] | None) -> int:
@@ -97,12 +108,12 @@ def asks_server_for_help(name: str, words: list[str]) -> bool:
 def show_help(names: list[str]) -> int:
     """`gossamer help [TOPIC | SUBCOMMAND]`."""
     from gossamer.cli.help.contents import program_page, tool_page, topic_page
-    from gossamer.cli.help.topics import TOPICS
+    from gossamer.cli.help.topics import ALIASES, TOPICS
 
     if not names:
         page = program_page()
-    elif names[0] in TOPICS:
-        page = topic_page(names[0])
+    elif (topic := ALIASES.get(names[0].lower(), names[0])) in TOPICS:
+        page = topic_page(topic)
     elif names[0] in COMMANDS:
         named = [each for each in subcommands_of(names[0]) if each.name == " ".join(names[:2])]
         page = named[0].page() if named and names[1:] else tool_page(names[0])

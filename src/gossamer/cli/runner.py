@@ -11,7 +11,7 @@ import sys
 from gossamer.cli.options import Arguments, UsageError
 from gossamer.cli.subcommand import Json, Subcommand
 from gossamer.ops.common import guard
-from gossamer.ops.common.console import drop_output, print_error, print_json
+from gossamer.ops.common.console import SingleWarnings, drop_output, print_error, print_json
 from gossamer.ops.common.targets import without_passwords
 
 TYPE_CHECKING = False
@@ -139,7 +139,7 @@ class Execution:
 
     def run(self) -> int:
         try:
-            with guard.dry_run() if self.arguments.dry_run else self.watch:
+            with guard.dry_run() if self.arguments.dry_run else self.watch, SingleWarnings():
                 status = run_interruptibly(self.subcommand, self.arguments) or 0
             sys.stdout.flush()
         except guard.DryRunStop as stop:

@@ -14,7 +14,7 @@ import sys
 from gossamer.cli.connection import DEFAULT_TARGET, TLS_OPTIONS, target_of
 from gossamer.cli.options import Arguments, UsageError
 from gossamer.cli.runner import execute
-from gossamer.cli.shell_options import MODES, OPTIONS, UNSUPPORTED
+from gossamer.cli.shell_options import MODES, OPTIONS, SAMPLERS, UNSUPPORTED
 from gossamer.cli.subcommand import Json, Subcommand, Writes
 from gossamer.ops.common.channel import Unreachable
 from gossamer.ops.common.console import drop_output
@@ -65,8 +65,12 @@ def is_target(word: str, given: dict[str, str]) -> bool:
     """Whether the first word that is no option names the server. `given` has the options before it."""
     if "--eval" in given or given.get("-X") == word:  # a key of the script, or a placeholder
         return False
-    if not given.keys().isdisjoint(MODES.split()):  # as in `--scan user:1`
-        return ADDRESS_FLAGS.isdisjoint(given) and is_certain_target(word)
+    if "--pipe" in given:  # also beside -h or -p, which is an error: the data must not go to the wrong server
+        return has_target_form(word)
+    if not given.keys().isdisjoint(MODES.split()):
+        may_be_key = not given.keys().isdisjoint(("--scan", *SAMPLERS.split()))  # as in `--scan user:1`
+        is_server = is_certain_target(word) if may_be_key else has_target_form(word)
+        return ADDRESS_FLAGS.isdisjoint(given) and is_server
     # Beside -h or -p, an unusual word is more likely a renamed command.
     return has_target_form(word) if ADDRESS_FLAGS.isdisjoint(given) else is_certain_target(word)
 
@@ -109,8 +113,11 @@ def split(argv: Sequence[str], is_link: bool = False) -> Arguments:
             values[dest] = [*values.get(dest, ()), given[word]] if known[word].takes_value else True
     arguments = CLI.bind(values)
     arguments.in_order, arguments.rest, arguments.name = given, rest, name
+    arguments.is_link = is_link
     arguments.writes_servers = not arguments.read_only
     if rest and (not name or is_port(rest[0])) and not is_link and ADDRESS_FLAGS.isdisjoint(given):
+        if "--pipe" in given:
+            raise UsageError("--pipe reads standard input and takes no command; name a server as HOST:PORT")
         warn_of_unused_target(arguments, rest[0])
     return arguments
 
@@ -252,6 +259,8 @@ class Words:
             self.seconds("-t") or 60.0,
             client_name=self.values.get("--name", ""),
             asks=not self.arguments.yes,
+            gives_hints=not self.arguments.is_link,
+            has_default_target=not self.arguments.name and ADDRESS_FLAGS.isdisjoint(self.flags),
         )
 
     # -- the request ----------------------------------------------------------------------------------------
@@ -261,6 +270,8 @@ class Words:
         words = [os.fsencode(word) for word in self.rest]
         if "--quoted-input" in self.flags:
             words = [unquoted(word) for word in words]
+        if sys.__stdin__ is None and self.flags & {"-x", "-X"}:  # an empty value would replace the key's
+            raise UsageError("standard input is closed")
         if "-X" in self.values:
             tag = self.text("-X")
             if tag not in words:
@@ -371,7 +382,9 @@ def run_mode(given: Words, options: ShellOptions) -> int:
                 connection.call("CLIENT", "SETNAME", options.client_name)
             return mode_of(given)(connection, given, options)
     except Unreachable as error:
-        print_error(f"Could not connect to {options.program} at {address}: {error.reason}")
+        print_error(
+            f"Could not connect to {options.program} at {address}: {error.reason}{shell.hint_for(error)}"
+        )
     except Refused as error:
         print_error(f"Error: {error.error.message.decode('utf-8', 'replace')}")
     except (Failed, LookupError) as error:

@@ -14,7 +14,13 @@ from typing import Final
 from gossamer.cli.options import Option
 
 SIMILARITY: Final = 0.7
-SYNONYMS: Final = {"-V": "--version", "ls": "list", "rm": "delete"}
+SYNONYMS: Final = {
+    "-V": "--version",
+    "--password": "--pass",
+    "--passwd": "--pass",
+    "ls": "list",
+    "rm": "delete",
+}
 ADDRESS_FLAGS: Final = ("-p", "-s", "-u", "--host", "--port", "--socket", "--url")
 
 

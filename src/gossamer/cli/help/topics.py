@@ -25,6 +25,14 @@ TASKS: Final = {
     "upgrade": "upgrade a server, a group or a cluster",
 }
 TOPICS: Final = REFERENCE | TASKS
+# Other words that `gossamer help` accepts for a topic.
+ALIASES: Final = {
+    **dict.fromkeys(("tls", "ssl", "auth", "password", "passwords", "users"), "security"),
+    **dict.fromkeys(("maxmemory", "eviction"), "memory"),
+    **dict.fromkeys(("persistence", "aof"), "backups"),
+    **dict.fromkeys(("latency", "slowlog"), "slow"),
+    **dict.fromkeys(("s3", "sftp"), "stores"),
+}
 # The topics that the help of a tool, or of one of its subcommands, points to.
 RELATED: Final = {
     "serve": "directives security memory backups upgrade",

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, replace
+from difflib import get_close_matches
 from fnmatch import fnmatchcase
 from itertools import product
 from typing import Final
@@ -297,7 +298,11 @@ def current(server: InspectedServer, wanted: Settings) -> Settings:
     for name in wanted:
         found = server.settings(name)
         if name not in found:
-            raise Stop(f"[ERR] {server} has no directive {name}.")
+            # It may be a part of a password whose spaces were not quoted.
+            named = name if SECRETS.isdisjoint(known) else f"with the name that follows {list(known)[-1]}"
+            similar = get_close_matches(name, list(server.settings()), 1, 0.7)
+            hint = f" Did you mean '{similar[0]}'?" if similar else ""
+            raise Stop(f"[ERR] {server} has no directive {named}.{hint}")
         known[name] = found[name]
     return known
 
@@ -393,12 +398,18 @@ def write_file(session: Session, server: InspectedServer, wanted: Settings, allo
         wait_for_append_only_file(session, server)
     if needs_no_file(server, wanted):
         return True
-    if allows_unsaved and not server.info("server").get("config_file"):
+    has_file = bool(server.info("server").get("config_file"))
+    if allows_unsaved and not has_file:
         warn(
             session, [f"{server} has no configuration file, so it will lose the change at its next restart."]
         )
         return True
-    return server.save_settings(session, "the change at its next restart")
+    is_saved = server.save_settings(session, "the change at its next restart")
+    if not is_saved and not has_file:
+        session.print_line(
+            "Add the change to its command line. With --allow-unsaved, this is only a warning."
+        )
+    return is_saved
 
 
 def needs_no_file(server: InspectedServer, wanted: Settings) -> bool:

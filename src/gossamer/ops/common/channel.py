@@ -44,6 +44,15 @@ class Unreachable(Exception):
         self.reason = reason
 
 
+def tls_hint(error: str, uses_tls: bool) -> str:
+    """The next step after an error that missing TLS options can cause; otherwise empty."""
+    if "certificate verify failed" in error and ("signed certificate" in error or "issuer" in error):
+        return "Name the certificate of the server's CA with --cacert FILE."
+    if not uses_tls and error.endswith(("closed by the server", "reset by peer")):
+        return "If this port uses TLS, pass --tls, and --cacert FILE for a private CA."
+    return ""
+
+
 def embedded_hint(address: Address) -> str:
     """A hint for a connection error if the address refers to a directory, such as that of gossamer.open()."""
     folder = os.path.dirname(address.path)

@@ -69,6 +69,27 @@ def print_error(text: str) -> None:
     write_line(sys.stderr, text)
 
 
+class SingleWarnings:
+    """While it is entered, `warn_once` skips repetitions. A subcommand may parse the same target several times."""
+
+    printed: set[str] | None = None
+
+    def __enter__(self) -> None:
+        SingleWarnings.printed = set()
+
+    def __exit__(self, *exception: object) -> None:
+        SingleWarnings.printed = None
+
+
+def warn_once(text: str) -> None:
+    printed = SingleWarnings.printed
+    if printed is not None:
+        if text in printed:
+            return
+        printed.add(text)
+    print_error(f"warning: {text}")
+
+
 def drop_output() -> None:
     """Discard standard output after a broken pipe, so that Python does not try to flush it at exit."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

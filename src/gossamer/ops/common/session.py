@@ -81,7 +81,7 @@ class Session:
         colour = (
             next((code for mark, code in COLOURS if text.startswith(mark)), "") if self.is_coloured else ""
         )
-        text = self.safe(text)
+        text = self.safe(self.options.outcome.advised(text))
         self.output.write(f"\x1b[{colour}m{text}\x1b[0m\n" if colour else f"{text}\n")
 
     def put(self, text: str) -> None:
@@ -94,7 +94,7 @@ class Session:
 
     def print_error(self, text: str) -> None:
         self.output.flush()
-        sys.stderr.write(self.safe(text) + "\n")
+        sys.stderr.write(self.safe(self.options.outcome.advised(text)) + "\n")
         sys.stderr.flush()
 
     def print_error_for(self, error: Unreachable) -> None:

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import os
 
-from gossamer.ops.common.console import print_error
+from gossamer.ops.common.console import warn_once
 from gossamer.ops.common.light_dataclasses import dataclass, field, replace
 from gossamer.ops.common.passwords import RenewablePassword
 
@@ -274,6 +274,7 @@ def has_target_form(word: str) -> bool:
         word.replace("\\", "/").startswith(("@", "/", "./", "../"))
         or os.path.isabs(word)
         or is_existing_path(word)
+        or lacks_slash(word)
     ):
         return True
     if "://" in word:
@@ -284,6 +285,12 @@ def has_target_form(word: str) -> bool:
         return True
     has_number = ":" in hosts and hosts.rpartition(":")[2].isdigit()
     return is_host(hosts) and (bool(login) or "," in hosts or has_number or are_literal_hosts(hosts))
+
+
+def lacks_slash(word: str) -> bool:
+    """Whether a word begins like a URL with only one slash."""
+    scheme, separator, rest = word.partition(":/")
+    return bool(separator) and scheme in SCHEMES and not rest.startswith("/")
 
 
 def is_certain_target(word: str) -> bool:
@@ -320,8 +327,14 @@ def doubt_about(word: str) -> str:
     """A warning if a target was probably meant otherwise. Raises TargetError for a port without a host."""
     if is_port(word):  # the resolver would make it an address in 0.0.0.0/16
         raise TargetError(f"{word} is not a server; {port_hint(word)}")
+    if lacks_slash(word) and "@" not in word:  # with @, it can be a login
+        raise TargetError(f"a URL needs two slashes: {word.partition(':')[0]}://")
     if not is_host(word):
         return ""
+    host, _, last = word.rpartition(":")
+    is_bare_ipv6 = "::" in host and "[" not in host and "," not in host
+    if is_bare_ipv6 and len(last) == 4 and is_port(last) and parse_address(word).host == word:
+        return f"{word} is taken as an IPv6 address without a port; for port {last}, write [{host}]:{last}"
     for port in filter(is_port, word.split(",")):
         return f"{port} is taken as a host name; {port_hint(port)}"
     if word.lower().endswith(FILE_SUFFIXES) and not has_target_form(word):
@@ -498,9 +511,9 @@ def with_parameter(target: Target, name: str, value: Any, follows_password: bool
     elif name in TLS_PARAMETERS:
         access = replace(access, tls=replace(access.tls or Tls(), **{TLS_PARAMETERS[name]: value}))
     elif follows_password:  # its name may be the rest of the password
-        print_error(f"warning: {target}: a URL parameter after the password has no effect; write & as %26")
+        warn_once(f"{target}: a URL parameter after the password has no effect; write & as %26")
     else:
-        print_error(f"warning: {target}: the URL parameter {name} has no effect")
+        warn_once(f"{target}: the URL parameter {name} has no effect")
     return replace(target, access=access)
 
 
@@ -598,7 +611,7 @@ def check_entry(entry: dict[str, Any], where: str) -> None:
             # These strings have always been accepted as booleans.
             if key != "tls" or value not in ("true", "yes", 1, 0):
                 raise TargetError(problem)
-            print_error(f"warning: {problem}")
+            warn_once(f"{problem}")
     seeds = entry.get("seeds")
     if not seeds or not all(seed and isinstance(seed, str) and "://" not in seed for seed in seeds):
         raise TargetError(f'{where} needs seeds, a list such as ["10.0.0.1:6379"]')
@@ -608,7 +621,7 @@ def tls_of(entry: dict[str, Any], given: Tls | None, where: str) -> Tls | None:
     keys = [key for key in (*TLS_KEYS, "verify-hostname") if entry.get(key)]
     if given is None and not entry.get("tls"):
         if keys:
-            print_error(f"warning: {where}: {keys[0]} has no effect without tls = true")
+            warn_once(f"{where}: {keys[0]} has no effect without tls = true")
         return None
     tls = given or Tls()
     values: dict[str, Any] = {
@@ -621,7 +634,7 @@ def secret_of(entry: dict[str, str], key: str, where: str) -> str:
     """The password from KEY, KEY-file or KEY-command."""
     sources = [name for name in (key, f"{key}-file", f"{key}-command") if entry.get(name)]
     if len(sources) > 1:
-        print_error(f"warning: {where}: {sources[1]} has no effect with {sources[0]}")
+        warn_once(f"{where}: {sources[1]} has no effect with {sources[0]}")
     if not sources or sources[0] == key:
         return entry.get(key, "")
     value = entry[sources[0]]
@@ -644,7 +657,10 @@ def read_password(path: str) -> str:
     try:
         password = password_in(Path(os.path.expanduser(path)).read_bytes(), path)
     except OSError as error:
-        raise TargetError(f"cannot read the password file {path}: {error.strerror}") from None
+        # The password itself may have been given in place of its file.
+        is_path = os.path.lexists(path) or (path.startswith(("/", "./", "../", "~/")) and "/" in path[1:])
+        shown = path if is_path else "(the name is hidden: it may be a password)"
+        raise TargetError(f"cannot read the password file {shown}: {error.strerror}") from None
     if not password or "\n" in password:
         raise TargetError(f"the password file {path} must hold exactly one line")
     return password
@@ -656,7 +672,7 @@ def password_in(content: bytes, where: str) -> str:
 
     password = b"\n".join(line for line in plain_text(content).splitlines() if line.strip())
     if password != password.strip():
-        print_error(f"warning: {where}: the password begins or ends with a space")
+        warn_once(f"{where}: the password begins or ends with a space")
     return password.decode("utf-8", "surrogateescape")
 
 

@@ -14,7 +14,13 @@ from typing import Final
 
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.file_urls import local_path
-from gossamer.ops.common.targets import EMBEDDED_FOLDER, LocationError, are_literal_hosts, split_target
+from gossamer.ops.common.targets import (
+    EMBEDDED_FOLDER,
+    LocationError,
+    are_literal_hosts,
+    is_port,
+    split_target,
+)
 from gossamer.ops.data.aof_files import aofs_at
 from gossamer.ops.stores.object_store import is_object_url
 from gossamer.system.local_sockets import connect_local, is_local_socket
@@ -83,6 +89,10 @@ def check_store_name(word: str) -> None:
         raise LocationError(f"a store cannot be standard output; {ONE_FILE}")
     if word.endswith(SNAPSHOT_SUFFIXES) and not is_remote(word) and not os.path.isdir(local_path(word)):
         print_error(f"warning: {word} is taken as a directory of backups; {ONE_FILE}")
+    if is_port(word) and not os.path.isdir(word):
+        print_error(
+            f"warning: {word} is taken as a directory of backups; `gossamer restore` copies to a server"
+        )
     is_named_target = word.startswith("@") and "/" not in word
     is_target = is_named_target or CLEAR_ADDRESS.fullmatch(re.split("[@,]", word)[-1])
     if is_target and not os.path.isdir(word) and "/" not in word:

@@ -77,13 +77,13 @@ def run_doctor(
         session.document["standby"] = sites
     serious = [finding for finding in findings if finding.severity != NOTICE]
     notices = [] if quiet else [each for each in alerts if each.severity == NOTICE]
-    accesses = (target.access for target in targets)
-    needs_options = any(each.user or each.password or each.tls or each.via for each in accesses)
-    print_incidents(session, plans, notices, needs_options)
+    print_incidents(session, plans, notices)
     alerted = {(each.kind, each.text) for each in alerts}
     print_risks(
         session, [each for each in (serious if quiet else findings) if (each.kind, each.text) not in alerted]
     )
+    if serious and any(target.access != targets[0].access for target in targets):
+        session.print_line("Run these commands with their system's connection options (login, TLS, --via).")
     if failure := failure_of(evidence):
         raise failure
     if not quiet:

@@ -27,9 +27,7 @@ PLACES_SHOWN: Final = 3
 ROWS_SHOWN: Final = 12  # of a table, and of steps that differ only in their servers
 
 
-def print_incidents(
-    session: Session, plans: Sequence[Plan], notices: Sequence[Alert], needs_options: bool = False
-) -> None:
+def print_incidents(session: Session, plans: Sequence[Plan], notices: Sequence[Alert]) -> None:
     troubled = [plan for plan in plans if plan.causes]
     if troubled or notices:
         session.print_line("Now:")
@@ -45,8 +43,6 @@ def print_incidents(
             if plan.steps[-1].number > 1:
                 session.print_line("  If a step fails, do not go on: run the doctor again.")
             print_steps(session, plan.steps, "  ")
-    if needs_options and any(step.command for plan in troubled for step in plan.steps):
-        session.print_line("Run these commands with the doctor's connection options (login, TLS, --via).")
 
 
 def print_causes(session: Session, causes: Sequence[Cause]) -> None:

@@ -15,6 +15,7 @@ from typing import Final
 
 from gossamer.ops.admin.failover import FailoverRequest, run_failover
 from gossamer.ops.common import runtime
+from gossamer.ops.common.advice import connection_words
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.discovery import SeveralPrimaries, as_list
@@ -154,25 +155,12 @@ def shell_arguments(monitor: Monitor, address: str) -> tuple[list[str], dict[str
     user, password = access.user, access.password
     if access.sentinel_password and any(node_address in system.sentinels for system in monitor.systems):
         user, password = access.sentinel_user, access.sentinel_password
-    values = (
-        {"-s": node_address.path}
-        if node_address.path
-        else {"-h": node_address.host, "-p": str(node_address.port), "--via": access.via}
+    path = node_address.path
+    arguments = ["-s", path] if path else ["-h", node_address.host, "-p", str(node_address.port)]
+    arguments += connection_words(
+        replace(access, user=user, via="" if path else access.via), str(node_address)
     )
-    values["--user"] = user
     flags = {"--read-only": access.read_only, "--dry-run": is_dry_run()}
-    if (tls := access.tls) is not None:
-        flags |= {"--tls": True, "--insecure": not tls.verifies}
-        values |= {
-            "--cacert": tls.ca_file,
-            "--cacertdir": tls.ca_directory,
-            "--cert": tls.cert_file,
-            "--key": tls.key_file,
-            "--sni": tls.accepted_names.get(node_address, tls.server_name),
-            "--tls-ciphers": tls.ciphers,
-            "--tls-ciphersuites": tls.cipher_suites,
-        }
-    arguments = [word for pair in values.items() if pair[1] for word in pair]
     return arguments + [name for name in flags if flags[name]], {
         **os.environ,
         PASSWORD_VARIABLE: current(password),

@@ -13,7 +13,7 @@ import itertools
 import sys
 
 from gossamer.ops.common import runtime
-from gossamer.ops.common.channel import Unreachable, reason_of
+from gossamer.ops.common.channel import Unreachable, reason_of, tls_hint
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.guard import DryRunStop, ReadOnlyError
 from gossamer.ops.common.light_dataclasses import dataclass, field, replace
@@ -63,6 +63,8 @@ class ShellOptions:
     program: str = "Redis"  # the name of the server in the text about a failed connection
     client_name: str = ""
     asks: bool = True  # at a terminal, before a command that destroys data
+    gives_hints: bool = False  # after the errors of redis-cli
+    has_default_target: bool = False
 
 
 class Failed(Exception):
@@ -90,6 +92,7 @@ class Shell:
         self.in_transaction = False
         self.database_before = 0
         self.needs_asking = False
+        self.has_reply = False
         self.escapes_controls = sys.stdout.isatty()  # escape terminal control bytes in replies
 
     # -- the connection -------------------------------------------------------------------------------------
@@ -106,7 +109,7 @@ class Shell:
             )
         except Unreachable as error:
             where = f"Could not connect to {self.options.program} at {self.address}"
-            raise Failed(f"{where}: {error.reason}") from None
+            raise Failed(f"{where}: {error.reason}{self.hint_for(error)}") from None
         except OSError as error:  # for example, a certificate file that cannot be read
             raise Failed(f"Could not connect to {self.options.program}: {reason_of(error)}") from None
         connection.set_timeout(None)
@@ -155,7 +158,19 @@ class Shell:
     def lost(self, error: Unreachable) -> Failed:
         self.close()
         closed = error.reason == "the connection was closed by the server"
-        return Failed(f"Error: {'Server closed the connection' if closed else error.reason}")
+        return Failed(
+            f"Error: {'Server closed the connection' if closed else error.reason}{self.hint_for(error)}"
+        )
+
+    def hint_for(self, error: Unreachable) -> str:
+        hint = tls_hint(error.reason, self.access.tls is not None)
+        return f"\n{hint}" if hint and self.options.gives_hints and not self.has_reply else ""
+
+    def hint_at_host(self, reply: Reply) -> None:
+        """`gossamer cli myhost ping` sends the command `myhost` to the default target."""
+        may_be_host = self.options.gives_hints and self.options.has_default_target and not self.interactive
+        if may_be_host and reply.kind == ERROR and reply.text.startswith(b"ERR unknown command"):
+            print_error(f"This went to {self.address}. If the first word is a host, add its port: HOST:6379.")
 
     def close(self) -> None:
         if self.connection is not None:
@@ -165,7 +180,9 @@ class Shell:
 
     def receive(self) -> Reply:
         assert self.connection is not None
-        return self.connection.receive()
+        reply = self.connection.receive()
+        self.has_reply = True
+        return reply
 
     def ask(self, *words: bytes | str) -> Reply:
         """Send a request of the shell itself, and return the reply. Raises Failed."""
@@ -223,8 +240,10 @@ class Shell:
                 break
         if self.options.fails and not self.interactive and reply.kind == ERROR:
             print_error(reply.text.decode("utf-8", "surrogateescape"))
+            self.hint_at_host(reply)
             return 1
         self.show(reply, words)
+        self.hint_at_host(reply)
         self.remember(name, words, reply)
         if reply.kind != ERROR and (name in SUBSCRIBING or name == b"monitor"):
             self.listen(words)

@@ -16,6 +16,7 @@ import binascii
 import hashlib
 import hmac
 import os
+import re
 from pathlib import Path
 from typing import Any, Final
 
@@ -38,6 +39,8 @@ def read_key(path: str) -> bytes:
     try:
         data = Path(path).read_bytes()
     except OSError as error:
+        if re.fullmatch(r"[0-9a-fA-F]{32,}|[\w+/-]{43}=", path.strip()) or not path.isprintable():
+            raise StoreError("--key-file takes the name of a file, not the key itself") from None
         raise StoreError(f"{path}: {error.strerror}") from None
     if len(data) == KEY_BYTES:
         return data
