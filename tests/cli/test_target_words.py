@@ -172,6 +172,7 @@ def test_a_mistyped_subcommand_option_or_choice_gets_a_suggestion(name, contacte
         ("config set :7000 maxmemory 75% --dry-run", "probably refuse", "127.0.0.1:7000"),
         ("config set :7000 maxmemory-policy allkeys-wieghted", "'allkeys-weighted'?", "127.0.0.1:7000"),
         ("config set :7000 maxmemory 1.5gb maxmemory-clients 5% appendonly YES", "", "127.0.0.1:7000"),
+        ("doctor --cert c --key=-----BEGINsecret", "the name of a file", None),
         ("doctor --password secret", "'--pass'?", None),
         ("doctor --password-file secret", "cannot read the password file", None),
         (f"backup list . --key-file {'secret' * 7}A=", "not the key itself", None),

@@ -226,6 +226,8 @@ class Target:
 def parse_target(text: str, access: Access | None = None) -> Target:
     """Parse a target. `access` is what the command line options say. Raises TargetError."""
     target = target_of_text(text, access or Access())
+    if (tls := target.access.tls) is not None and "-----BEGIN" in tls.ca_file + tls.cert_file + tls.key_file:
+        raise TargetError("the TLS options take the name of a file, not the key or certificate itself")
     access = with_seed_name(access_from_environment(target.access), target.seeds[0].host)
     return replace(target, access=replace(access, named=target.seeds) if access.allowed_peers else access)
 
