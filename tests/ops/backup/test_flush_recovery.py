@@ -125,7 +125,7 @@ def test_the_note_on_omitted_flushes_has_a_command_that_lists_them(server, store
         for db in range(5):
             server.client(db=db).flushdb()
             archived_until(store, now_ms())
-    [note] = [line for line in tool("backup", "list", store)[1].splitlines() if "more flushes" in line]
+    [note] = [line for line in tool("backup", "list", store)[1].splitlines() if "1 more flush" in line]
     output = tool(*shlex.split(note.split("`")[1])[1:])[1]
     [listed] = json.loads(output[output.index("[\n") :])
     assert [flush["database"] for flush in listed["flushes"]] == list(range(5))
