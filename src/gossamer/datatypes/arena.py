@@ -141,6 +141,11 @@ class Arena:
     def prefetch_page(self, handle: i64) -> None:
         prefetch_item(self.pages, self.location_of(handle) >> 32, 48)
 
+    def prefetch_start(self, handle: i64) -> None:
+        location = self.location_of(handle)
+        start: i64 = location >> OFFSET_SHIFT & OFFSET_MASK
+        prefetch_span(self.pages[location >> 32], start, start + 1)
+
     def prefetch_value(self, handle: i64) -> None:
         location = self.location_of(handle)
         start: i64 = location >> OFFSET_SHIFT & OFFSET_MASK

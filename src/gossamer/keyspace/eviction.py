@@ -13,7 +13,15 @@ from librt.strings import read_i64_le
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.clock import Clock
-from gossamer.base.intrinsics import double_bits, hash_of, lent, load, prefetch_item, same_bytes
+from gossamer.base.intrinsics import (
+    double_bits,
+    hash_of,
+    lent,
+    load,
+    prefetch_item,
+    prefetch_span,
+    same_bytes,
+)
 from gossamer.base.limits import (
     POLICY_LFU,
     POLICY_LRU,
@@ -24,6 +32,7 @@ from gossamer.base.limits import (
     POLICY_WEIGHTED,
     Limits,
 )
+from gossamer.datatypes.arena import Arena
 from gossamer.datatypes.buckets import (
     DIRECTORY_SLOT_BYTES,
     META_ARENA,
@@ -43,10 +52,13 @@ from gossamer.keyspace.stored_entry import prefetch_values
 from gossamer.keyspace.weighted import AGE_MAX, MEAN_WEIGHT, NEW_AGE, WeightedPolicy
 
 POOL_SIZE: Final = 16
-WEIGHTED_POOL_MIN: Final = 4
+WEIGHTED_POOL_MIN: Final = 6
+BATCH: Final = 4  # buckets or victims that are prefetched together
 KEYS_PER_CLOCK_CHECK: Final = 16  # keys evicted between clock checks
 SAMPLES_MAX: Final = 100  # give up after this many samples that found only protected or hidden keys
 BUCKET_BYTES: Final = 512  # typical size of a bucket, for prefetching
+BUCKET_SURPLUS: Final = 2  # about the keys by which whole buckets enlarge a single sample
+BUCKET_HEAD_BYTES: Final = 32
 DRAWN_MIN_BUCKETS: Final = 256
 DRAWN_SLOTS: Final = 16  # few buckets have more entries
 DRAWS_MAX: Final = 8
@@ -65,6 +77,7 @@ class Candidate:
         self.key: bytes = b""
         self.db_index: i64 = 0
         self.access: i64 = 0  # the key's access field when it was sampled
+        self.handle: i64 = -1  # of its value in the arena, if it was there
 
 
 @final
@@ -76,6 +89,7 @@ class Evictor:
         self.limits: Limits = keyspace.state.limits
         self.pool: list[Candidate] = []  # by score, lowest first
         self.spare: Candidate | None = None  # reused, which is faster than a new one
+        self.prepared: i64 = 0  # weighted evictions whose samples were taken in advance
         self.pool_policy: i64 = POLICY_NOEVICTION
         self.next_db: i64 = 0
         self.freed_bytes: i64 = 0
@@ -141,16 +155,41 @@ class Evictor:
                 self.pool = []
         if weighted is None:
             return self.evict_sampled(policy)
-        # The sample for the next eviction is taken now, so that its victim's memory is prefetched in time.
-        if not (self.pool and weighted.age_of(self.pool[-1].access) > NEW_AGE and self.evict_best(policy)):
-            if not self.evict_sampled(policy):
-                return False
-        self.fill_pool(policy)
+        if self.pool and weighted.age_of(self.pool[-1].access) > NEW_AGE and self.evict_best(policy):
+            self.prepared -= 1
+        elif self.evict_sampled(policy):
+            self.prepared = 0
+        else:
+            return False
+        if self.prepared <= 0:
+            self.prepare_batch(weighted, policy)
         return True
+
+    def prepare_batch(self, weighted: WeightedPolicy, policy: i64) -> None:
+        """Take the samples for the next evictions now, so that the cache misses of their victims overlap."""
+        self.prepared = BATCH
+        self.fill_pool(policy, BATCH * (self.limits.maxmemory_samples + BUCKET_SURPLUS))
+        pool = self.pool
+        first: i64 = max(i64(0), i64(len(pool)) - BATCH)
+        for i in range(first, i64(len(pool))):
+            arena = self.arena_of(pool[i])
+            if arena is not None:
+                arena.prefetch_page(pool[i].handle)
+            hash_of(pool[i].key)  # which the key then keeps
+        for i in range(first, i64(len(pool))):
+            weighted.evicted.prefetch(identity_of(hash_of(pool[i].key), pool[i].db_index))
+            arena = self.arena_of(pool[i])
+            if arena is not None:
+                arena.prefetch_start(pool[i].handle)
+
+    def arena_of(self, candidate: Candidate) -> Arena | None:
+        """The arena in which a candidate's handle can be prefetched. The handle may be free or reused by now."""
+        arena = self.keyspace.databases[candidate.db_index].table.arena
+        return arena if arena is not None and 0 <= candidate.handle < arena.handles else None
 
     def evict_sampled(self, policy: i64) -> bool:
         for _ in range(i64(SAMPLES_MAX)):
-            if self.fill_pool(policy) == 0:
+            if self.fill_pool(policy, self.limits.maxmemory_samples) == 0:
                 return False
             while self.pool:
                 if self.evict_best(policy):
@@ -278,7 +317,7 @@ class Evictor:
 
     # -- the pool -----------------------------------------------------------------------------------------
 
-    def fill_pool(self, policy: i64) -> i64:
+    def fill_pool(self, policy: i64, samples: i64) -> i64:
         """Offer a sample of every database to the pool; returns the total number of evictable keys."""
         eligible: i64 = 0
         databases = self.keyspace.databases
@@ -289,7 +328,7 @@ class Evictor:
             count: i64 = database.eligible_keys(policy & POLICY_VOLATILE != 0)
             if count > 0:
                 eligible += count
-                self.sample(database, policy, self.limits.maxmemory_samples)
+                self.sample(database, policy, samples)
         return eligible
 
     def worst_score(self) -> i64:
@@ -309,11 +348,9 @@ class Evictor:
         if database.protected.contains(key):
             self.saw_protected = True
             return
-        weighted = self.keyspace.state.weighted
-        if weighted is not None:
-            weighted.evicted.prefetch(identity_of(hash_of(key), database.index))
-        if table.at_meta & META_ARENA:
-            table.own_arena().prefetch_location(table.found_reference())
+        handle: i64 = table.found_reference() if table.at_meta & META_ARENA else i64(-1)
+        if handle >= 0:
+            table.own_arena().prefetch_location(handle)
         size: i64 = len(key)
         at: i64 = n
         while at > 0 and pool[at - 1].score >= score:
@@ -332,6 +369,7 @@ class Evictor:
         candidate.key = key
         candidate.db_index = database.index
         candidate.access = table.at_extra
+        candidate.handle = handle
         if n >= POOL_SIZE:
             for i in range(i64(1), at):  # drop the worst
                 pool[i - 1] = pool[i]
@@ -372,18 +410,26 @@ class Evictor:
         tries_left: i64 = buckets
         while tries_left > 0 and count > 0:
             if not volatile or table.earliest[index] != NEVER:
+                if database.by_slot is None:
+                    self.prefetch_after(table, index)
                 count -= self.sample_bucket(database, index, lent(table.buckets[index]), policy)
             index += 1
             if index == buckets:
                 index = 0
             tries_left -= 1
         database.next_sample = index
-        if database.by_slot is None and not policy & POLICY_RANDOM:
-            prefetch_item(table.buckets, index + 1, BUCKET_BYTES)
+        return count
+
+    def prefetch_after(self, table: PackedTable, index: i64) -> None:
+        """Take the next buckets a step further: their heads, several at once; their entries; their values' sizes."""
+        if index & (BATCH - 1) == 0:
+            for ahead in range(index + BATCH, index + 2 * BATCH):
+                prefetch_item(table.buckets, ahead, BUCKET_HEAD_BYTES)
+        if index + 2 < len(table.buckets):
+            prefetch_span(table.buckets[index + 2], 0, 2 * BUCKET_BYTES)
             weighted = self.keyspace.state.weighted
             if weighted is not None and table.arena is not None and not has_equal_sizes(table, weighted):
-                prefetch_values(table.arena, lent(table.buckets[index]), False)
-        return count
+                prefetch_values(table.arena, lent(table.buckets[index + 1]), False)
 
     def sample_bucket(self, database: Database, index: i64, bucket: bytes, policy: i64) -> i64:
         """Offer the eligible entries of one bucket; returns their number. Most need only their head read."""
