@@ -181,6 +181,16 @@ def test_a_lower_limit_says_what_it_evicts_and_needs_consent_to_evict_everything
 
 
 @pytest.mark.usefixtures("mainly_simulated")
+def test_a_rollback_of_the_limit_does_not_claim_that_nothing_was_changed(stack):
+    server = filled(stack, "allkeys-lru")
+    replica = with_replica(stack, server, lambda *words: stack.enter_context(Server("gossamer", words)))
+    do(replica, ["ACL", "SETUSER", "default", "-config|set"])
+    output = fails("config", "set", server, "maxmemory", used_bytes(server) - KEYS * 2000, "--yes")
+    assert int(server.info("memory")["maxmemory"]) == 0 and do(server, "DBSIZE") < KEYS
+    assert "evicted meanwhile are gone" in output and "nothing was changed" not in output
+
+
+@pytest.mark.usefixtures("mainly_simulated")
 def test_a_policy_that_reaches_more_keys_of_a_full_server_is_announced(stack):
     server = filled(stack, "noeviction", expiring=10)
     assert "it will refuse writes" in succeeds(

@@ -192,9 +192,8 @@ def run_set(
             server for server in opened.servers if report_change(session, server, before, plan[str(server)])
         ]
         session.document["changes"] = [str(server) for server in changed]
-        check_losses(
-            session, [Losses(each, before[str(each)], plan[str(each)]) for each in changed], allows_eviction
-        )
+        losses = [Losses(each, before[str(each)], plan[str(each)]) for each in changed]
+        check_losses(session, losses, allows_eviction)
         if session.options.dry_run:
             return 0
         errors: list[str] = []
@@ -209,7 +208,7 @@ def run_set(
                 steps = steps + group.steps() if group.is_on else group.steps() + steps
             sets_tls = any(name in RELOADING for name in wanted)
             certificates = ServedCertificates(session, changed if sets_tls else [])
-            change_all(session, steps, before)
+            change_all(session, steps, before, [each.server for each in losses if each.eviction])
             if sets_tls:
                 certificates.check(expects_new=not OWN_CERTIFICATE.isdisjoint(wanted))
                 warn(session, certificates.warnings)
@@ -327,7 +326,10 @@ def report_change(
 
 
 def change_all(
-    session: Session, steps: Sequence[tuple[InspectedServer, Settings]], before: dict[str, Settings]
+    session: Session,
+    steps: Sequence[tuple[InspectedServer, Settings]],
+    before: dict[str, Settings],
+    evicting: Sequence[InspectedServer],
 ) -> None:
     """Change all servers. If one refuses, undo the change on the others."""
     touched: list[InspectedServer] = []
@@ -347,11 +349,8 @@ def change_all(
                 if is_undone
                 else "the rollback is incomplete (the same command completes the change)"
             )
-            if is_undone and any(
-                may_have_evicted(before[str(each)], wanted)
-                for each in touched
-                if each is not server and each.is_primary
-            ):
+            refusing = server if isinstance(error, Refused) else None
+            if is_undone and any(each in evicting for each in touched if each is not refusing):
                 outcome = "the settings were restored, but any keys that were evicted meanwhile are gone"
             if reloaded := [
                 str(each) for each in touched if each is not server and reloads(before[str(each)], wanted)
@@ -359,12 +358,6 @@ def change_all(
                 kept = f"{', '.join(reloaded)} reloaded the files, which cannot be undone"
                 outcome = kept if is_undone else f"{outcome}, and {kept}"
             raise Stop(f"[ERR] {error}; {outcome}") from None
-
-
-def may_have_evicted(before: Settings, wanted: Settings) -> bool:
-    return any(
-        name in wanted and wanted[name] != before.get(name) for name in ("maxmemory", "maxmemory-policy")
-    )
 
 
 def reloads(before: Settings, wanted: Settings) -> bool:
