@@ -265,7 +265,7 @@ def test_keys_of_a_slot_that_is_being_imported_are_never_evicted(policy: bytes) 
     for n, key in enumerate(imported):
         database.set_string(key, b"v", far + n, False)
     evictor.pool_policy = POLICIES[policy]
-    evictor.fill_pool(evictor.pool_policy)  # candidates from before the import
+    evictor.fill_pool(evictor.pool_policy, 5)  # candidates from before the import
     keyspace.state.hidden_slots = frozenset([key_slot(b"imported")])
     database.set_string(b"own", b"v", far + 100, False)
     assert not evict_to(keyspace, evictor, 1)
