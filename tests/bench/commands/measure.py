@@ -119,6 +119,11 @@ def started(commands: dict[str, list[str]]) -> Iterator[dict[str, Contender]]:
         yield contenders
 
 
+def estimated_cost_us(run: Run) -> float:
+    """For the length of the next run. A very short run may end before the server's CPU clock is updated."""
+    return run.cpu_us or 1e6 / run.per_second
+
+
 def measure(contenders: dict[str, Contender], result: Result, turns: int) -> None:
     """Add `turns` runs of each server that has the row's commands. An error reply in a run raises LoadFailed."""
     case = result.case
@@ -139,7 +144,7 @@ def measure(contenders: dict[str, Contender], result: Result, turns: int) -> Non
         try:
             contender.load(case)
             requests[name] = contender.requests(case)
-            cost_us[name] = run(name, 0, 1, RUN_US).cpu_us
+            cost_us[name] = estimated_cost_us(run(name, 0, 1, RUN_US))
         except LoadFailed as failure:
             if name == SUBJECT or ": -ERR" not in str(failure):
                 raise
@@ -151,7 +156,7 @@ def measure(contenders: dict[str, Contender], result: Result, turns: int) -> Non
             clients = max(1, min(MOST_CLIENTS, int(RUN_US / 2 / max(cost_us.values()) / pipeline)))
         for name in cost_us:
             found = run(name, number, clients, cost_us[name])
-            cost_us[name] = found.cpu_us
+            cost_us[name] = estimated_cost_us(found)
             if number > 1:
                 result.runs.setdefault(name, []).append(found)
     for name in cost_us.keys() & {SUBJECT, REFERENCE}:  # Valkey has other encodings
