@@ -238,6 +238,7 @@ def test_the_aof_replicas_and_tools_carry_both(tmp_path):
 
 
 @pytest.mark.usefixtures("mainly_simulated")
+@pytest.mark.processes
 def test_doctor_names_an_unusable_index_until_its_steps_are_followed(tmp_path):
     kept = encoded(b"ft_index0", 26, 1, 2, *index(26), *index(26, name=b"unwanted"))
     (tmp_path / "dump.rdb").write_bytes(snapshot(kept))
