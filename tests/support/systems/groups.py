@@ -14,6 +14,15 @@ from support.wire import WireClient
 ELECTION_TIMEOUT_MS = 1000  # the default
 
 
+def echo_threads(threads: Path) -> int:
+    """Not the main thread, nor the disk thread, which waits on a lock."""
+    others = [each for each in threads.iterdir() if each.name != threads.parent.name]
+    try:
+        return sum("futex" not in (each / "wchan").read_text() for each in others)
+    except (FileNotFoundError, ProcessLookupError):  # one has just ended
+        return 0
+
+
 class GroupOfProcesses:
     """`size` members on this host. With `password`, every client of this class logs in."""
 
@@ -126,9 +135,7 @@ class GroupOfProcesses:
             if not threads.exists():
                 time.sleep(ELECTION_TIMEOUT_MS / 1000)
                 return
-            wait_until(
-                lambda each=threads: len(list(each.iterdir())) >= len(self.members), 60, "the echo links"
-            )
+            wait_until(lambda each=threads: echo_threads(each) >= len(self.members) - 1, 60, "the echo links")
 
     def hand_over(self, successor: ServerProcess) -> None:
         primary = self.wait_until_whole()
