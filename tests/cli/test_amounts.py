@@ -54,7 +54,9 @@ def bypasses(source):
             value, text = ast.unparse(field.value), after.value
             if value.isupper() or value.startswith("number_of("):  # the author knows a constant's number
                 continue
-            is_count = IS_COUNT.match(value) or (field.format_spec and "," in ast.unparse(field.format_spec))
+            is_count = IS_COUNT.match(value) or (
+                field.format_spec and ".0f" in ast.unparse(field.format_spec)
+            )
             if KNOWN_PLURAL.match(text) or OTHER_FORM.match(text) or (is_count and ANY_PLURAL.match(text)):
                 yield node.lineno, text
 
@@ -72,14 +74,46 @@ def test_no_message_has_its_own_form_of_a_count_or_size():
 
 
 def test_the_search_tells_counts_from_other_values():
-    for text in ("{n} keys", "{n} more keys", "{len(a)} pears", "{n:,} were lost", "{n} key(s)", "{n} MB"):
+    for text in ("{n} keys", "{n} more keys", "{len(a)} pears", "{n:.0f} were lost", "{n} key(s)", "{n} MB"):
         assert list(bypasses(f'f"{text}"')), text
-    for text in ("{server} follows", "{LIMIT} keys", "{n:,} ms", "{number_of(n, 'key')} changes"):
+    for text in ("{server} follows", "{LIMIT} keys", "{n:.0f} ms", "{number_of(n, 'key')} changes"):
         assert not list(bypasses(f'f"{text}"')), text
 
 
+def separators(source):
+    """The lines that format a number with thousands separators, or have such a number in a message."""
+    if not re.search(r"""[,_](\.\d+)?[dfg%]?\}|\d,\d{3}|format\(""", source):  # saves parsing it
+        return
+    nodes = list(ast.walk(ast.parse(source)))
+    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    for node in nodes:
+        specification = []
+        if isinstance(node, ast.FormattedValue) and node.format_spec:
+            specification = node.format_spec.values
+        elif isinstance(node, ast.Call) and getattr(node.func, "id", "") == "format":
+            specification = node.args[1:]
+        elif isinstance(node, ast.Constant) and isinstance(node.value, str) and node not in docstrings:
+            if re.search(r"\d,\d{3}\b|\{\w*:[<>+\d]*[,_]", node.value):
+                yield node.lineno
+        if any(isinstance(part, ast.Constant) and {",", "_"} & set(part.value) for part in specification):
+            yield node.lineno
+
+
+def test_no_message_has_thousands_separators():
+    packages = ("cli", "ops", "web", "base", "rdb", "datatypes", "replication")  # the tools print their texts
+    paths = [path for package in packages for path in (SOURCE / package).rglob("*.py")]
+    found = [f"{path}:{line}" for path in paths for line in separators(path.read_text("utf-8"))]
+    assert paths
+    assert not found, "scripts need plain digits:\n" + "\n".join(found)
+
+
+def test_the_search_finds_every_way_to_write_separators():
+    for code in ('f"{n:,}"', 'f"{n:>{w},.1f}"', 'f"{n:_}"', '"{:,}".format(n)', 'format(n, ",")', '"16,384"'):
+        assert list(separators(f"print({code})")), code
+
+
 def test_a_noun_agrees_with_the_number_as_it_is_printed():
-    assert [number_of(n, "key") for n in (0, 1, 1.2, 20_000)] == ["0 keys", "1 key", "1 key", "20,000 keys"]
+    assert [number_of(n, "key") for n in (0, 1, 1.2, 20_000)] == ["0 keys", "1 key", "1 key", "20000 keys"]
     assert [number_of(n, "copy is", "copies are") for n in (1, 2)] == ["1 copy is", "2 copies are"]
 
 

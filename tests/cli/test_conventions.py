@@ -158,7 +158,7 @@ def test_an_interrupted_deletion_counts_exactly(simulated, servers):
     full, _ = servers
     run = interrupted(simulated, f"keys delete {at(full)} k* -y", b"UNLINK", 2)
     gone = 3000 - full.value("DBSIZE")
-    assert 0 < run.json()["done"] == gone < 3000 and f"{gone:,} keys were deleted. Run" in run.errors
+    assert 0 < run.json()["done"] == gone < 3000 and f"{gone} keys were deleted. Run" in run.errors
 
 
 def test_an_interrupted_restore_has_warned_says_what_it_did_and_resumes(simulated, servers):

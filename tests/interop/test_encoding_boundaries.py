@@ -180,7 +180,7 @@ def test_snapshot_and_dump_suit_the_emulated_release(theirs, ours, tmp_path):
     with start("gossamer", *PEERS[peer.kind][1], directory=tmp_path) as server:
         assert not differing(server, ours[2])
         path = saved(server)
-        assert "has a stream with a field or value of exactly 16,378" in server.log_tail()
+        assert "has a stream with a field or value of exactly 16378" in server.log_tail()
         if peer.kind == "redis-server-6.2":
             return  # it reads neither; its files come from `rdb convert`
         with server.client() as source, empty(other).client() as target:

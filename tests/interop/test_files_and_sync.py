@@ -114,7 +114,7 @@ def test_the_file_tools_read_every_key(filled, capfd):
     assert sum(map(len, json.loads(capfd.readouterr().out))) == keys
     assert tool("rdb", "-c", "memory", path) == 0
     assert len(capfd.readouterr().out.splitlines()) == 1 + keys
-    assert tool("rdb", path) == 0 and f"{keys:,} keys" in capfd.readouterr().out
+    assert tool("rdb", path) == 0 and f"{keys} keys" in capfd.readouterr().out
     assert tool("check-rdb", path) == 0 and f"keys         {keys}" in capfd.readouterr().out
     assert tool("rdb", "diff", path, path) == 0
 

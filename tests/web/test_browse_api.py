@@ -156,7 +156,7 @@ def test_a_huge_element_is_not_fetched_without_a_confirmation(server, api):
     for key in ("list", "set", "zset", "stream"):
         text = json.dumps(list(api.pages(key, confirmed=True)))
         assert f'"size": {LARGE}' in text and len(text) < 1 << 20
-    assert f"({LARGE:,} bytes in all)" in api.command("HGET hash huge", confirmed=True)[1]
+    assert f"({LARGE} bytes in all)" in api.command("HGET hash huge", confirmed=True)[1]
 
 
 def test_scores_and_ids_are_exact(server, api):

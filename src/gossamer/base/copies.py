@@ -110,9 +110,9 @@ def objection(candidate: Copy, existing: Copy) -> str:
         return "it is an earlier state of the same replication history"
     if existing.replication_id in candidate.restarts:
         missing: i64 = existing.offset - candidate.end_in(existing.replication_id)
-        return f"it restarted without the last {missing:,} bytes of the replication history"
+        return f"it restarted without the last {missing} bytes of the replication history"
     if has_collapsed(existing.keys, candidate.keys):
-        return f"it has another replication history, and {candidate.keys:,} keys instead of {existing.keys:,}"
+        return f"it has another replication history, and {candidate.keys} keys instead of {existing.keys}"
     for rival in existing.rivals:
         if existing.keys > 0 and candidate.end_in(rival) > existing.end_in(rival):
             return "it has another replication history, and each has writes that the other lacks"

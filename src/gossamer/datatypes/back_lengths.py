@@ -21,7 +21,7 @@ LONG: Final = 1
 SHORT: Final = 2
 
 LEAST_BYTES: Final = 16392  # minimum size of a listpack with an ambiguous entry
-DESCRIPTION: Final = "a field or value of exactly 16,378, 2,097,146 or 268,435,450 bytes"
+DESCRIPTION: Final = "a field or value of exactly 16378, 2097146 or 268435450 bytes"
 
 _HEAD: Final = b"\xf0\xfa"  # the first bytes of every ambiguous entry
 

@@ -196,5 +196,5 @@ def sync_refusal(primary: Copy, replica: Copy, is_reassigned: bool) -> str:
     if reason or is_reassigned or not primary.started_empty or relation(primary, replica) != UNRELATED:
         return reason
     if replica.keys > (0 if replica.offset > 0 else primary.keys):
-        return f"it began empty, and never had the replica's {replica.keys:,} keys"
+        return f"it began empty, and never had the replica's {replica.keys} keys"
     return ""

@@ -164,7 +164,7 @@ def test_a_lower_limit_says_what_it_evicts_and_needs_consent_to_evict_everything
     assert "WARNING" not in succeeds("config", "set", server, "maxmemory", "500mb", "--yes")
     for option in ("--yes", "--dry-run"):
         output = fails("config", "set", server, "maxmemory", 2, option)
-        assert f"about {KEYS:,} of {KEYS:,} keys" in output and "--allow-eviction" in output
+        assert f"about {KEYS} of {KEYS} keys" in output and "--allow-eviction" in output
     assert (
         do(server, "DBSIZE") == KEYS and "maxmemory 500mb" in (replica.directory / "server.conf").read_text()
     )
@@ -199,7 +199,7 @@ def test_a_policy_that_reaches_more_keys_of_a_full_server_is_announced(stack):
     assert "about 10 of 10 keys with a TTL" in fails(
         "config", "set", server, "maxmemory-policy", "volatile-ttl", "--yes"
     )
-    assert f"of {KEYS:,} keys" in succeeds(
+    assert f"of {KEYS} keys" in succeeds(
         "config", "set", server, "maxmemory-policy", "ALLKEYS-LFU", "--dry-run"
     )
     assert "larger backlog" in succeeds("config", "set", server, "repl-backlog-size", "100mb", "--dry-run")

@@ -18,6 +18,6 @@ def test_add_node_and_doctor_warn_of_different_back_lengths(kind, warns):
     ):
         old, new = (f"127.0.0.1:{each.nodes[0].port}" for each in (cluster, spare))
         status, _, errors = run_tool(["cluster", "add-node", new, old, "--replica"])
-        assert (status, "16,378" in errors) == (0, warns)
+        assert (status, "16378" in errors) == (0, warns)
         wait_until(lambda: b"slave" in cluster.call(0, "CLUSTER", "NODES"), what="gossip")
         assert ("[encodings]" in run_tool(["doctor", old])[1]) == warns

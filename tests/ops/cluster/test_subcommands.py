@@ -175,7 +175,7 @@ def test_a_dead_primary_fails_a_backup_and_is_named_by_call(tmp_path: Path) -> N
         living, dead = places(cluster)
         cluster.nodes[1].crash()
         status, output, errors = run(["backup", living, str(tmp_path)])
-        assert status == 1 and "lacks 8,192 slots" in output + errors
+        assert status == 1 and "lacks 8192 slots" in output + errors
         assert len(list(tmp_path.glob("redis-node-*.rdb"))) == 1
         assert f"{dead} is unreachable and was skipped" in run(["call", living, "ping"])[2]
 

@@ -115,4 +115,4 @@ def test_a_cluster_that_calls_itself_standalone_is_read_completely(tmp_path):
             ).port
             for number in range(20):
                 node.client().call("SET", f"key{number}", "each node takes its own")
-        assert "20 keys, all 16,384 slots" in succeed(f"backup 127.0.0.1:{min(ports.values())} {tmp_path}")
+        assert "20 keys, all 16384 slots" in succeed(f"backup 127.0.0.1:{min(ports.values())} {tmp_path}")

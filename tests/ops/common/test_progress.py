@@ -82,10 +82,10 @@ def test_terminal_progress_can_be_disabled():
     ("size", "text"),
     [
         (0, "0 bytes"),
-        (1023, "1,023 bytes"),
+        (1023, "1023 bytes"),
         (1024, "1.0 KiB"),
         (3 << 30, "3.0 GiB"),
-        (1 << 62, "4,194,304.0 TiB"),
+        (1 << 62, "4194304.0 TiB"),
     ],
 )
 def test_human_readable_sizes(size: int, text: str):

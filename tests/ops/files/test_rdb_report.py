@@ -115,7 +115,7 @@ def test_a_stem_is_a_group_only_with_several_keys_and_its_count_is_exact():
     keys = summary.STEMS_MAX + 100
     counts = {row["prefix"]: row["keys"] for row in report_object(found)["prefixes"]}
     assert counts == {"job-*": keys, "page:": keys, "": 1}
-    assert any(line.split()[:2] == ["job-*", f"{keys:,}"] for line in report_lines(found, ["prefixes"], 9))
+    assert any(line.split()[:2] == ["job-*", f"{keys}"] for line in report_lines(found, ["prefixes"], 9))
 
 
 def test_a_diff_has_the_groups_of_the_report():

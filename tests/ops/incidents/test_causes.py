@@ -110,7 +110,7 @@ def test_a_loop_is_found_without_its_replica():
     assert not over_time(lambda at: [node(sync_full=9 + at, **{OVERFLOWS: 8})])
 
 
-@pytest.mark.parametrize(("last", "cause"), [(8000, "hash tag {b}"), (15999, "owns 16,000")])
+@pytest.mark.parametrize(("last", "cause"), [(8000, "hash tag {b}"), (15999, "owns 16000")])
 def test_why_one_shard_is_full(last, cause):
     survey = surveyed(prefixes=[Prefix(0, "seg:{b}:*", 4000, 1, 0)])
     full, other = (

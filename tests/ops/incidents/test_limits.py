@@ -67,7 +67,7 @@ def a_queue_among_many_keys_fills_the_memory(scene):
     scene.do("DEBUG", "POPULATE", 5000)
     scene.do("RPUSH", "celery", *[JOB] * 2000)
     return scene.incident(
-        at_the_limit(scene), "memory", "list celery in database 2", "2,000 items", "No client consumes it",
+        at_the_limit(scene), "memory", "list celery in database 2", "2000 items", "No client consumes it",
         by_hand=("consumers for celery", lambda: scene.do("LPOP", "celery", 1999)),
     )  # fmt: skip
 
@@ -274,7 +274,7 @@ def patterns_are_never_unsubscribed(scene):
         return scene.number("pubsub_patterns") > 0
 
     return scene.incident(
-        is_hurt, "command-cost", "pubsub_patterns is 2,000", by_hand=("unsubscribe", leaky.close)
+        is_hurt, "command-cost", "pubsub_patterns is 2000", by_hand=("unsubscribe", leaky.close)
     )
 
 

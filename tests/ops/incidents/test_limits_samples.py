@@ -64,7 +64,7 @@ def test_the_proposed_limit_is_the_same_in_each_sample():
         (failing("xinfo|stream", "WRONGTYPE"), None, "XINFO STREAM"),
         (failing("function|load"), None, "FUNCTION LOAD"),
         (FULL | {"mem_replication_backlog": 15 * MB}, None, "repl-backlog-size"),
-        ({"maxclients": 992, "connected_clients": 990}, None, "only 1,024 files"),
+        ({"maxclients": 992, "connected_clients": 990}, None, "only 1024 files"),
         ({"rdb_last_bgsave_status": "err", "total_forks": 0}, None, "could not fork"),
         ({"rdb_last_bgsave_status": "err"} | settings({"dir": ""}), None, "has been deleted"),
         ({"rdb_last_bgsave_status": "err"} | settings({"dir": "/var/spool/cron"}), None, "attackers"),

@@ -40,7 +40,7 @@ def test_one_answer_names_the_costly_command():
     late = Alert("critical", "slow-answers", "a:1", "", "")
     totals = {"cmdstat_publish": "calls=9,usec=9000000", "cmdstat_lrem": "calls=5,usec=5000000"}
     found = with_costly_command(late, node(**totals, pubsub_patterns=30_000))
-    assert found.who == "probably PUBLISH" and "30,000" in found.why and "patterns" in found.remedy
+    assert found.who == "probably PUBLISH" and "30000" in found.why and "patterns" in found.remedy
     log = json.dumps([[1, node().at, 20_000, "LREM", "jobs", "c:9", ""]])
     assert with_costly_command(late, node(**totals, probe_slow_log=log)).who == "LREM on jobs from c:9"
     assert with_costly_command(late, node(cmdstat_get="calls=5,usec=50")) == late

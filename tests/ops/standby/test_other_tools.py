@@ -192,7 +192,7 @@ def test_the_records_are_no_data(stage):
     refusal = fails("keys", "delete", b, "*", "--yes")
     assert "[OK] 0" not in refusal and "the active site" in refusal
 
-    assert f"[OK] {count:,} keys deleted" in succeeds("keys", "delete", a, "*", "--all-databases", "--yes")
+    assert f"[OK] {count} keys deleted" in succeeds("keys", "delete", a, "*", "--all-databases", "--yes")
     assert do(a, "KEYS *") == [ANCHOR_KEY]
     assert f"the target now holds {count}" in succeeds("restore", "store", a, "--if-empty")
     succeeds("restore", "store", a, "--exact")

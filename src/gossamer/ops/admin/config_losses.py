@@ -58,7 +58,7 @@ class Eviction:
         if self.evicted_keys is None:
             return f"{start} up to {size_text(self.evicted_bytes)}, an unknown number of keys."
         return (
-            f"{start} up to {size_text(self.evicted_bytes)}, about {self.evicted_keys:,} of "
+            f"{start} up to {size_text(self.evicted_bytes)}, about {self.evicted_keys} of "
             f"{number_of(self.evictable_keys or 0, 'key')}"
             f"{' with a TTL' if scope_of(self.policy) == KEYS_WITH_TTL else ''}."
         )

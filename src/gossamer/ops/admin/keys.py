@@ -161,7 +161,7 @@ def report_others(session: Session, opened: OpenSystem, job: KeysJob, databases:
             continue
         if keys:
             session.print_line(
-                f"*** {keys:,} more in database {database} {'is' if keys == 1 else 'are'} not included: "
+                f"*** {keys} more in database {database} {'is' if keys == 1 else 'are'} not included: "
                 f"use --db {database} or --all-databases."
             )
     session.document["other_databases"] = others
@@ -253,7 +253,7 @@ def interrupt_deferred() -> Iterator[None]:
 
 def progress_text(job: KeysJob, done: int, unanswered: int) -> str:
     verb = "deleted" if job.verb == "delete" else "given the TTL"
-    doubt = f", and perhaps up to {unanswered:,} more" if unanswered else ""
+    doubt = f", and perhaps up to {unanswered} more" if unanswered else ""
     return (
         f"{number_of(done, 'key was', 'keys were')} {verb}{doubt}. Run the same command again for the rest."
     )

@@ -231,9 +231,9 @@ def drops_between(state: State, before: Census, after: Census, causes: Causes) -
         persistent_left = after.persistent_count(part, left)
         lost_persistent = persistent >= FEW_KEYS and has_collapsed(persistent, persistent_left)
         if has_collapsed(count, left) and (cause or count >= FEW_KEYS or part == TOTAL):
-            text = f"the key count of {part} fell from {count:,} to {left:,}"
+            text = f"the key count of {part} fell from {count} to {left}"
         elif lost_persistent:
-            text = f"the keys without a TTL in {part} fell from {persistent:,} to {persistent_left:,}"
+            text = f"the keys without a TTL in {part} fell from {persistent} to {persistent_left}"
         else:
             continue
         # Keys with a TTL may also have expired around a clean restart.
@@ -323,14 +323,14 @@ def drops_inside(end: State, after: Census) -> Iterator[Drop]:
     if end.window and end.window.has_flush and end.backup.name not in pinned:
         peak = sum(max((each.keys for each in counts), default=0) for counts in end.window.counts)
         if peak >= FEW_KEYS and has_collapsed(peak, left := after.keys[TOTAL]):
-            text = f"the key count of {TOTAL} fell from {peak:,} to {left:,} after {FLUSH}"
+            text = f"the key count of {TOTAL} fell from {peak} to {left} after {FLUSH}"
             yield Drop(end.backup.name, False, TOTAL, peak, after.at_ms, text, False, False)
 
 
 def hidden_drops(snapshot: State, count: int, after: Census, cause: str) -> Iterator[Drop]:
     """The drop that new keys may hide after a flush or an empty restart, unless another warns of `snapshot`."""
     if cause and count and all(drop.backup != snapshot.backup.name for drop in after.warned_drops()):
-        text = f"keys may be missing after {cause}: {TOTAL} had {count:,}, and now has {after.keys[TOTAL]:,}"
+        text = f"keys may be missing after {cause}: {TOTAL} had {count}, and now has {after.keys[TOTAL]}"
         yield Drop(snapshot.backup.name, False, REFILLED, 0, after.at_ms, text, False, False)
 
 
@@ -339,7 +339,7 @@ def with_hidden_keys(drop: Drop, count: int, after: Census, cause: str) -> Drop:
     if not cause or drop.is_routine or drop.part in (TOTAL, REFILLED) or drop.at_ms != after.at_ms:
         return drop
     when = "" if drop.text.endswith(cause) else f" after {cause}"
-    totals = f"{TOTAL} had {count:,}, and now has {after.keys[TOTAL]:,}"
+    totals = f"{TOTAL} had {count}, and now has {after.keys[TOTAL]}"
     return replace(drop, text=f"{drop.text}, and {HIDDEN_KEYS}{when}: {totals}")
 
 

@@ -333,5 +333,5 @@ def snapshot_damage(store: Store, manifest: Manifest) -> list[str]:
         if size is None:
             found.append(f"{shard.file} is missing")
         elif size != shard.stored_bytes:
-            found.append(f"{shard.file} has {number_of(size, 'byte')} instead of {shard.stored_bytes:,}")
+            found.append(f"{shard.file} has {number_of(size, 'byte')} instead of {shard.stored_bytes}")
     return found

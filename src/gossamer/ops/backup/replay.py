@@ -139,7 +139,9 @@ class ReplayedSnapshot:
         """Record the first offset at which the replay has fewer, or more, keys than the source had."""
         self.wait()
         keys = self.server.key_count()
-        text = f"at offset {source.offset} the source had {number_of(source.keys, 'key')} and the replay {keys:,}"
+        text = (
+            f"at offset {source.offset} the source had {number_of(source.keys, 'key')} and the replay {keys}"
+        )
         if keys < source.keys:
             self.part.missing = self.part.missing or text
         elif keys > source.keys and not self.importing():  # a server does not count what it is importing

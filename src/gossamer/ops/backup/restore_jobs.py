@@ -187,7 +187,7 @@ def print_comparison(comparison: Comparison, differences: Losses, print_line: Pr
         print_line(line)
     if comparison.maybe_expired:
         print_line(
-            f"{comparison.maybe_expired:,} of these keys may have expired, but a restore would have renewed their "
+            f"{comparison.maybe_expired} of these keys may have expired, but a restore would have renewed their "
             "TTLs; --ttl keep judges them by their original times"
         )
     print_line("NOT EQUAL" if differences.counts else "equal")

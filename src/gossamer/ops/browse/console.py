@@ -221,7 +221,7 @@ def check_cost(router: SourceRouter, db_index: int, words: Sequence[bytes], keys
     command, name, count = words[0].lower(), command_name(words), requested_elements(words)
     in_bytes = command in (b"getrange", b"substr")
     if count is not None and count > (BLOCKING_BYTES if in_bytes else EXACT_MAX_ELEMENTS):
-        raise NeedsConfirmation(f"{name} asks for {count:,} at once, which can block the server.")
+        raise NeedsConfirmation(f"{name} asks for {count} at once, which can block the server.")
     if command == b"lcs":
         raise NeedsConfirmation(
             "The time of LCS grows with the product of both lengths, so it can block the server."

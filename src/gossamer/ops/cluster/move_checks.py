@@ -162,5 +162,5 @@ class KeyCountsBefore:
         if missing > 0 and not calls:
             raise Stop(
                 f"\n[ERR] Slots {slots} had {number_of(self.expected, 'key')}, "
-                f"but {self.target} has only {found:,} now."
+                f"but {self.target} has only {found} now."
             )

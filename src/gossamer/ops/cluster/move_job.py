@@ -287,7 +287,7 @@ class MoveJob:
                 return False
             session.print_line(
                 f">>> Resuming the run of {self.content.get('begun')}: "
-                f"{len(left):,} of {number_of(len(self.moves), 'slot is', 'slots are')} left."
+                f"{len(left)} of {number_of(len(self.moves), 'slot is', 'slots are')} left."
             )
             if session.options.dry_run:
                 return True

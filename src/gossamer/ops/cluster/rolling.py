@@ -83,7 +83,7 @@ def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
             journal.write({"done": done})
             if member.is_primary and has_collapsed(before, after) and not allows_loss:
                 raise Stop(
-                    f"[ERR] {member} came back with {after:,} of its {number_of(before, 'key')}, so no other node is "
+                    f"[ERR] {member} came back with {after} of its {number_of(before, 'key')}, so no other node is "
                     "restarted. The same command resumes with the next one."
                 )
         journal.end()

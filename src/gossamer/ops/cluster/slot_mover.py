@@ -438,4 +438,4 @@ class Mover:
         if now_s - self.reported_s >= REPORT_EVERY_S and sys.stderr.isatty():
             self.reported_s = now_s
             left_s = (now_s - self.started_s) / done * (total - done)
-            self.session.print_error(f"{done:,} of {number_of(total, 'slot')}, {duration_text(left_s)} left")
+            self.session.print_error(f"{done} of {number_of(total, 'slot')}, {duration_text(left_s)} left")

@@ -540,7 +540,7 @@ class SeveralPrimaries(Exception):
     """The Sentinel watches several primaries, or does not know the name."""
 
     def __init__(self, address: Address, names: list[str], wanted: str = "") -> None:
-        more = f" and {len(names) - NAMES_SHOWN:,} more" if len(names) > NAMES_SHOWN else ""
+        more = f" and {len(names) - NAMES_SHOWN} more" if len(names) > NAMES_SHOWN else ""
         known = ", ".join(names[:NAMES_SHOWN]) + more or "none"
         asked = f"no primary {wanted}" if wanted else "name one of its primaries (sentinel://host:port/NAME)"
         super().__init__(f"{address}: {asked}; it watches {known}")

@@ -103,7 +103,7 @@ class Progress:
             return f"{self.title}  {self.amount_text(self.done_bytes)}, {self.amount_text(speed)} a second"
         part = min(self.done_bytes / self.total_bytes, 1.0) if self.total_bytes else 1.0
         bar = ("#" * int(part * BAR_CHARACTERS)).ljust(BAR_CHARACTERS, ".")
-        done = f"{self.done_bytes:,}" if self.unit else size_text(self.done_bytes)
+        done = str(self.done_bytes) if self.unit else size_text(self.done_bytes)
         text = f"{self.title}  {part:4.0%} [{bar}] {done} of {self.amount_text(self.total_bytes)}"
         elapsed_s = now_s - self.started_s
         if 0 < part < 1 and elapsed_s > 0:

@@ -152,7 +152,7 @@ def would_lose(candidate: Copy, existing: Copy) -> str:
     """Why replacing `existing` by `candidate` would lose most keys; empty if it would not."""
     if has_collapsed(existing.keys, candidate.keys) and objection(candidate, existing):
         return (
-            f"it has {number_of(candidate.keys, 'key')} instead of {existing.keys:,}, "
+            f"it has {number_of(candidate.keys, 'key')} instead of {existing.keys}, "
             "and lacks writes of that history"
         )
     return ""

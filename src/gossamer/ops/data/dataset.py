@@ -170,7 +170,7 @@ class KeyTally:
         outcomes = ", ".join(
             number_of(count, what.removesuffix("s"), what) for what, count in counts.items() if count
         )
-        held = f"; the target now holds {self.held:,}" if self.held >= 0 else ""
+        held = f"; the target now holds {self.held}" if self.held >= 0 else ""
         return f"{number_of(self.read, 'key')} read{': ' if outcomes else ''}{outcomes}{held}"
 
 
@@ -191,7 +191,7 @@ def loss_lines(losses: Losses) -> Iterator[str]:
     """A line for each kind of loss, with its first keys. The descriptions are plural, so one key has no count."""
     for what, count in sorted(losses.counts.items()):
         examples = losses.examples[what]
-        head = what if count == 1 else f"{count:,} {what}"
+        head = what if count == 1 else f"{count} {what}"
         yield f"{head}: {', '.join(map(key_text, examples))}{' ...' if count > len(examples) else ''}"
 
 

@@ -33,6 +33,6 @@ def copy_keys(
         writer.flush()
     for what in (LOST_PROTECTION, UNKNOWN_PROTECTION):
         if count := tally.notes.counts.get(what):
-            print_error(f"warning: {target.address}: {what}: {count:,}")
+            print_error(f"warning: {target.address}: {what}: {count}")
     if tally.losses.counts:
         raise DataError(f"{target.address}: {'; '.join(loss_lines(tally.losses))}")

@@ -155,7 +155,7 @@ class PartReader:
         if part.keys is not None and self.counts != Counter(part.keys):
             listed = sum(part.keys.values())
             raise DataError(
-                f"{part.name}: has {number_of(self.counts.total(), 'key')}, its manifest lists {listed:,}"
+                f"{part.name}: has {number_of(self.counts.total(), 'key')}, its manifest lists {listed}"
             )
 
     def close(self) -> None:

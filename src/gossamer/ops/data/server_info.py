@@ -118,7 +118,7 @@ def check_count(node: str, read: int, before: Info, after: Info) -> None:
         least = least // 2 - 1
     if read < least:
         raise DataError(
-            f"{node} reports {number_of(after.key_count(), 'key')}, but only {read:,} could be read"
+            f"{node} reports {number_of(after.key_count(), 'key')}, but only {read} could be read"
         )
 
 

@@ -100,7 +100,7 @@ def cells_of(server: ServerFacts) -> tuple[str, ...]:
         f"{server.role}, no link{unlinked}" if server.is_linked is False else server.role,
         answer,
         duration(max(1, int(runtime.unix_time() - server.since))) if server.since else "-",
-        "-" if server.keys is None else f"{server.keys:,}",
+        "-" if server.keys is None else str(server.keys),
         f"{server.replication_id:.6}:{server.offset}" if has_history else "-",
     )
 

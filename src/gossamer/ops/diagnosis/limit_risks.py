@@ -52,7 +52,7 @@ def earlier_refusals(server: Server) -> Iterator[Alert]:
     span = f"in the {duration(max(1, server.number('uptime_in_seconds')))} since the start"
     for limit in BUFFER_LIMITS:
         if count := server.number(limit.counter):
-            alert = disconnection_alert(server, limit, NOTICE, f"{count:,.0f} {span}")
+            alert = disconnection_alert(server, limit, NOTICE, f"{count:.0f} {span}")
             yield replace(alert, text=f"Clients were disconnected {limit.reason}")
     if count := server.number("rejected_connections"):
         limit_count = server.number("maxclients")
@@ -60,12 +60,12 @@ def earlier_refusals(server: Server) -> Iterator[Alert]:
             server.number("total_connections_received") + server.number("cluster_connections") >= limit_count
         )
         cause = (
-            f"maxclients is {limit_count:,.0f}"
+            f"maxclients is {limit_count:.0f}"
             if was_full
             else "maxclients was lower, or protected-mode applied"
         )
         yield server.alert(
-            NOTICE, "rejected", "Connections were rejected", f"{count:,.0f} {span}: {cause}.",
+            NOTICE, "rejected", "Connections were rejected", f"{count:.0f} {span}: {cause}.",
             [Step("Keep the sum of the clients' pools below maxclients" if was_full else "Check the clients' logs")],
             who=sources(server) if was_full else "",
         )  # fmt: skip
@@ -80,7 +80,7 @@ def failed_handshakes(server: Server) -> Iterator[Alert]:
     if failed > INTERNAL_CLIENTS:
         yield server.alert(
             NOTICE, "tls-handshakes", "Connections have ended during the TLS handshake",
-            f"Up to {failed:,.0f} since the start, including any TCP health checks. {tls_demands(server.node)}.",
+            f"Up to {failed:.0f} since the start, including any TCP health checks. {tls_demands(server.node)}.",
             [Step("Give the clients that the server's log names TLS, the CA, and any required client certificate")],
         )  # fmt: skip
 
@@ -103,7 +103,7 @@ def risky_settings(server: Server) -> Iterator[Alert]:
     if 0 < tracked <= server.number("tracking_total_keys"):
         yield server.alert(
             NOTICE, "tracking-table", "Clients must drop cached keys that have not changed",
-            f"The table of CLIENT TRACKING is full: tracking-table-max-keys is {tracked:,}.",
+            f"The table of CLIENT TRACKING is full: tracking-table-max-keys is {tracked}.",
             server.config_set("tracking-table-max-keys", max(2 * tracked, 10**6), "If there is room, raise it"),
         )  # fmt: skip
     name, aof_bytes = "auto-aof-rewrite-percentage", server.number("aof_current_size")

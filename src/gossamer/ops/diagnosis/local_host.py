@@ -140,9 +140,7 @@ def connection_holders(node: NodeSample, sockets: list[Socket], without_own: boo
                 labels |= {
                     local[name]: f"{local[name][0]} (process {process.name}, {program})" for name in held
                 }
-    return "; ".join(
-        f"{count:,} from {label}" for label, count in Counter(labels.values()).most_common(NAMED)
-    )
+    return "; ".join(f"{count} from {label}" for label, count in Counter(labels.values()).most_common(NAMED))
 
 
 def facts_of(node: NodeSample, process: Path) -> HostFacts:

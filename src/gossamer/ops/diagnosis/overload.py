@@ -137,7 +137,7 @@ def with_costly_command(alert: Alert, answer: NodeSample) -> Alert:
     step = advice(server, command)[0]
     for cost in COSTS:
         if name in cost.commands.split() and not cost.needs and server.number(cost.name) >= cost.least:
-            why += f" {cost.name} is {server.number(cost.name):,.0f}. {cost.reason}."
+            why += f" {cost.name} is {server.number(cost.name):.0f}. {cost.reason}."
             step = Step(str(cost.repair))
     who = culprit(logged) if logged else "; ".join(filter(None, (f"probably {command}", alert.who)))
     steps = (cutting_off(answer),) if logged else alert.steps

@@ -247,7 +247,7 @@ def content_lines(findings: AofFindings) -> list[str]:
             f"{number_of(snapshot.counts.keys, 'key')}; checksum {checksum_text(snapshot)}"
         )
     if findings.commands or snapshot is None:
-        text = f"commands     {findings.commands:,}"
+        text = f"commands     {findings.commands}"
         if findings.units:
             text += f" ({number_of(findings.units, 'transaction')} among them)"
         lines.append(text)
@@ -259,7 +259,7 @@ def content_lines(findings: AofFindings) -> list[str]:
         if rest == 0:
             text += ", all bytes verified"
         else:
-            text += f" hold, up to offset {findings.verified_bytes:,}; {number_of(rest, 'byte')} behind not verified"
+            text += f" hold, up to offset {findings.verified_bytes}; {number_of(rest, 'byte')} behind not verified"
         lines.append(text)
     if findings.first_timestamp_s >= 0:
         lines.append(
@@ -280,14 +280,14 @@ def fault_lines(findings: AofFindings) -> list[str]:
             *damage_lines(findings.snapshot),
             "a cut does not help: no server loads a part of a snapshot; gossamer check-rdb --salvage may save its keys",
         ]
-    lines = [f"{fault.reason}, at offset {fault.offset:,}"]
+    lines = [f"{fault.reason}, at offset {fault.offset}"]
     if fault.doing:
         lines.append(fault.doing)
     keys = ""
     if findings.snapshot is not None:
         keys = f"{number_of(findings.snapshot.counts.keys, 'key')} of the snapshot and "
     lines.append(
-        f"survives a cut: {keys}{number_of(fault.keep_commands, 'command')}, up to offset {fault.keep_bytes:,}"
+        f"survives a cut: {keys}{number_of(fault.keep_commands, 'command')}, up to offset {fault.keep_bytes}"
     )
     lost_bytes = findings.size_bytes - fault.keep_bytes
     lost = number_of(lost_bytes, "byte")
@@ -296,13 +296,13 @@ def fault_lines(findings: AofFindings) -> list[str]:
     if fault.readable_bytes > fault.keep_bytes:
         lines.append(
             f"of that {number_of(fault.readable_commands - fault.keep_commands, 'command')}, up to offset "
-            f"{fault.readable_bytes:,}, can be read, but a checksum says that something is wrong there or near: "
+            f"{fault.readable_bytes}, can be read, but a checksum says that something is wrong there or near: "
             "--keep-unverified keeps them"
         )
     if fault.found.commands:
         lines.append(
             f"{number_of(fault.found.commands, 'command')} can be read behind the damage, from offset "
-            f"{fault.found.offset:,} on"
+            f"{fault.found.offset} on"
         )
     if fault.found.commands and fault.kind != DAMAGED:
         lines.append("this may be a damaged length, not a torn end: look before you cut")
@@ -360,14 +360,14 @@ def file_to_truncate(data_set: DataSet, until_s: int) -> Member | None:
             continue
         if not is_last(data_set, member):
             raise CheckError(
-                f"cannot truncate to {until_s}: {name}, offset {cut.keep_bytes:,}, is younger and is not the "
+                f"cannot truncate to {until_s}: {name}, offset {cut.keep_bytes}, is younger and is not the "
                 "last file. If you insist, remove the lines of the files behind it from the manifest (keep a copy)"
             )
         if cut.keep_bytes == 0:
             raise CheckError(f"{name} has nothing before timestamp {until_s}")
         print_line(
             f"{name}: {number_of(cut.keep_commands, 'command')} up to {until_s} "
-            f"({time_text(until_s)}) will stay, up to offset {cut.keep_bytes:,}; "
+            f"({time_text(until_s)}) will stay, up to offset {cut.keep_bytes}; "
             f"{number_of(findings.size_bytes - cut.keep_bytes, 'byte')} with "
             f"{number_of(cut.lost_commands, 'complete command')} will go"
         )

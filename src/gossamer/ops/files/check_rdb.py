@@ -68,13 +68,13 @@ def content_lines(findings: RdbFindings) -> list[str]:
     lines += [
         f"aux          {name.decode('latin-1')} = {aux_text(name, value)}" for name, value in findings.aux
     ]
-    keys = f"keys         {counts.keys:,}"
+    keys = f"keys         {counts.keys}"
     if counts.expires:
-        keys += f", {counts.expires:,} of them with an expiry ({counts.expired:,} expired already)"
+        keys += f", {counts.expires} of them with an expiry ({counts.expired} expired already)"
     lines.append(keys)
     for index in sorted(counts.databases):
         database = counts.databases[index]
-        expiring = f", {database.expires:,} with an expiry" if database.expires else ""
+        expiring = f", {database.expires} with an expiry" if database.expires else ""
         lines.append(f"database {index:<4}{number_of(database.keys, 'key')}{expiring}")
     present = [value_type for value_type, keys in enumerate(counts.forms) if keys]
     for value_type in sorted(present, key=lambda each: FORMS[each][0] if each in FORMS else "~"):
@@ -124,13 +124,13 @@ def damage_lines(findings: RdbFindings) -> list[str]:
     assert damage is not None
     counts = findings.counts
     lines = [
-        f"{damage.reason}, at offset {damage.offset:,} of {number_of(findings.size_bytes, 'byte')}",
+        f"{damage.reason}, at offset {damage.offset} of {number_of(findings.size_bytes, 'byte')}",
         damage.doing,
     ]
     if counts.keys:
         lines.append(
             f"{number_of(counts.keys, 'key')} complete before that; the last is {shown(counts.last_key)}, "
-            f"offset {counts.last_offset:,} to {counts.end_offset:,}"
+            f"offset {counts.last_offset} to {counts.end_offset}"
         )
     elif findings.version:
         lines.append("no key is complete before that")
@@ -195,7 +195,7 @@ def report_lines(findings: RdbFindings, head: bytes, trailing: int) -> Iterable[
                 yield f"{INDENT}it looks like the manifest of an append only file: see gossamer check-aof"
         else:
             extra = number_of(trailing, "byte")
-            yield f"{INDENT}{extra} behind the end of the snapshot, at offset {findings.read_bytes:,}"
+            yield f"{INDENT}{extra} behind the end of the snapshot, at offset {findings.read_bytes}"
             if findings.rest[:1] in (b"*", b"#"):
                 yield f"{INDENT}commands follow it: it is an append only file; see gossamer check-aof"
         if findings.version:

@@ -177,17 +177,17 @@ def difference_lines(difference: Difference, largest: list[Change], limit: int) 
     """The difference as lines for a terminal."""
     total = difference.total
     counts = difference.counts
-    yield f"{number_of(total.keys[0], 'key')} before, {total.keys[1]:,} after"
+    yield f"{number_of(total.keys[0], 'key')} before, {total.keys[1]} after"
     yield (
-        f"{counts['added']:,} added, {counts['removed']:,} removed, {counts['changed']:,} changed, "
-        f"{counts['expiry']:,} with another expiry only"
+        f"{counts['added']} added, {counts['removed']} removed, {counts['changed']} changed, "
+        f"{counts['expiry']} with another expiry only"
     )
     yield f"{size_text(total.memory[0])} before, {size_text(total.memory[1])} after: {signed_size(grown(total))}"
     ordered = sorted(difference.prefixes.items(), key=lambda item: -abs(grown(item[1])))
     rows = [
         [
             short(prefix, True) or "(none)",
-            *(f"{count:,}" for count in growth.keys),
+            *(str(count) for count in growth.keys),
             *map(size_text, growth.memory),
         ]
         + [signed_size(grown(growth))]

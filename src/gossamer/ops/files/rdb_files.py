@@ -165,11 +165,9 @@ class Transfer(Head):
             dropped=dropped,
             losses=loss_documents(losses),
         )
-        counts = (
-            f"{converter.keys:,} {'would be ' * is_dry_run()}written ({converter.rewritten:,} re-encoded)"
-        )
-        counts += f", {self.filtered:,} filtered out" if self.filtered else ""
-        counts += f", {dropped:,} dropped" if dropped else ""
+        counts = f"{converter.keys} {'would be ' * is_dry_run()}written ({converter.rewritten} re-encoded)"
+        counts += f", {self.filtered} filtered out" if self.filtered else ""
+        counts += f", {dropped} dropped" if dropped else ""
         lost = [f"lost: {line}" for line in loss_lines(losses)]
         return [
             f"{number_of(self.read, 'key')} read: {counts}",

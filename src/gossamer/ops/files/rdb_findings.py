@@ -136,7 +136,7 @@ def damage_of(file: BinaryIO, findings: RdbFindings, reader: Reader, error: Corr
         doing = "while reading the header"
     elif start_offset > findings.counts.last_offset and start_offset > 0:
         doing = damaged_key(file, findings.size_bytes, start_offset, int(attributes.value_type))
-        doing += f", which begins at offset {start_offset:,}, in database {attributes.db_index}"
+        doing += f", which begins at offset {start_offset}, in database {attributes.db_index}"
     elif reader.source.offset() - error.offset == CHECKSUM_BYTES:
         doing = "while comparing the checksum at the end"
         at_checksum = True

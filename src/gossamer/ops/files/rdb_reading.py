@@ -153,7 +153,7 @@ def read_source(source: Source, raw_handler: RawValueHandler, head: Head, progre
             raise ToolError(f"{source.name}: {error.describe()}") from None
         except CorruptError as error:
             raise ToolError(
-                f"{source.name}: damaged at offset {error.offset:,}: {error.reason} (see gossamer check-rdb)"
+                f"{source.name}: damaged at offset {error.offset}: {error.reason} (see gossamer check-rdb)"
             ) from None
 
 

@@ -166,7 +166,7 @@ def time_text(unix_ms: int) -> str:
 
 def cells(row: Row, whole: int) -> list[str]:
     share = f"{100 * row[MEMORY] / whole:.1f} %" if whole else ""
-    return [f"{row[KEYS]:,}", size_text(row[MEMORY]), share]
+    return [str(row[KEYS]), size_text(row[MEMORY]), share]
 
 
 def short(name: bytes, is_prefix: bool = False) -> str:
@@ -208,7 +208,7 @@ def section_lines(report: Report, section: str, limit: int) -> list[str]:
                     e.kind,
                     e.encoding,
                     str(e.database),
-                    f"{e.elements:,}",
+                    str(e.elements),
                     size_text(e.memory_bytes),
                 ]
                 + [time_text(e.expire_at_ms)]

@@ -141,7 +141,7 @@ def backups(location: str) -> Table:
             "age": duration_text(
                 max(0.0, runtime.unix_time() - max(each.backup.begun_ms / 1000, *newest_times_s([each])))
             ),
-            "keys": f"{each.backup.key_count():,}",
+            "keys": str(each.backup.key_count()),
             "state": "damaged" if each.damage else "complete",
         }
         for each in entries

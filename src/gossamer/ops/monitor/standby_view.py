@@ -52,7 +52,7 @@ def summary(status: Status) -> str:
     text = f"{role_text(status)}; {printable(status['state'])}"
     if status.get("lag_s") is None:
         return text
-    return f"{text}, lag {status['lag_s']:,.1f} s, complete until {status['complete_until']}"
+    return f"{text}, lag {status['lag_s']:.1f} s, complete until {status['complete_until']}"
 
 
 def summaries(sample: Sample) -> list[str]:

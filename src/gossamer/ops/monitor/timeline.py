@@ -109,7 +109,7 @@ class Timeline:
         elif node.role == PRIMARY:  # its replicas only repeat it
             for command in flushes(last, node):
                 counts = last.info.known_key_count(), node.info.known_key_count()
-                keys = "" if None in counts else ": the number of keys went from {:,} to {:,}".format(*counts)
+                keys = "" if None in counts else ": the number of keys went from {} to {}".format(*counts)
                 yield "flush", WARNING, f"Ran {command}{keys}"
         if (last.role, node.role) == (REPLICA, PRIMARY):
             former = self.primaries.get((node.system, node.shard), node.address)

@@ -174,7 +174,7 @@ def loss_text(site: Site, progress: StoredProgress) -> str:
     age_s = max(site.now_ms() - progress.complete_ms, 0) / 1000
     return (
         f"It has every write up to {moment_text(progress.complete_ms)}; "
-        f"those of the {age_s:,.1f} s since then may be lost"
+        f"those of the {age_s:.1f} s since then may be lost"
     )
 
 

@@ -71,7 +71,7 @@ class SiteStatus:
         if self.pair is not None:
             rows += [("active", self.active or "unknown"), ("standby", self.standby or "none")]
             rows += [("generation", str(self.generation)), ("state", self.state)]
-            rows.append(("lag", "unknown" if self.lag_s is None else f"{self.lag_s:,.1f} s"))
+            rows.append(("lag", "unknown" if self.lag_s is None else f"{self.lag_s:.1f} s"))
             complete_until = moment_text(self.complete_until_ms) if self.complete_until_ms else "unknown"
             rows.append(("complete until", complete_until))
         if self.is_consistent is not None:
@@ -110,7 +110,7 @@ def read_status(
         if status.state == "stopped":
             status.problems.append("nothing is copying" if report.problems else STOPPED)
         if status.lag_s is not None and status.lag_s > max_lag_s:
-            status.problems.append(f"the standby is {status.lag_s:,.1f} s behind")
+            status.problems.append(f"the standby is {status.lag_s:.1f} s behind")
         if site.has_lost_records():
             status.problems.append(f"{site} was flushed or has lost keys; see `gossamer standby run`")
     check_protection(site, status, nodes)

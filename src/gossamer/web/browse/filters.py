@@ -17,7 +17,7 @@ def selection_of(given: Parameters) -> Selection | None:
         return None
     items = [Parameters(given.workspace, each) for each in given.typed("selected", [])]
     if len(items) > SELECTED_MAX:
-        raise BrowseError(f"Select at most {SELECTED_MAX:,} keys and folders, or use a filter.")
+        raise BrowseError(f"Select at most {SELECTED_MAX} keys and folders, or use a filter.")
     return Selection(
         frozenset((each.database(), each.name("key")) for each in items if "key" in each.values),
         tuple(each.name("prefix") for each in items if "key" not in each.values),

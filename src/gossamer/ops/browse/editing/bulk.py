@@ -81,7 +81,7 @@ class BulkChange(Job):
             "total": self.total,
             "examined": self.done,
             "changed": self.changed,
-            "problems": [f"Skipped {left:,}: gone since the preview, or with another type or TTL."]
+            "problems": [f"Skipped {left}: gone since the preview, or with another type or TTL."]
             * (left > 0),
         }
 

@@ -115,7 +115,7 @@ def with_file_limit(alert: Alert, process_id: int, files: int) -> Alert:
     return replace(
         alert,
         why=f"Its process may open only {number_of(files, 'file')} (ulimit -n), which limits maxclients to "
-        f"{files - RESERVED_FILES:,}. It rejects this tool too.",
+        f"{files - RESERVED_FILES}. It rejects this tool too.",
         steps=(
             *raising_file_limit(alert.where, process_id, DEFAULT_MAXCLIENTS),
             Step("Stop one of its clients for a moment, so that the next step gets a connection"),

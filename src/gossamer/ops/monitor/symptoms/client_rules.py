@@ -49,8 +49,8 @@ PROTECTED_STEPS: Final = (Step("On its host, set requirepass, and give the clien
 
 def sources(server: Server) -> str:
     return "; ".join(
-        f"{each.connections:,} from {each.label}"
-        + (f", {each.idle:,} idle for {IDLE_S} s" if each.idle else "")
+        f"{each.connections} from {each.label}"
+        + (f", {each.idle} idle for {IDLE_S} s" if each.idle else "")
         + (f", most after {command_text(each.command)}" if each.command not in ("", UNKNOWN_COMMAND) else "")
         for each in server.clients.sources
     )
@@ -76,10 +76,10 @@ def connections(server: Server) -> Iterator[Alert]:
     count = server.number("connected_clients") + server.number("cluster_connections")
     if not (rejected or count >= limit * NEAR_LIMIT > 0 or server.growth("connected_clients") >= FEW_LEAKED):
         return
-    figures = f"{number_of(count, 'is', 'are')} open, and maxclients is {f'{limit:,.0f}' if limit else 'not reported'}."
+    figures = f"{number_of(count, 'is', 'are')} open, and maxclients is {f'{limit:.0f}' if limit else 'not reported'}."
     figures += server.difference("maxclients")
     if (blocked := server.number("blocked_clients")) * 2 > count:
-        figures += f" {blocked:,.0f} wait in blocking commands."
+        figures += f" {blocked:.0f} wait in blocking commands."
     steps = [Step("Fix or restart the client that holds most connections")]
     raised = server.larger_value("maxclients") or int(limit + max(limit / 2, 100))
     if (files := int(limit) + RESERVED_FILES) in USUAL_FILE_LIMITS:
@@ -225,7 +225,7 @@ def monitors(server: Server) -> Iterator[Alert]:
         yield server.alert(
             WARNING if rate >= MONITORED_PER_S or client.output_bytes >= BUFFER_BYTES else NOTICE, "monitor-client",
             "A client runs MONITOR",
-            f"The server copies every command to it, {rate:,.0f} a second, and holds {size_text(client.output_bytes)} "
+            f"The server copies every command to it, {rate:.0f} a second, and holds {size_text(client.output_bytes)} "
             "that it has not read.",
             [disconnect(server, client)], who=client.label, since=server.clients.at - client.age_s,
             leads_to=["memory", "cpu", "output-limit"],
@@ -264,7 +264,7 @@ def killed_clients(server: Server) -> Iterator[Alert]:
 def disconnections(server: Server) -> Iterator[Alert]:
     for limit in BUFFER_LIMITS:
         if count := server.growth(limit.counter):
-            yield disconnection_alert(server, limit, WARNING, f"{count:,.0f} {server.span}")
+            yield disconnection_alert(server, limit, WARNING, f"{count:.0f} {server.span}")
 
 
 def disconnection_alert(server: Server, limit: BufferLimit, severity: str, amount: str) -> Alert:

@@ -119,7 +119,7 @@ def hot_shard(system: SystemWindow) -> Iterator[Alert]:
     yield Alert(
         WARNING if share >= HOT_CPU_SHARE else NOTICE, "hot-shard", address, "One shard gets most of the load",
         f"It runs {number_of(rates[address], 'command')} a second with {share:.0%} of a core; the other primaries run "
-        f"{usual:,.0f} on average.",
+        f"{usual:.0f} on average.",
         who=system.senders(node, list(system.window.counted(node, "cmdstat_", "calls"))[:1]),
         steps=(
             Step("Split the hot key or hash tag, or cache it in the clients"),

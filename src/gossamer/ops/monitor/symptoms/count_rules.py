@@ -98,7 +98,7 @@ def costly_counts(server: Server) -> Iterator[Alert]:
             steps = (Step(cost.repair),)
         yield server.alert(
             WARNING if is_harmful else NOTICE, "command-cost",
-            f"{command_text(command)} is slow, because {cost.name} is {count:,.0f}",
+            f"{command_text(command)} is slow, because {cost.name} is {count:.0f}",
             f"{cost.reason}. {number_of(calls, 'call')} took {mean_us / 1000:.2f} ms each {server.span}.", steps,
             who=server.senders([command]),
             leads_to=["cpu", "slow-commands"] if command == next(iter(server.time_us), "") else [],

@@ -166,7 +166,7 @@ def script_loss(server: Server) -> str:
     for peer in server.peers:
         if (theirs := peer.number("number_of_cached_scripts") or 0) > count:
             return (
-                f"It has {number_of(count, 'script')}, and {peer.address} has {theirs:,.0f}: "
+                f"It has {number_of(count, 'script')}, and {peer.address} has {theirs:.0f}: "
                 "scripts are not replicated."
             )
     if server.number("second_repl_offset") > 0:

@@ -46,7 +46,7 @@ def evicted_queues(server: Server) -> Iterator[Alert]:
     if evicted:
         why += (
             f" {number_of(evicted, 'key was', 'keys were')} evicted since its start, "
-            f"{lately:,.0f} of them {server.span}."
+            f"{lately:.0f} of them {server.span}."
         )
         why += " The server does not record which."
     if evicted and (lately or is_full or server.number("uptime_in_seconds") <= REPORTED_S):

@@ -80,7 +80,7 @@ def sign_of_missing_keys(node: NodeSample) -> str:
     start = count(node, "used_memory_startup")
     used, peak = count(node, "used_memory") - start, count(node, "used_memory_peak") - start
     if loaded - count(node, "expired_keys") > 2 * keys + FEW_KEYS:
-        return f"It has {number_of(keys, 'key')}, and had loaded {loaded:,}."
+        return f"It has {number_of(keys, 'key')}, and had loaded {loaded}."
     if peak > 3 * used + MEMORY_NOISE_BYTES:
         return f"It has {number_of(keys, 'key')} in {size_text(used)}, and has used {size_text(peak)} before."
     changes = count(node, "rdb_changes_since_last_save") - successes(node, FLUSHES)
@@ -94,7 +94,7 @@ def sign_of_missing_keys(node: NodeSample) -> str:
     if is_exact and deleted > FEW_KEYS and (deleted > keys or 0 not in databases):
         return (
             f"It has {number_of(keys, 'key')}, "
-            f"and its count of changes suggests that {deleted:,} or more were deleted."
+            f"and its count of changes suggests that {deleted} or more were deleted."
         )
     return ""
 

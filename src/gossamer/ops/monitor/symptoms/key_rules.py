@@ -126,12 +126,12 @@ def group_alert(server: Server, group: Group) -> Alert | None:
         database = ("-n", group.database) if group.database else ()
         idle_ms = 1000 * (STUCK_S if group.idle_s >= STUCK_S else LATE_S)
         step = Step(
-            f"Give them to a running CONSUMER, {LONG:,} at a time, and have it read them with XREADGROUP and the ID 0",
+            f"Give them to a running CONSUMER, {LONG} at a time, and have it read them with XREADGROUP and the ID 0",
             server.cli(*database, "XAUTOCLAIM", *names, "CONSUMER", idle_ms, 0, "COUNT", LONG, "JUSTID"),
         )
     elif group.unread >= LONG:
         is_harmful, text = not reads and server.successes("xadd") > 1, "A consumer group is behind"
-        why += f" Clients have sent {server.successes('xadd'):,} XADD and {reads:,} XREADGROUP {server.span}."
+        why += f" Clients have sent {server.successes('xadd')} XADD and {reads} XREADGROUP {server.span}."
         step = consume(name)
     else:
         return None
@@ -188,7 +188,7 @@ def short_ttls(server: Server) -> Iterator[Alert]:
     if expired * 2 >= misses >= max(MISSES, 10 * hits):
         yield server.alert(
             NOTICE, "short-ttl", "Keys expire before they are read",
-            f"{misses:,.0f} of {number_of(hits + misses, 'read')} found no key, "
+            f"{misses:.0f} of {number_of(hits + misses, 'read')} found no key, "
             f"and {number_of(expired, 'key')} expired {server.span}.",
             [Step("If this is a cache, check the length and the unit of its TTLs")], who=server.senders(server.time_us),
         )  # fmt: skip

@@ -269,7 +269,7 @@ def cpu(server: Server) -> Iterator[Alert]:
     steps = [Step("Cache the hot keys in the clients, read from replicas, or add shards")]
     if (reads := server.growth("total_reads_processed")) and calls >= reads * LONG_PIPELINE:
         if not any(name in SCRIPTS for name in commands[:1]):  # their commands are counted too
-            why += f" They arrive in pipelines of at least {calls / reads:,.0f}."
+            why += f" They arrive in pipelines of at least {calls / reads:.0f}."
         steps = [Step("Send shorter pipelines, transactions or scripts, from fewer clients at once")]
     elif commands[0] in ("scan", "keys") or examines(commands[0]):
         steps = [*advice(server, command_text(commands[0]))]

@@ -214,7 +214,7 @@ class ShardKeys:
 
 def change_text(before: KeyCount, now: KeyCount, databases: list[int]) -> str:
     where = f" in database {', '.join(map(str, databases))}" if set(before.keys) != {0} else ""
-    return f"The number of keys{where} went from {before.total(databases):,} to {now.total(databases):,}"
+    return f"The number of keys{where} went from {before.total(databases)} to {now.total(databases)}"
 
 
 def flush(last: NodeSample, commands: tuple[str, ...], before: KeyCount, now: KeyCount) -> SeenLoss:

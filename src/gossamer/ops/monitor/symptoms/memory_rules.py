@@ -73,7 +73,7 @@ def memory(server: Server) -> Iterator[Alert]:
     else:
         evicted, hits, misses = map(server.growth, ("evicted_keys", "keyspace_hits", "keyspace_misses"))
         why += f" The policy {policy} makes room by removing keys" + (
-            f": {evicted:,.0f} {server.span}." if evicted else "."
+            f": {evicted:.0f} {server.span}." if evicted else "."
         )
         why += f" {hits * 100 / (hits + misses):.0f} % of the reads find their key." if misses else ""
         if misses and (of_evicted := server.window.growth(node, "keyspace_misses_evicted")) is not None:

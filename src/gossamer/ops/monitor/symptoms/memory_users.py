@@ -97,7 +97,7 @@ def large_key(server: Server, key: Key) -> MemoryUser:
         (each for each in groups if each.pending >= MANY_PENDING or each.unread >= LONG), None
     ):
         text += (
-            f" Its group {shown(behind.name)} has {behind.pending:,} pending and "
+            f" Its group {shown(behind.name)} has {behind.pending} pending and "
             f"{number_of(behind.unread, 'unread entry', 'unread entries')}."
         )
         step = Step(

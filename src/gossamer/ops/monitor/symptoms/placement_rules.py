@@ -34,10 +34,10 @@ def imbalance(server: Server, least: int) -> tuple[str, Step] | None:
     most = max((each.info.known_key_count() or 0 for each in others), default=keys)
     if keys <= most * UNEVEN_TIMES:
         return None
-    text = f"It has {number_of(keys, 'key')}, and no other primary more than {most:,}"
+    text = f"It has {number_of(keys, 'key')}, and no other primary more than {most}"
     if (slots := slot_count(server.node)) >= 2 * max(map(slot_count, others)):
         command = typed("cluster", "rebalance", server.node.address, "--dry-run")
-        return f"{text}: it owns {slots:,} of the 16,384 slots.", Step("See how to spread the slots", command)
+        return f"{text}: it owns {slots} of the 16384 slots.", Step("See how to spread the slots", command)
     cause = ", although its share of the slots is similar, as when keys share a hash tag"
     for prefix in survey_of(server.node).prefixes:
         if prefix.keys * 2 > keys and (tag := re.search(r"\{[^}]+\}", prefix.name)):
@@ -58,7 +58,7 @@ def wrong_database(server: Server) -> Iterator[Alert]:
         return
     counts = server.node.info.database_counts()
     if counts and (0 not in counts or server.total("select", "swapdb")):
-        places = ", ".join(f"{count:,} in database {number}" for number, count in list(counts.items())[:4])
+        places = ", ".join(f"{count} in database {number}" for number, count in list(counts.items())[:4])
         yield server.alert(
             NOTICE, "wrong-database", "No read finds its key, as when clients select the wrong database",
             f"All {number_of(misses, 'read has', 'reads have')} missed {server.span}, and nothing was written. "

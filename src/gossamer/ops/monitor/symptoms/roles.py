@@ -355,10 +355,10 @@ def own_writes(system: SystemWindow, node: NodeSample) -> str:
         and not has_saved
         and own > 2 * sent + (apart[0] + apart[-1]) / CHANGE_MIN_BYTES
     ):
-        return f"it has just made {number_of(own, 'change')}, and its primary {sent:,.0f}"
+        return f"it has just made {number_of(own, 'change')}, and its primary {sent:.0f}"
     keys, expected = node.info.known_key_count(), upstream.info.known_key_count()
     if keys is not None and expected is not None and keys > expected + apart[-1] / CHANGE_MIN_BYTES:
-        return f"it has {number_of(keys, 'key')}, and its primary {expected:,}"
+        return f"it has {number_of(keys, 'key')}, and its primary {expected}"
     return ""
 
 

@@ -94,7 +94,7 @@ class Waits:
     @property
     def sentence(self) -> str:
         """After a space; empty if no wait is known."""
-        return f" This tool's small requests waited about {self.wait_ms:,.0f} ms." if self.wait_ms else ""
+        return f" This tool's small requests waited about {self.wait_ms:.0f} ms." if self.wait_ms else ""
 
     @property
     def blocked_share(self) -> float:
