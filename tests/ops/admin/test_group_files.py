@@ -6,6 +6,7 @@ import pytest
 
 import gossamer
 from gossamer.engine.access.users import hashed
+from gossamer.modules.catalog import SEARCH
 from support.systems.group_files import ADMIN, CLOSED, GroupWithFiles
 from support.tools.manager import run_tool
 
@@ -192,3 +193,15 @@ def test_apply_fails_if_a_member_does_not_get_the_change(group, tmp_path):
         1,
         f"127.0.0.1:{lagging.port} differs from the file in user:app",
     )
+
+
+def test_apply_works_on_members_without_the_libraries_of_search(group, tmp_path, monkeypatch):
+    for command in SEARCH.commands:
+        monkeypatch.setattr(command.handler, "missing", "Stemmer")
+        monkeypatch.setattr(command.handler, "loaded", None)
+    group.write(USERS, "maxmemory 1gb")
+    file = tmp_path / "server.conf"
+    file.write_text("include 0.conf\naclfile 0.acl\n")
+    status, _, text = tool(group, f"config apply TARGET {file} --yes")
+    assert status == 0, text
+    assert group.setting("maxmemory") == str(1 << 30)

@@ -143,19 +143,28 @@ def settings_of(server: InspectedServer, names: Sequence[bytes]) -> Entries:
     return {name.encode(): value.encode(errors="surrogateescape") for name, value in found.items()}
 
 
+def search_options_of(server: InspectedServer) -> Entries:
+    """Empty if the server has no search: its modules are off, or it lacks their libraries."""
+    if settings_of(server, [b"builtin-modules"])[b"builtin-modules"] == b"no":
+        return {}
+    try:
+        options = as_list(server.call("FT.CONFIG", "GET", "*"))
+    except Refused as error:
+        if error.code() == "ERR" and error.is_denial():
+            return {}
+        raise
+    return {bytes_of(name): bytes_of(value) for name, value in map(as_list, options)}
+
+
 def state_of(server: InspectedServer, wanted: WantedState) -> MemberState:
     names = [key.removeprefix(SETTING) for key in with_prefix(wanted.entries, SETTING)]
     entries = {SETTING + name: b"=" + value for name, value in settings_of(server, names).items()}
     options = {SETTING + name: SEARCH_SETTINGS[name] for name in names if name in SEARCH_SETTINGS}
     options = {key: option for key, option in options.items() if key not in entries}
-    if options and settings_of(server, [b"builtin-modules"])[b"builtin-modules"] == b"no":
-        entries |= {key: wanted.entries[key] for key in options}  # nothing uses them
-    elif options:
-        found = {
-            bytes_of(name): bytes_of(value)
-            for name, value in map(as_list, as_list(server.call("FT.CONFIG", "GET", "*")))
-        }
+    if options and (found := search_options_of(server)):
         entries |= {key: b"=" + found[each].replace(b"unlimited", b"-1") for key, each in options.items()}
+    else:
+        entries |= {key: wanted.entries[key] for key in options}  # nothing uses them
     for line in as_list(server.call("ACL", "LIST")):
         name, _, rules = bytes_of(line).removeprefix(b"user ").partition(b" ")
         entries[USER + name] = b" " + rules

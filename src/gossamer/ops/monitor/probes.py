@@ -21,8 +21,8 @@ REFUSAL: Final = "probe_refused_"
 
 # Monitors send these commands, and so do client libraries that can do without them. Their errors hurt no application.
 INSPECTIONS: Final = frozenset(
-    "acl client cluster command commandlog config hotkeys latency memory module object readonly role sentinel "
-    "slowlog".split()
+    "acl client cluster command commandlog config ft._list ft.config hotkeys latency memory module object readonly "
+    "role sentinel slowlog".split()
 )
 
 Request = tuple[Word, ...]
