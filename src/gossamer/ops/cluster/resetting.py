@@ -50,6 +50,8 @@ def reset_and_save(member: Member, save: str, meets: list[list[Word]]) -> None:
             raise Refused(member.address, reply)
     try:
         if isinstance(saved, ErrorReply):
+            if saved.code() == b"NOPERM":
+                raise Refused(member.address, saved)
             retry_refused(partial(member.call, save), lambda error: "in progress" in error.text, BUSY_S)
         problem = "" if save == "SAVE" else await_rewrite(member, BUSY_S)
     except Refused as error:

@@ -34,6 +34,15 @@ class ServerInfo(Protocol):
         """The connection, with no reply pending."""
 
 
+def is_forbidden(connection: Connection, *words: Word) -> bool:
+    """Whether our ACL user is known to lack the right to a request. Unlike an attempt, asking leaves ACL LOG alone."""
+    user = connection.access.user
+    if user in ("", "default"):
+        return False
+    verdict = connection.call_each([["ACL", "DRYRUN", user, *words]])[0]
+    return isinstance(verdict, bytes) and verdict != b"OK"
+
+
 def info_reply(server: ServerInfo, *sections: str) -> Reply:
     """If a proxy rejects the sections, the default INFO is returned instead."""
     try:

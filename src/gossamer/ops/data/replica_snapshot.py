@@ -19,6 +19,7 @@ from typing import Final
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Unreachable
+from gossamer.ops.common.inquiries import is_forbidden
 from gossamer.ops.common.refusals import is_denial
 
 MARK_BYTES: Final = 40
@@ -50,14 +51,12 @@ class ReadTooSlowly(Unreachable):
 
 def are_options_denied(connection: Connection) -> bool:
     """Whether our user may not send REPLCONF options. Trying them would add an entry to ACL LOG at every backup."""
-    user = connection.access.user
-    if user in ("", "default"):
+    if connection.access.user in ("", "default"):
         return False
     server = connection.call_each([["INFO", "server"]])[0]
     if not isinstance(server, bytes) or b"gossamer_version:" in server:
         return False
-    verdict = connection.call_each([["ACL", "DRYRUN", user, "REPLCONF", "capa", "eof"]])[0]
-    return isinstance(verdict, bytes) and verdict != b"OK"
+    return is_forbidden(connection, "REPLCONF", "capa", "eof")
 
 
 def send_options(connection: Connection, continues: bool) -> bool:

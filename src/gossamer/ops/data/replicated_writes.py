@@ -6,14 +6,13 @@ that they will be lost. The offsets in INFO decide, because WAIT covers only one
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Final
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable, unless_denied
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Shard
-from gossamer.ops.common.inquiries import ServerInfo, info_of
+from gossamer.ops.common.inquiries import ServerInfo, info_of, is_forbidden
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.router import SystemRouter
@@ -70,11 +69,23 @@ def await_replica(primary: ServerInfo, shard: Shard, check: FailoverCheck, limit
         if waited_s > limit_s:
             raise FailoverInProgress(f"no replica of {address} confirms its writes")
         pause_ms, asked_s = min(1 + int(waited_s * 1000), WAIT_MS), runtime.monotonic()
-        with suppress(Refused):  # only a short cut: replicas also acknowledge every second
-            primary.call("WAIT", count, pause_ms)
+        request_acknowledgements(primary, check, count, pause_ms)
         runtime.sleep(max(asked_s + pause_ms / 1000 - runtime.monotonic(), 0.0))
         status = ReplicationStatus(info_of(primary, "replication"))
         count = status.connected_replicas + 1  # so that WAIT asks them, whatever this connection has written
+
+
+def request_acknowledgements(primary: ServerInfo, check: FailoverCheck, count: int, timeout_ms: int) -> None:
+    """Only saves time, as replicas also acknowledge every second. So it must not cause alerts about denied commands."""
+    connection = primary.open()
+    address = connection.address
+    if address not in check.allows_wait:
+        check.allows_wait[address] = not is_forbidden(connection, "WAIT", count, timeout_ms)
+    if check.allows_wait[address]:
+        try:
+            primary.call("WAIT", count, timeout_ms)
+        except Refused as error:
+            check.allows_wait[address] = not error.is_denial()
 
 
 def may_be_cut_off(primary: ReplicationStatus, shard: Shard, check: FailoverCheck, waited_s: float) -> bool:

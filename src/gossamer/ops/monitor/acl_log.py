@@ -20,6 +20,8 @@ TEXT_MAX: Final = 128
 PERMISSIONS: Final = ("command", "key", "channel", "database")  # the reasons for which a command gets NOPERM
 # Libraries ignore a denial of these. Redis 6.2 logs no subcommands.
 OPTIONAL: Final = ("client", "client|setinfo", "client|capa", "client|maint_notifications", "command|docs")
+# The tools warn and continue if their user lacks one of these, as those that release 0.6.0 printed do.
+OPTIONAL_FOR_TOOLS: Final = ("save", "bgsave", "bgrewriteaof")
 # A client that swaps its arguments sends a password as the name, so only a plain name of an unknown user is kept.
 PLAIN_NAME: Final = re.compile(r"[a-z]{1,16}\d?([-_.:][a-z]{1,16}\d?){0,3}")
 
@@ -52,7 +54,8 @@ def digest(replies: Sequence[Reply]) -> list[Denial]:
         if times is None or age_s is None:
             raise UnknownForm
         reason, denied, user = (entry.get(name, "") for name in ("reason", "object", "username"))
-        if age_s > KEPT_S or (reason == "command" and denied in OPTIONAL):
+        is_optional = denied in OPTIONAL or (denied in OPTIONAL_FOR_TOOLS and user.startswith("gossamer-"))
+        if age_s > KEPT_S or (reason == "command" and is_optional):
             continue
         first_ms, last_ms = (
             number_of(entry.get(f"timestamp-{name}")) for name in ("created", "last-updated")

@@ -109,6 +109,7 @@ class FailoverCheck:
         self.announced_primaries: set[Address] = set()
         self.skipped: dict[Address, float] = {}  # until when each is not asked
         self.unreplicated: set[Address] = set()  # primaries whose lack of an online replica was reported
+        self.allows_wait: dict[Address, bool] = {}  # whether we may send WAIT to each primary
         self.listen_s = 0.0  # when to look for Sentinels again
         self.awaits_sentinel = True  # wait only once for a Sentinel to reconnect: most primaries have none
 
