@@ -7,9 +7,11 @@ from pathlib import Path
 
 import pytest
 
+import gossamer
 from gossamer.cli.config import plain_value
 from gossamer.cli.values import size_bytes
 from gossamer.ops.common.amounts import number_of, size_text
+from support.tools.manager import run_tool
 
 SOURCE = Path(__file__).parents[2] / "src" / "gossamer"
 NOUNS = """backups batches bytes calls changes clients commands connections copies databases days elements entries
@@ -22,7 +24,7 @@ OTHER_FORM = re.compile(r" ?[KMGT]i?B\b|(?: \w+)+\(s\)")
 IS_COUNT = re.compile(r"(len|sum)\(|.*count(\(\))?$")
 # Scripts read these lines of redis-cli and the check tools: a file, and the texts that follow a value there.
 EXEMPT = {
-    "ops/admin/config_losses.py": (" keys at the next writes",),  # not after a number
+    "ops/admin/config_losses.py": (" keys at the next writes", " keys$"),
     "ops/cluster/check.py": (
         " keys |",
         " slots |",
@@ -120,3 +122,28 @@ def test_a_noun_agrees_with_the_number_as_it_is_printed():
 @pytest.mark.parametrize("size", [0, 1, 1023, 1000 << 10, 200 << 20, 3 << 50])
 def test_options_and_directives_accept_a_printed_size(size):
     assert size_bytes(size_text(size)) == int(plain_value("maxmemory", size_text(size))) == size
+
+
+def test_a_script_reads_plain_counts_from_the_tools(tmp_path):
+    dump = tmp_path / "dump.rdb"
+    with gossamer.Server() as server:
+        server.client().mset({f"job:{number}": 1 for number in range(1234)})
+        for line in (
+            f"keys count {server.url} job:*",
+            f"stat {server.url} 0.1 1",
+            f"restore {server.url} {dump} --scan",
+            f"rdb {dump}",
+            f"check-rdb {dump}",
+            f"keys delete {server.url} job:* --yes",
+        ):
+            status, output, errors = run_tool(line.split())
+            assert status == 0 and "1234" in output.split() and "1,234" not in output, (line, output, errors)
+
+
+def test_the_phrases_that_released_manuals_search_for_are_still_printed():
+    with gossamer.Server() as server:
+        server.client().set("greeting", "hello")
+        counted = run_tool(["keys", "count", server.url, "*"])[1]
+        assert "[OK] 1 keys match" in counted and "1 key matches" in counted
+        line = f"config set {server.url} maxmemory 1 maxmemory-policy allkeys-lru --yes"
+        assert "about 1 of 1 keys" in run_tool(line.split())[1]

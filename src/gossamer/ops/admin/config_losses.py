@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from gossamer.ops.common.amounts import number_of, size_text
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import unless_denied
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.reports import NO_INFO, Info
@@ -59,7 +59,7 @@ class Eviction:
             return f"{start} up to {size_text(self.evicted_bytes)}, an unknown number of keys."
         return (
             f"{start} up to {size_text(self.evicted_bytes)}, about {self.evicted_keys} of "
-            f"{number_of(self.evictable_keys or 0, 'key')}"
+            f"{self.evictable_keys or 0} keys"
             f"{' with a TTL' if scope_of(self.policy) == KEYS_WITH_TTL else ''}."
         )
 

@@ -8,6 +8,7 @@ request, so that slots do not matter.
 from __future__ import annotations
 
 import shlex
+import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -200,9 +201,12 @@ def count(each_pass: Iterable[Servers], job: KeysJob, databases: Sequence[int]) 
 
 def report(session: Session, found: Found, job: KeysJob) -> None:
     pattern = key_text(job.pattern)
+    # Scripts look for "1 keys match" (release 0.6.0) or "1 key matches" (0.7.0), so a pipe gets both.
+    needs_both = found.keys == 1 and not sys.stdout.isatty()
+    of_server, of_total = ("key matches", "keys match") if needs_both else ("key", "key matches")
     for server, keys in found.by_server.items():
-        session.print_line(f"{server}: {number_of(keys, 'key')}")
-    session.print_line(f"[OK] {number_of(found.keys, 'key matches', 'keys match')} {pattern}.")
+        session.print_line(f"{server}: {number_of(keys, of_server, 'keys')}")
+    session.print_line(f"[OK] {number_of(found.keys, of_total, 'keys match')} {pattern}.")
     if found.problem:
         session.print_line(f"[WARNING] {found.problem}")
     if found.keys and job.verb != "count":

@@ -36,12 +36,13 @@ from gossamer.ops.monitor.plan import PlannedStep
 from gossamer.ops.monitor.readings import BYTES, COLUMNS, EVICTED_MISS_COLUMN, VERBOSE_COLUMNS, Reading
 from gossamer.ops.monitor.rows import Number
 from gossamer.ops.monitor.standby_view import statuses, summaries
-from gossamer.ops.monitor.stat_views import hot_key_table, short
+from gossamer.ops.monitor.stat_views import hot_key_table, short, size, unabridged
 from gossamer.ops.monitor.timeline import BEGAN, ENDED, Event
 
 HEADER_EVERY: Final = 20  # lines, if the height of the terminal is unknown
 STEPS_SHOWN: Final = 20
 WIDTH: Final = 6
+PLAIN_WIDTH: Final = 9  # of a count with all its digits
 COLOURS: Final = {
     "time": "1", "us": "33;1", "sy": "33", "cl": "36;1", "bcl": "36", "mem": "32", "rss": "32", "keys": "1",
     "cmd/s": "34;1", "exp/s": "31", "evt/s": "31;1", "hit%/s": "35;1", "hit/s": "35", "mis/s": "35", "aofcs": "36",
@@ -138,7 +139,8 @@ class LinePrinter:
         self.stream = stream
         self.names = VERBOSE_COLUMNS if options.verbose else COLUMNS
         self.rule = "-" if options.style == "ascii" else "─"
-        self.colours = options.has_colours and stream.isatty() and "NO_COLOR" not in os.environ
+        self.is_terminal = stream.isatty()
+        self.colours = options.has_colours and self.is_terminal and "NO_COLOR" not in os.environ
         self.lines = 0
         self.top_keys: dict[str, str] = {}
         self.members: list[tuple[str, str]] = []
@@ -165,12 +167,12 @@ class LinePrinter:
         self.show_keys(reading)
         page_lines = os.get_terminal_size(self.stream.fileno()).lines - 4 if self.colours else HEADER_EVERY
         if self.lines % page_lines == 0:
-            names = " ".join(f"{name:>{width_of(name)}}" for name in self.names)
+            names = " ".join(f"{name:>{self.width_of(name)}}" for name in self.names)
             self.print_line(names, "4")
         self.lines += 1
         cells = []
         for name in self.names:
-            cell = f"{shown(name, reading.columns.get(name)):>{width_of(name)}}"
+            cell = f"{self.shown(name, reading.columns.get(name)):>{self.width_of(name)}}"
             cells.append(f"\033[{COLOURS.get(name, '0')}m{cell}\033[0m" if self.colours else cell)
         self.stream.write(" ".join(cells) + "\n")
         self.stream.flush()
@@ -197,7 +199,7 @@ class LinePrinter:
                 self.print_line(" ".join(words).rstrip())
         for line in summaries(reading.sample):
             self.print_line(line)
-        self.print_line(self.rule * (sum(width_of(name) + 1 for name in self.names) - 1))
+        self.print_line(self.rule * (sum(self.width_of(name) + 1 for name in self.names) - 1))
 
     def show_keys(self, reading: Reading) -> None:
         """Print the biggest and the hottest key whenever they change."""
@@ -214,7 +216,7 @@ class LinePrinter:
             if rows and self.top_keys.get(what) != rows[0].name:
                 self.top_keys[what] = rows[0].name
                 self.print_line(
-                    f"{what} so far: {rows[0].name} ({rows[0].kind}, {short(rows[0].number)} {unit})"
+                    f"{what} so far: {rows[0].name} ({rows[0].kind}, {self.count(rows[0].number)} {unit})"
                 )
 
     def show_events(self, events: Sequence[Event], now: float) -> None:
@@ -260,9 +262,17 @@ class LinePrinter:
                         f"  gossamer doctor --json has all {number_of(steps[-1].number, 'step')}."
                     )
 
+    def width_of(self, name: str) -> int:
+        is_short = self.is_terminal or name in BYTES
+        return 8 if name == "time" else max(WIDTH if is_short else PLAIN_WIDTH, len(name))
 
-def width_of(name: str) -> int:
-    return 8 if name == "time" else max(WIDTH, len(name))
+    def count(self, value: Number) -> str:
+        return short(value) if self.is_terminal else unabridged(value)
+
+    def shown(self, name: str, value: Number) -> str:
+        if name == "time":
+            return time.strftime("%H:%M:%S", time.localtime(value))
+        return size(value) if name in BYTES else self.count(value)
 
 
 def plain(value: Number) -> str:
@@ -270,10 +280,3 @@ def plain(value: Number) -> str:
     if value is None:
         return ""
     return str(int(value)) if value == int(value) else repr(value)
-
-
-def shown(name: str, value: Number) -> str:
-    """A number for people, in the width of its column."""
-    if name == "time":
-        return time.strftime("%H:%M:%S", time.localtime(value))
-    return short(value, name in BYTES)

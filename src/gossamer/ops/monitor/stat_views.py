@@ -31,6 +31,11 @@ def short(value: Number, is_bytes: bool = False) -> str:
     return f"{value:.{digits}f}{unit}"
 
 
+def unabridged(value: Number) -> str:
+    """Like `short`, with all digits instead of a unit, for output that a script may read."""
+    return short(value) if value is None or abs(value) < 100 else f"{value:.0f}"
+
+
 def size(value: Number) -> str:
     return short(value, True)
 
@@ -123,7 +128,7 @@ def hot_key_table(found: HotKeys) -> Table:
             "server": each.address,
             "CPU time/s": duration(each.time_us),
             "network/s": size(each.network_bytes),
-            **({"requests/s": short(each.requests)} if has_rates else {}),
+            **({"requests/s": unabridged(each.requests)} if has_rates else {}),
         }
         for each in found.keys
     ]
