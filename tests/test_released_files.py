@@ -1,5 +1,6 @@
 """What the releases since 0.5.0 wrote and sent is still understood. `support/released_files.py` recorded it."""
 
+import hashlib
 import json
 import shlex
 import shutil
@@ -18,6 +19,7 @@ from gossamer.resp.parser import RequestParser
 from support.released_files import (
     LATER_MS,
     MARKER,
+    SCRIPT,
     SOURCE_PORT,
     group_at_recorded_ports,
     run,
@@ -26,10 +28,14 @@ from support.released_files import (
 from support.servers import ServerProcess, free_port, wait_until
 from support.tools.data_path import do, fails, succeeds
 from support.tools.live_copies import copying
-from support.tools.standby_pairs import Run, done, wait_until_healthy
+from support.tools.standby_pairs import Run, done, status, wait_until_healthy
 
-RELEASES = [Path(__file__).parent / "data/released" / version for version in ("0.5.0", "0.6.0")]
+RELEASES = [Path(__file__).parent / "data/released" / version for version in ("0.5.0", "0.6.0", "0.7.0")]
 since_0_6_0 = pytest.mark.parametrize("released", RELEASES[1:], ids=lambda path: path.name)
+since_0_7_0 = pytest.mark.parametrize("released", RELEASES[2:], ids=lambda path: path.name)
+site_kinds = pytest.mark.parametrize(
+    "kind", ["gossamer", pytest.param("redis-server", marks=pytest.mark.peers)]
+)
 
 
 @pytest.fixture(params=RELEASES, ids=lambda path: path.name)
@@ -69,6 +75,42 @@ def test_a_saved_removal_is_undone(released):
         assert (client.hgetall("hash"), client.smembers("set")) == ({b"f": b"v"}, {b"ada"})
         assert client.lrange("list", 0, -1) == [b"a", b"b"]
         assert client.xrange("stream") == [(b"1-1", {b"f": b"v"})]
+
+
+@since_0_7_0
+def test_overwritten_values_are_brought_back(released):
+    (saved,) = released.glob("overwritten/*.rdb")
+    with gossamer.Server() as server:
+        run(server, "MSET text restored hash restored list restored kept 2")
+        succeeds("restore", saved, server, "--replace", "--ttl", "keep")
+        client = server.client()
+        assert client.mget("text", "kept") == [b"a", b"2"] and client.pexpiretime("text") == LATER_MS
+        assert (client.hgetall("hash"), client.lrange("list", 0, -1)) == ({b"f": b"v"}, [b"a", b"b"])
+        assert server.client(db=3).get("text") == b"b"
+
+
+@since_0_7_0
+@pytest.mark.processes
+@pytest.mark.parametrize(("name", "keys"), [("one-key", "aa"), ("two-keys", "ab")])
+def test_each_encrypted_backup_opens_with_its_key(released, name, keys):
+    store = released / "encrypted" / name
+    backups = sorted(path.parent for path in store.glob("*/manifest.json"))
+    for backup, key, elements in zip(backups, keys, ([b"0"], [b"0", b"1"]), strict=True):
+        option = ["--key-file", store.parent / f"{key}.hex"]
+        succeeds("backup", "verify", backup, *option)
+        with gossamer.Server() as server:
+            succeeds("restore", backup, server, *option)
+            assert run(server, "LRANGE backups 0 -1") == elements
+            assert run(server, "FT.SEARCH index @f:{v}") == [1, b"hash", [b"f", b"v"]]
+
+
+@since_0_7_0
+def test_a_snapshot_of_a_weighted_policy_has_idle_times_and_frequencies(released, tmp_path):
+    shutil.copytree(released / "weighted", tmp_path, dirs_exist_ok=True)
+    with gossamer.Server(dir=tmp_path, maxmemory_policy="allkeys-weighted") as server:
+        assert run(server, "OBJECT IDLETIME hot") < 500 < run(server, "OBJECT IDLETIME cold")
+        assert run(server, "OBJECT FREQ hot") > run(server, "OBJECT FREQ cold")
+        assert run(server, "MGET cold hot") == [b"1", b"2"]
 
 
 @pytest.fixture
@@ -119,19 +161,35 @@ def test_an_interrupted_copy_has_its_checkpoint(interrupted_copy):
     assert stream.position.replication_id == source.client().info("replication")["master_replid2"]
 
 
+def restart_from_clone(group, clone):
+    """One member gets the cloned directory, and the others start empty."""
+    for node in group.nodes:
+        node.kill()
+        shutil.rmtree(directory := Path(node.directory))
+        directory.mkdir()
+    copy = MemberCopy(str(shutil.copytree(clone, node.directory, dirs_exist_ok=True)))
+    copy.inspect()
+    assert copy.is_cloned
+    for node in group.nodes:
+        node.restart()
+    group.wait_until_ok()
+
+
+@since_0_7_0
+def test_a_clone_with_its_settings_founds_a_group_that_has_them(released):
+    with group_at_recorded_ports(requirepass="second") as group:
+        restart_from_clone(group, released / "clone-with-settings")
+        for node in group.nodes:
+            client = node.client(username="app", password="pw")
+            assert client.config_get("maxmemory") == {"maxmemory": str(1 << 30)}
+            assert client.evalsha(hashlib.sha1(SCRIPT.encode()).hexdigest(), 0) == b"shared"
+            assert sorted(client.keys()) == [b"greeting", b"list", b"online"]
+
+
 @since_0_6_0
 def test_a_cloned_directory_founds_a_group(released):
     with group_at_recorded_ports() as group:
-        for node in group.nodes:
-            node.kill()
-            shutil.rmtree(directory := Path(node.directory))
-            directory.mkdir()
-        copy = MemberCopy(str(shutil.copytree(released / "clone", node.directory, dirs_exist_ok=True)))
-        copy.inspect()
-        assert copy.is_cloned
-        for node in group.nodes:
-            node.restart()
-        group.wait_until_ok()
+        restart_from_clone(group, released / "clone")
         assert sorted(run(group.primary, "KEYS *")) == [b"greeting", b"list", b"online"]
 
 
@@ -150,7 +208,7 @@ def test_the_records_of_a_standby_pair_are_read_whole(released, tmp_path):
 
 @since_0_6_0
 @pytest.mark.processes
-@pytest.mark.parametrize("kind", ["gossamer", pytest.param("redis-server", marks=pytest.mark.peers)])
+@site_kinds
 def test_a_standby_stays_protected_catches_up_and_takes_over(released, kind, tmp_path):
     shutil.copytree(released / "standby" / kind, tmp_path, dirs_exist_ok=True)
     with site(kind, tmp_path / "active") as active, site(kind, tmp_path / "standby") as standby:
@@ -165,6 +223,22 @@ def test_a_standby_stays_protected_catches_up_and_takes_over(released, kind, tmp
         assert standby.value("ACL", "USERS") == [b"app", b"default", *marks]
         assert do(standby, "ACL DRYRUN app SET key 1") == b"OK"
         assert standby.value("ACL", "DRYRUN", "app", "DEL", "key") != b"OK"
+
+
+@since_0_7_0
+@pytest.mark.processes
+@site_kinds
+def test_a_flushed_site_has_its_promotion_from_its_role_mark(released, kind, tmp_path):
+    with (
+        site(kind, shutil.copytree(released / "standby" / kind / "active", tmp_path / "former")) as former,
+        site(kind, shutil.copytree(released / "promoted" / kind, tmp_path / "promoted")) as promoted,
+    ):
+        assert do(promoted, "KEYS *") == [b"promoted"]
+        found = status(promoted)
+        assert (found["role"], found["generation"]) == ("active", 2)
+        with Run(former, promoted):
+            wait_until(lambda: former.call("SET", "key", 1).is_error)
+        assert do(promoted, "INCR promoted") == 2 and do(promoted, "EXISTS list key") == 0
 
 
 @since_0_6_0

@@ -23,12 +23,14 @@ from gossamer.replication.group.heartbeat import decode_heartbeat
 from gossamer.replication.group.identity import read_identity
 from gossamer.replication.quorum.messages import Words, decode_membership, decode_report, decode_status
 from gossamer.testing.server import Node
+from support.released_clusters import write_clusters
 from support.servers import ServerProcess, wait_until
 
 GROUP_PORTS = (3901, 3902, 3903)
 SOURCE_PORT, TARGET_PORT = 3911, 3912
 LATER_MS = 4_000_000_000_000
 SCRIPT = "return 'shared'"
+BROADCAST = b"x" * 100_000
 MARKER = b"gossamer:restore:unfinished"
 DECODERS = {
     "Heartbeat": decode_heartbeat,
@@ -148,8 +150,26 @@ def write_group(directory):
         recorded = {"founding": founding, "restarted": frames_of(links, b"STATE"), "forwarding": forwarding}
         traffic = b"".join(each for link in links for each in link.values())
     recorded["proof"] = proof_in(traffic)
+    recorded["broadcast"] = record_broadcast()
     write_messages(directory / "messages.jsonl", traffic)
     (directory / "links.gz").write_bytes(gzip.compress(encode(recorded), mtime=0))
+
+
+def record_broadcast():
+    """What the primary sends to a follower whose two subscribers get the same message."""
+    group, links = group_at_recorded_ports(), []
+    network = group.runtime.network
+    network.join = partial(tap, links, network.join)
+    with group:
+        subscribers = [group.replicas[0].client(protocol=2).pubsub() for _ in range(2)]
+        for subscriber in subscribers:
+            subscriber.subscribe("news")
+            assert subscriber.get_message(timeout=60)
+        run(group.primary, ["PUBLISH", "news", BROADCAST])
+        assert [each.get_message(timeout=60)["data"] for each in subscribers] == [BROADCAST] * 2
+        group.clock.shift(1)
+        (link,) = [each for each in frames_of(links, b"FORWARD") if BROADCAST in each["replies"]]
+    return link
 
 
 def write_expiring_members(directory):
@@ -183,6 +203,42 @@ def write_saved_removal(directory):
         subprocess.run(tool("restore", source, target, "--exact", "--save-removed", directory), check=True)
 
 
+def write_overwritten_values(directory):
+    with gossamer.Server(port=TARGET_PORT) as server, tempfile.TemporaryDirectory() as scratch:
+        run(server, "MSET text restored hash restored list restored")
+        server.client(db=3).set("text", "restored")
+        source, target = Path(scratch, "source.rdb"), f"127.0.0.1:{server.port}"
+        subprocess.run(tool("restore", target, source), check=True)
+        run(server, "FLUSHDB", f"SET text a PXAT {LATER_MS}", "HSET hash f v", "RPUSH list a b", "SET kept 1")
+        server.client(db=3).set("text", "b")
+        subprocess.run(tool("restore", source, target, "--replace", "--save-removed", directory), check=True)
+
+
+def write_encrypted_stores(directory):
+    """Two stores of two backups each. The list `backups` has one element in the first, and two in the second."""
+    directory.mkdir()
+    for name in "ab":
+        (directory / f"{name}.hex").write_text(name * 64 + "\n")
+    for store, keys in ("one-key", "aa"), ("two-keys", "ab"):
+        with gossamer.Server(port=SOURCE_PORT, repl_diskless_sync_delay=0) as server:
+            run(server, "FT.CREATE index SCHEMA f TAG", "HSET hash f v")
+            for number, key in enumerate(keys):
+                run(server, f"RPUSH backups {number}")
+                words = tool("backup", f"127.0.0.1:{server.port}", directory / store)
+                subprocess.run([*words, "--key-file", directory / f"{key}.hex"], check=True)
+
+
+def write_weighted_snapshot(directory):
+    """Under a weighted policy, each key has both an idle time and a frequency."""
+    directory.mkdir()
+    with gossamer.Server(dir=directory, maxmemory_policy="allkeys-weighted") as server:
+        run(server, "MSET cold 1 hot 2")
+        for _ in range(10):
+            server.clock.shift(60)
+            run(server, "GET hot")
+        run(server, "SAVE")
+
+
 def write_interrupted_copy(directory):
     """The snapshots of both sides after a copy of database 0 was killed."""
     with contextlib.ExitStack() as stack:
@@ -206,9 +262,9 @@ def write_interrupted_copy(directory):
             run(server, "SAVE")
 
 
-def write_clone(member, directory):
+def write_clone(member, directory, *options):
     shutil.copytree(member, directory)
-    subprocess.run(tool("quorum", "clone", directory, "--yes"), check=True)
+    subprocess.run(tool("quorum", "clone", directory, "--yes", *options), check=True)
 
 
 def site(kind, directory, port=None):
@@ -233,6 +289,15 @@ def write_standby(directory, kind):
             wait_until(lambda: standby.value("LLEN", "list") == 2)
             copy.terminate()
         assert active.value("SAVE") == standby.value("SAVE") == b"OK"
+
+
+def write_promoted_standby(pair, directory, kind):
+    """A site that was promoted and then flushed, so that only its role mark has its role."""
+    shutil.copytree(pair / "standby", directory)
+    with site(kind, directory, TARGET_PORT) as standby:
+        subprocess.run(tool("standby", "promote", f"127.0.0.1:{standby.port}", "--yes"), check=True)
+        for line in "FLUSHALL", "SET promoted 1", "SAVE":
+            assert standby.value(*line.split()) == b"OK"
 
 
 def write_protected_stream(directory):
@@ -270,6 +335,11 @@ def write_recording(directory):
             "stat", f"127.0.0.1:{server.port}", 1, 2, "--csv", "--record", directory / "recording.jsonl"
         )
         subprocess.run(words, stdout=lines, check=True)
+        client = server.client()
+        paths = {client.info()["executable"]: "/usr/bin/gossamer", client.config_get("dir")["dir"]: "/data"}
+    recording = directory / "recording.jsonl"
+    for local, neutral in paths.items():
+        recording.write_text(recording.read_text().replace(local, neutral))
 
 
 if __name__ == "__main__":
@@ -279,10 +349,16 @@ if __name__ == "__main__":
     write_saved_removal(root / "removed")
     write_interrupted_copy(root / "interrupted-copy")
     write_clone(root / "group/a", root / "clone")
+    write_clone(root / "group/a", root / "clone-with-settings", "--keep-settings")
     for kind in "gossamer", "redis-server":
         write_standby(root / "standby" / kind, kind)
+        write_promoted_standby(root / "standby" / kind, root / "promoted" / kind, kind)
     write_protected_stream(root / "protected-stream")
     write_flushed_archive(root / "flushed-archive")
     write_recording(root / "monitor")
+    write_overwritten_values(root / "overwritten")
+    write_encrypted_stores(root / "encrypted")
+    write_weighted_snapshot(root / "weighted")
+    write_clusters(root / "cluster")
     for path in [*root.rglob("*.log"), *root.rglob("*.lock")]:
         path.unlink()

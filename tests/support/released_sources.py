@@ -11,7 +11,8 @@ import pytest
 
 from support.servers import ServerProcess
 
-RELEASED_COMMITS = {"0.6.0": "e1b223db", "0.5.0": "d1be3f9a"}  # the newest first: `sample(1)` runs that one
+# The newest is first: `sample(1)` runs that one.
+RELEASED_COMMITS = {"0.7.0": "c0e897e2", "0.6.0": "e1b223db", "0.5.0": "d1be3f9a"}
 
 
 def released_sources(directory, version):

@@ -19,10 +19,10 @@ from gossamer.replication.group.shared_state import decode_change, unpack
 from gossamer.replication.group.subscribers import ANSWER, CHANGE, OFFER, REPORT, Subscriber
 from gossamer.replication.quorum.messages import Words
 from gossamer.resp.parser import RequestParser
-from gossamer.server.group.frames import ALIVE, DATA, RETURN, FrameReader
+from gossamer.server.group.frames import ALIVE, DATA, FORGET, REPEAT, RETURN, SHARE, SYNC, FrameReader
 from gossamer.testing.group import member_of
 from sim.quorum.clone_run import keep_member_id
-from support.released_files import DECODERS, LATER_MS, SCRIPT, group_at_recorded_ports
+from support.released_files import DECODERS, LATER_MS, SCRIPT, group_at_recorded_ports, record_broadcast
 from support.servers import wait_until
 from support.systems.groups import GroupOfProcesses
 
@@ -32,7 +32,7 @@ MESSAGES = [
     for file in sorted([*RELEASED.glob("messages-*.jsonl"), *RELEASED.parent.glob("*/group/messages.jsonl")])
     for line in file.read_text().splitlines()
 ]
-GROUPS = {release: RELEASED.parent / release / "group" for release in ("0.5.0", "0.6.0")}
+GROUPS = {release: RELEASED.parent / release / "group" for release in ("0.5.0", "0.6.0", "0.7.0")}
 LINKS = {
     release: decode(gzip.decompress((path / "links.gz").read_bytes())) for release, path in GROUPS.items()
 }
@@ -184,11 +184,12 @@ def test_a_message_is_read_and_written_as_it_was(kind):
         assert message.encode().split()[: len(words)] == words  # a later release may append words
 
 
-def test_a_member_of_release_0_6_0_proves_its_address_with_its_secret():
+@pytest.mark.parametrize("release", list(GROUPS)[1:])
+def test_a_member_since_0_6_0_proves_its_address_with_its_secret(release):
     """The heartbeat is what answered at that member's address, and the proof is what its links began with."""
-    heartbeat, proof = LINKS["0.6.0"]["proof"]
+    heartbeat, proof = LINKS[release]["proof"]
     with group_at_recorded_ports(requirepass="first") as group:
-        put_in_place(group, GROUPS["0.6.0"])
+        put_in_place(group, GROUPS[release])
         (node := group.nodes[2]).restart()
         with group.runtime.lock:
             member = member_of(node)
@@ -197,6 +198,14 @@ def test_a_member_of_release_0_6_0_proves_its_address_with_its_secret():
             next(iter(member.elector.views.values())).heartbeat = decode_heartbeat(heartbeat)
             assert member.incoming.refusal(link, Words(proof + b"0")) == UNCONFIRMED
             assert member.incoming.refusal(link, Words(proof)) == b""
+
+
+@pytest.mark.parametrize("release", list(GROUPS)[2:])
+def test_a_message_for_many_clients_has_the_frames_of_a_release(release):
+    recorded, present = LINKS[release]["broadcast"], record_broadcast()
+    assert payloads(SYNC, present["requests"])[0] == payloads(SYNC, recorded["requests"])[0]
+    for kind in SHARE, REPEAT, FORGET:
+        assert payloads(kind, present["replies"]) == payloads(kind, recorded["replies"])
 
 
 def read_until_returned(receive):

@@ -1,0 +1,120 @@
+"""Clusters continue from the files of the releases since 0.7.0. `support/released_clusters.py` recorded them."""
+
+import json
+import shutil
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from gossamer.cluster.nodes_file import read_file
+from gossamer.ops.cluster.moved_keys import baseline_from_journal
+from support.released_clusters import KEYS, job, stored_cluster
+from support.servers import wait_until
+from support.tools.data_path import do, succeeds
+
+pytestmark = pytest.mark.usefixtures("simulated")
+
+VALUES = {key.encode(): key.encode() for key in KEYS}
+
+
+@pytest.fixture(params=["0.7.0"])
+def released(request):
+    return Path(__file__).parent / "data/released" / request.param / "cluster"
+
+
+@pytest.fixture
+def start(released, simulated):
+    def started(name):
+        cluster = stack.enter_context(stored_cluster(released / name))
+        simulated.sleep(10)  # until the nodes have reconnected and synchronized
+        return cluster
+
+    with ExitStack() as stack:
+        yield started
+
+
+@pytest.fixture
+def resume(released, tmp_path):
+    def resumed(verb, cluster):
+        journal = shutil.copytree(released / verb / "journal", tmp_path / "journal")
+        succeeds(*job(verb, cluster, journal))
+        assert not any(journal.iterdir())
+        return cluster.nodes
+
+    return resumed
+
+
+def values_on(node):
+    wait_until(lambda: b"cluster_state:ok" in do(node, "CLUSTER INFO"))
+    return {key: do(node, "READONLY", ["GET", key]) for key in do(node, "KEYS *")}
+
+
+def slot_ranges(node):
+    return sorted((first, last, owner[1]) for first, last, owner, *_ in do(node, "CLUSTER SLOTS"))
+
+
+def is_alone(node):
+    return len(do(node, "CLUSTER NODES").splitlines()) == 1
+
+
+def test_a_new_replica_is_listed_as_unsynced_until_it_has_the_data(released, start):
+    cluster = start("unsynced")
+    for number, node in enumerate(cluster.nodes):
+        recorded = read_file((released / f"unsynced/node-{number}/nodes.conf").read_bytes(), 1)
+        assert recorded.unsynced == {cluster.node_id(1).encode()}
+        assert values_on(node) == VALUES
+        assert not read_file((node.directory / "nodes.conf").read_bytes(), 1).unsynced
+
+
+def test_the_history_in_a_snapshot_keeps_discarded_writes_from_returning(start):
+    """The replica has the higher offset, but in the history that a failover has ended."""
+    for node in start("discarded").nodes:
+        assert values_on(node) == VALUES | {b"later": b"1"}
+
+
+def test_a_reshard_resumes_in_the_middle_of_a_slot(start, resume):
+    cluster = start("reshard")
+    assert [do(node, "CLUSTER COUNTKEYSINSLOT 1") for node in cluster.nodes] == [1, 1]
+    source, target = resume("reshard", cluster)
+    assert (values_on(source), values_on(target)) == ({}, VALUES)
+    assert slot_ranges(source) == [(0, 2, target.port), (3, 8191, source.port), (8192, 16383, target.port)]
+
+
+def test_the_baseline_of_a_reshard_is_read_whole(released):
+    (journal,) = released.glob("reshard/journal/*")
+    recorded = json.loads(journal.read_bytes())["baseline"]
+    assert recorded["keys"] == {"0": 2, "1": 2, "2": 2}
+    assert recorded.items() <= json.loads(json.dumps(vars(baseline_from_journal(recorded)))).items()
+
+
+def test_create_resumes(start, resume):
+    a, b, c = resume("create", start("create"))
+    assert slot_ranges(a) == [(0, 5460, a.port), (5461, 10922, b.port), (10923, 16383, c.port)]
+
+
+def test_add_node_resumes(start, resume):
+    primary, added = resume("add-node", start("add-node"))
+    added.wait_for_info(master_port=str(primary.port), master_link_status="up")
+    assert values_on(added) == VALUES
+
+
+@pytest.mark.parametrize("verb", ["del-node", "forget"])
+def test_the_removal_of_a_node_resumes(start, resume, verb):
+    kept, removed = resume(verb, start(verb))
+    assert is_alone(kept) and is_alone(removed)
+    assert values_on(kept) == VALUES and do(removed, "DBSIZE") == 0
+
+
+def test_move_resumes(start, resume):
+    old, new = resume("move", start("move"))
+    assert is_alone(old) and is_alone(new)
+    assert values_on(new) == VALUES and do(old, "DBSIZE") == 0
+
+
+def test_rolling_restarts_only_the_remaining_node(start, resume):
+    cluster = start("rolling")
+    before = {node.info()["run_id"] for node in cluster.nodes}
+    remaining, done = resume("rolling", cluster)
+    assert remaining.info()["run_id"] not in before and done.info()["run_id"] in before
+    assert values_on(remaining) == values_on(done) == VALUES
