@@ -15,6 +15,10 @@ services:
       # Keys are saved in both places before they are replaced, so these must outlive the container.
       XDG_STATE_HOME: /data
       TMPDIR: /data
+    healthcheck:
+      test: [CMD-SHELL, gossamer standby status @site-b || exit 1] # Docker defines only 0 and 1
+      interval: 30s
+      start_period: 5m
     volumes: ["./standby:/etc/gossamer:ro", "standby:/data"]
     user: redis
     read_only: true

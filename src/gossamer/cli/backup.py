@@ -98,7 +98,7 @@ def follow(arguments: Arguments) -> int:
     )
     options.key_file = arguments.key_file or ""
     source = target_of(arguments, arguments.source)
-    with event_on("SIGTERM", "SIGINT") as stop:
+    with event_on("SIGTERM", "SIGINT", "SIGHUP") as stop:
         return jobs.follow_until(
             stop,
             source,

@@ -117,8 +117,10 @@ def agent(given: Arguments) -> int:
 
     lookup = ServiceLookup(given.dns) if given.statefulset else Lookup(given.dns)
     joining = JoinOptions(lookup, DesiredLayout(given.shards, given.replicas, given.scale_in, given.grace))
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # PID 1 of a container has no default handler
-    return AgentPod(release_of(given), joining, given.statefulset).run(given.ip)
+    pod = AgentPod(release_of(given), joining, given.statefulset)
+    # PID 1 of a container has no default handler.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1 if pod.status.unready else 0))
+    return pod.run(given.ip)
 
 
 def test(given: Arguments) -> int:

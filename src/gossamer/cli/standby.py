@@ -73,7 +73,7 @@ def run(arguments: Arguments) -> int:
     first, second = (target_of(arguments, text, writes=True) for text in (arguments.first, arguments.second))
     options = options_of(arguments)
     options.allows_shrink = arguments.allow_shrink
-    with event_on("SIGTERM", "SIGINT") as stop:
+    with event_on("SIGTERM", "SIGINT", "SIGHUP") as stop:
         Follower(first, second, options, print_message if arguments.json else report).run(stop)
     return 0
 

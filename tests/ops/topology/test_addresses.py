@@ -59,14 +59,15 @@ def test_an_archive_continues_after_a_restart_but_not_with_another_server(world)
     assert run.wait_for_text("every write is archived")
     ours.restart()
     assert run.wait_for_text("every write is archived", start=len(run.text))
+    theirs = lone(world, "theirs")
+    world.sleep(15)
     ours.kill()
-    forward_to(theirs := lone(world, "theirs"))
+    forward_to(theirs)
     assert run.wait_for_text(OTHER)
     assert "cmdstat_psync" not in theirs.info("commandstats")
 
 
-def test_a_server_that_ran_beside_the_old_one_is_used_only_if_it_is_empty(world, monkeypatch):
-    hide_fields(monkeypatch, b"config_file")
+def test_a_server_that_ran_beside_the_old_one_is_used_only_if_it_is_empty(world):
     ours, theirs = lone(world, "ours"), lone(world, "theirs")
     world.sleep(5)
     forward_to(ours)
@@ -91,8 +92,11 @@ def test_the_browser_asks_once_after_a_restart_and_never_changes_another_server(
             write()
         write()
         assert ours.value("GET", "new") == b"1"
+        theirs = lone(world, "theirs")
+        world.sleep(5)
+        write()
         ours.kill()
-        forward_to(theirs := lone(world, "theirs"))
+        forward_to(theirs)
         with pytest.raises(Exception, match=OTHER):
             write()
     assert theirs.value("KEYS", "*") == [b"theirs"]

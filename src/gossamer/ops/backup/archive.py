@@ -19,7 +19,7 @@ from typing import Final, Literal
 from gossamer.ops.backup.records import Manifest, snapshot_damage
 from gossamer.ops.common import runtime
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter
-from gossamer.ops.stores.stores import Absent, Store, StoreError
+from gossamer.ops.stores.stores import Absent, Store, StoreError, StoreRefused
 
 FRAME: Final = struct.Struct("<QI")
 SEGMENT_BYTES: Final = 32 << 20  # from this size on, a segment is not extended further
@@ -84,6 +84,17 @@ class SegmentWriter:
         self.recent_start = offset
         self.recent_files: list[str] = []
         self.joined_s = runtime.monotonic()
+        self.delete_refusal = ""  # why the store keeps superseded files
+
+    def discard(self, names: list[str]) -> None:
+        """Delete superseded files. Readers ignore them, so the archive goes on in a store that forbids this."""
+        if not names:
+            return
+        try:
+            self.store.delete(names)
+            self.delete_refusal = ""
+        except StoreRefused as error:
+            self.delete_refusal = self.delete_refusal or str(error)
 
     def add(self, data: bytes, at_ms: int) -> None:
         self.now_ms = max(self.now_ms, at_ms)
@@ -99,7 +110,7 @@ class SegmentWriter:
         if name not in self.checkpoints:
             self.store.put(name, b"")
             self.checkpoints.append(name)
-        self.store.delete(self.checkpoints[:-2])
+        self.discard(self.checkpoints[:-2])
         del self.checkpoints[:-2]
 
     def record_count(self, count: KeyCount) -> None:
@@ -113,7 +124,7 @@ class SegmentWriter:
             self.lasting_count_s = runtime.monotonic() + JOINED_S
         else:
             self.recent_counts.append(name)
-        self.store.delete(self.recent_counts[:-2])
+        self.discard(self.recent_counts[:-2])
         del self.recent_counts[:-2]
 
     def flush(self) -> None:
@@ -133,7 +144,7 @@ class SegmentWriter:
         """Replace the short segments by one. They are deleted only after it is stored."""
         if len(self.recent_files) > 1:
             self.write(self.recent, self.recent_start, self.stored_offset)
-            self.store.delete(self.recent_files)
+            self.discard(self.recent_files)
         self.recent_start = self.stored_offset
         self.recent = []
         self.recent_files = []

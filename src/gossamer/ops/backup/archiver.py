@@ -23,6 +23,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
+from gossamer.base.errors import ProtocolError
 from gossamer.ops.backup.archive import (
     SEGMENT_BYTES,
     Flush,
@@ -48,11 +49,13 @@ from gossamer.ops.backup.unknown_commands import known_names, remedy_for, unknow
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.parallel import GrowingPool
+from gossamer.ops.common.stalls import GaveUp, RetryLimit, StatusLog
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.waiting import attempts
+from gossamer.ops.data.replica_feed import Gap
 from gossamer.ops.data.shards import SlotsMoved
 from gossamer.ops.stores.stores import Absent, Store, StoreError
-from gossamer.ops.topology.identity import UPTIME_PRECISION_S
+from gossamer.ops.topology.identity import UPTIME_PRECISION_S, node_ids_of, was_replica
 
 ITERATION_S: Final = 0.1
 CONFIRM_S: Final = 1.0
@@ -210,7 +213,10 @@ class Archiver:
         self.is_live = runtime.new_event()  # set once the first moment can be restored
         self.problem: Exception | None = None  # why a new backup is needed
         self.delay = ""  # why moments are not being confirmed
-        self.warned_ms = 0
+        self.failure: Exception | None = None  # why the tool must end
+        self.caught_up_s = runtime.monotonic()
+        self.source_limit, self.store_limit = RetryLimit(), RetryLimit()
+        self.log_delay, self.log_store = StatusLog(self.print_line), StatusLog(self.print_line)
         self.is_source_down = False
         self.store_error = ""
         self.started_s = self.stored_s = self.matched_s = runtime.monotonic()
@@ -224,11 +230,25 @@ class Archiver:
         def run() -> None:
             try:
                 work()
-            except Exception as error:  # no caller would see it in this thread; follow.py polls `problem`
+            except (Gap, ProtocolError) as error:
                 self.problem = error
+            except Exception as error:  # raised by `check`
+                self.failure = self.failure or error
 
         self.threads.append(runtime.new_thread(target=run))
         self.threads[-1].start()
+
+    def check(self) -> None:
+        """Raise the error of any thread that a new backup would not cure."""
+        if self.failure is not None:
+            raise self.failure
+
+    def record_attempt(self, limit: RetryLimit, error: Exception | None) -> None:
+        """The thread outlives the limit, because it must still store the last writes."""
+        try:
+            limit.record(error)
+        except GaveUp as failure:
+            self.failure = self.failure or failure
 
     def begin(self, stop: threading.Event, previous: Archiver | None) -> None:
         """Store the snapshots, the manifest and the first checkpoint. Raises BackupError if stopped early."""
@@ -247,18 +267,19 @@ class Archiver:
             manifest.method = "replay"
             self.print_line("slots moved meanwhile; a restore of this backup will replay its archive")
         self.backup.finish(lambda earlier: self.mark_restart(earlier, previous))
-        self.matched_s = runtime.monotonic()
+        self.matched_s = self.caught_up_s = runtime.monotonic()
         self.timeline.confirmed_ms = max(shard.taken_ms for shard in manifest.shards)
         while not self.is_live.wait(ITERATION_S) and not stop.is_set() and self.problem is None:
-            pass
+            self.check()
 
     def mark_restart(self, earlier: Sequence[State], previous: Archiver | None) -> None:
-        """Mark the shards that restarted after the last archive ended: it may hold writes that they lost."""
+        """Mark the shards that restarted or were replaced since the last archive: they may lack its writes."""
         backup = self.backup
         end = next((state for state in reversed(earlier) if state.window is not None), None)
         if end is None:
             return
-        gap_s = min((self.timeline.now_ms() - end.at_ms) / 1000 + UPTIME_PRECISION_S, RECENT_RESTART_S)
+        gap_s = (self.timeline.now_ms() - end.at_ms) / 1000 + UPTIME_PRECISION_S
+        has_known_node = any(f"node {each}" in end.backup.identifiers for each in node_ids_of(backup.system))
         # Otherwise the keys may differ by writes that were made before the restart, and not archived.
         has_all_writes = previous is not None and end.at_ms >= previous.timeline.write_ms
         offsets = {s.replication_id: at.offset for s, at in zip(end.backup.shards, end.shards, strict=True)}
@@ -267,16 +288,21 @@ class Archiver:
             history = info.history()
             is_same = f"process {info.run_id}" in end.backup.identifiers or history.replication_id in offsets
             uptime_s = info.number("uptime_in_seconds")
-            if is_same or (RECENT_RESTART_S if uptime_s is None else uptime_s) >= gap_s:
+            if is_same or uptime_s is None:
                 continue
-            proof = proof_of_loss(info) if has_all_writes else NO_KEYS
+            is_related = has_known_node or was_replica(info) or history.previous_id in offsets
+            is_other = uptime_s >= gap_s and not is_related
+            if not is_other and uptime_s >= min(gap_s, RECENT_RESTART_S):
+                continue
+            proof = proof_of_loss(info) if has_all_writes and not is_other else NO_KEYS
             if history.previous_id in offsets:
                 if history.previous_offset >= offsets[history.previous_id]:
                     continue
                 proof = DIFFERING_KEYS  # it has loaded an older snapshot
             backup.store.put(restart_marker(backup.manifest.name, index, end.backup.name), proof.encode())
+            event = "is another server than before. If it lacks" if is_other else "has restarted. If it lost"
             self.print_line(
-                f"note: {backup.shards[index].primary.address} has restarted. If it lost writes, the archive of "
+                f"note: {backup.shards[index].primary.address} {event} writes, the archive of "
                 f"{end.backup.name} has them; `restore --to latest` compares the two"
             )
 
@@ -291,12 +317,16 @@ class Archiver:
         if self.is_live.is_set() and self.checkpoint_ms >= max(asked_ms, self.timeline.late_until_ms):
             return ""
         is_stored = self.is_live.is_set() and self.checkpoint_ms >= self.timeline.write_ms
-        if is_stored and self.is_source_down:
+        # A source may be shut down together with its archiver. After a longer silence, it may be running elsewhere.
+        if is_stored and self.is_source_down and not (self.is_stalled() or self.source_limit.is_counting()):
             return ""
-        reason = self.store_error or self.delay or self.problem or "the stream is late"
+        reason = self.failure or self.store_error or self.delay or self.problem or "the stream is late"
         if not self.is_live.is_set():
             return f"no writes were archived: {reason}"
         return f"writes after {moment_text(self.checkpoint_ms)} are not archived: {reason}"
+
+    def is_stalled(self) -> bool:
+        return runtime.monotonic() - self.caught_up_s > WAIT_LIMIT_S
 
     # -- the confirming and storing thread ------------------------------------------------------------------
 
@@ -311,6 +341,9 @@ class Archiver:
                 if is_first or is_urgent or has_news or runtime.monotonic() >= due_s:
                     due_s = runtime.monotonic() + self.every_s
                     self.store()
+                    if self.store_error:
+                        due_s = min(due_s, runtime.monotonic() + WAIT_LIMIT_S)
+                self.report_problems()
             if self.timeline.confirmed_ms:
                 self.confirm_the_end()
                 self.store()
@@ -320,6 +353,20 @@ class Archiver:
         finally:
             self.stopped.set()
             self.primaries.close()
+
+    def report_problems(self) -> None:
+        if self.stopping.is_set():  # after SIGHUP, printing may fail
+            return
+        if self.timeline.confirmed_ms and self.is_stalled():
+            since, reason = moment_text(self.timeline.confirmed_ms), self.delay or "a stream has not started"
+            self.log_delay(f"warning: the archive has not advanced since {since}: {reason}")
+        if self.store_error:
+            self.log_store(f"{self.store_error}; retrying")
+        else:
+            refusal = max((each.writer.delete_refusal for each in self.receivers), default="")
+            self.log_store(
+                refusal and f"warning: the archive's superseded files cannot be deleted: {refusal}"
+            )
 
     def pause_s(self) -> float:
         is_starting = not self.is_live.is_set() and not self.delay and not self.store_error
@@ -356,17 +403,11 @@ class Archiver:
         was_delayed = bool(self.delay) or not (timeline.is_confirmed or timeline.late_until_ms)
         try:
             self.catch_up(asked_ms)
-            self.delay = ""
+            self.delay, self.caught_up_s = "", runtime.monotonic()
+            self.record_attempt(self.source_limit, None)
         except (Unreachable, Refused, BackupError) as error:
-            if (
-                asked_ms - timeline.confirmed_ms > WAIT_LIMIT_S * 1000
-                and self.warned_ms != timeline.confirmed_ms
-            ):
-                self.warned_ms = timeline.confirmed_ms
-                self.print_line(
-                    f"warning: the archive has not advanced since {moment_text(timeline.confirmed_ms)}: {error}"
-                )
             self.delay = str(error)
+            self.record_attempt(self.source_limit, error)
         with timeline.arrived:
             if not self.delay:
                 is_late = (
@@ -388,12 +429,12 @@ class Archiver:
         try:
             self.is_source_down = False
             positions = self.primaries.positions()
-        except Unreachable:
+        except (Unreachable, Refused):
             self.is_source_down, self.matched_s = True, runtime.monotonic()
             raise
         goals = self.match(positions)
         with timeline.arrived:
-            wait_limit_s = WAIT_LIMIT_S if self.problem is None else CONFIRM_S
+            wait_limit_s = WAIT_LIMIT_S if self.problem is None and self.failure is None else CONFIRM_S
             if not timeline.arrived.wait_for(
                 lambda: all(r.offset >= goal for r, goal in goals), wait_limit_s
             ):
@@ -453,10 +494,10 @@ class Archiver:
                 self.is_live.set()
             self.report_flushes()
         except StoreError as error:
-            if not self.store_error and not self.stopping.is_set():
-                self.print_line(f"{error}; retrying")
             self.store_error = str(error)
+            self.record_attempt(self.store_limit, error)
             return
+        self.record_attempt(self.store_limit, None)
         if self.store_error:
             self.print_line("the store works again")
         self.store_error, self.stored_s = "", runtime.monotonic()
@@ -478,9 +519,9 @@ class Archiver:
     def mark_flushes(self) -> None:
         name, flushes = self.backup.manifest.name, self.timeline.flushes
         for flush in flushes.unmarked.copy():
-            store = self.receivers[0].writer.store
-            store.put(flush_marker(name, flush), b"")
-            store.delete([flush_marker(name, each) for each in flushes.note_marked()])
+            writer = self.receivers[0].writer
+            writer.store.put(flush_marker(name, flush), b"")
+            writer.discard([flush_marker(name, each) for each in flushes.note_marked()])
 
     def report_flushes(self) -> None:
         """Log each flush once the archive has reached it, so that the printed command works at once."""

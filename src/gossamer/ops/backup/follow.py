@@ -20,6 +20,7 @@ from gossamer.ops.backup.records import open_store
 from gossamer.ops.backup.retention import remove_backup
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.stalls import GaveUp, RetryLimit
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.data.live_source import check_followable
@@ -40,10 +41,13 @@ def follow(
     stop: threading.Event,
     print_line: PrintLine,
 ) -> None:
-    """Archive until stopped. Raises one of FAILURES if the first backup fails or the last writes are lost."""
+    """Archive until stopped.
+
+    Raises one of FAILURES if the first backup fails, an error needs an operator, or the last writes are lost.
+    """
     target = tracked(target)
     archiver: Archiver | None = None
-    retry_s = ITERATION_S
+    retry_s, retry_limit = ITERATION_S, RetryLimit()
     missing = "stopped before the first backup was complete"
     open_store = partial(stoppable, location, stop)
     try:
@@ -56,9 +60,13 @@ def follow(
             except FAILURES as error:
                 if archiver is None and not isinstance(error, (ReadTooSlowly, WriteAgain)):
                     raise
+                retry_limit.record(error)
+                if archiver is not None:
+                    archiver.check()
                 print_line(str(error) if stop.is_set() else f"{error}; retrying")
                 stop.wait(retry_s := min(retry_s * 4, RETRY_S))
                 continue
+            retry_limit.record(None)
             previous, archiver, retry_s = archiver, following, ITERATION_S
             if archiver.is_live.is_set():
                 print_line(summary_line(backup.manifest) + "; every write is archived from now on")
@@ -66,11 +74,17 @@ def follow(
                 previous.stop()  # only now, so that no write falls between the two archives
             options = replace(options, system=backup.manifest.system)
             watch(archiver, previous.checkpoint_ms if previous else 0, backup_every_s, stop)
+    except GaveUp as error:
+        if archiver is None:
+            raise
+        archiver.failure = error
     finally:
         if archiver is not None:
             missing = archiver.stop()
     if missing:
         raise BackupError(missing)
+    if archiver is not None:
+        archiver.check()
 
 
 def stoppable(location: str, stop: threading.Event) -> Store:
@@ -96,6 +110,7 @@ def watch(archiver: Archiver, previous_ms: int, backup_every_s: float, stop: thr
     previous_ms = min(previous_ms, archiver.timeline.now_ms())  # the clock may have been set back
     is_applied = False
     while True:
+        archiver.check()
         if not is_applied and archiver.is_live.is_set() and archiver.checkpoint_ms > previous_ms:
             is_applied = True
             try:

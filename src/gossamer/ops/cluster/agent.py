@@ -48,14 +48,16 @@ from gossamer.ops.cluster.steps import (
 )
 from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
 from gossamer.ops.cluster.tied_epochs import raise_epoch, tied_primaries
-from gossamer.ops.cluster.view import OTHER_CLUSTER, ClusterView, Member, NoCluster, join_member, serving
+from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, OtherCluster, join_member, serving
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import DiscoveredNode
+from gossamer.ops.common.errors import NeedsOperator
 from gossamer.ops.common.parallel import GrowingPool
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.stalls import GaveUp, RetryLimit, StatusLog, needs_operator
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import attempts, wait_for
 from gossamer.ops.topology.promotion import MANUAL_FAILOVER_S, promote_in_cluster
@@ -106,9 +108,10 @@ class Agent:
         self.roles: object = None
         self.roles_s = 0.0  # when they last changed, or the agent last ran a step
         self.has_acted = False  # since they last changed
-        self.last_report = ""
+        self.report = StatusLog(self.print_status)
+        self.waiting: Wait | None = None  # the result of the last round, if it could do nothing
         self.has_warned = False  # whether it has warned that nodes cannot reach each other
-        self.problems: dict[Address, str] = {}  # why an address did not answer its last request
+        self.problems: dict[Address, Exception] = {}  # why an address did not answer its last request
 
     # -- reading the state ----------------------------------------------------------------------------------
 
@@ -164,7 +167,9 @@ class Agent:
             return
         if member.address not in self.listed:
             raise Unreachable(member.address, "it is neither a member nor in DNS")
-        if any(self.problems.get(address) == OTHER_CLUSTER for address in self.listed - {member.address}):
+        if any(
+            isinstance(self.problems.get(address), OtherCluster) for address in self.listed - {member.address}
+        ):
             raise Unreachable(member.address, "it is not added while DNS also lists another cluster")
 
     def time_roles(self, roles: object) -> None:
@@ -216,7 +221,7 @@ class Agent:
             self.problems.pop(address, None)
             return member
         except (Unreachable, Refused, NoCluster, StopIteration, ValueError) as error:
-            self.problems[address] = reason_of(error)
+            self.problems[address] = error
             if member is not None:
                 member.connection.close()
             return None
@@ -371,7 +376,7 @@ class Agent:
             address for address in self.listed if address not in self.members and address in self.problems
         )
         return self.silence + "".join(
-            f"; {address}: {self.problems[address]}" for address in missing[:REASONS_SHOWN]
+            f"; {address}: {reason_of(self.problems[address])}" for address in missing[:REASONS_SHOWN]
         )
 
     def removable(self) -> str:
@@ -385,17 +390,28 @@ class Agent:
         names = sorted(m.me.hostname.partition(".")[0] for m in members if m not in kept)
         return f" Safe to remove: {', '.join(names)}."
 
-    def report(self, text: str) -> None:
-        """Print a line, unless it repeats the last one."""
-        if text != self.last_report:
-            self.last_report = text
-            self.session.print_line(text)
-            self.session.put("")
+    def print_status(self, text: str) -> None:
+        self.session.print_line(text)
+        self.session.put("")
+
+    def obstacle(self) -> Exception | None:
+        """Why the last round could do nothing."""
+        if self.waiting is None:
+            return None
+        errors = [self.problems.get(address) for address in self.listed]
+        is_locked_out = (
+            bool(errors)
+            and not self.members
+            and all(isinstance(each, OtherCluster | NoCluster) or needs_operator(each) for each in errors)
+        )
+        kind = NeedsOperator if is_locked_out or self.waiting.needs_operator else Stop
+        return kind(f"{self.waiting.why}{self.reasons()}")
 
     def round(self) -> bool:
         """Read the nodes' state, and run one step. Returns whether everything is as wanted."""
         self.read_state()
         step = next_step(self.state, self.joining.wanted)
+        self.waiting = step if isinstance(step, Wait) else None
         self.state.is_balancing = isinstance(step, Migrate)
         meeting_s = self.lasting("meeting", ["nodes"] if isinstance(step, Meet) else []).get("nodes", 0.0)
         self.state.is_translated = assumes_nat(self.state, meeting_s)
@@ -408,7 +424,8 @@ class Agent:
             shards = sum(bool(member.me.slots) for member in self.state.members)
             self.report(
                 f"[OK] {number_of(len(self.state.members), 'node')} in "
-                f"{number_of(shards, 'shard')}{self.reasons()}.{self.removable()}"
+                f"{number_of(shards, 'shard')}{self.reasons()}.{self.removable()}",
+                is_problem=bool(self.reasons()),
             )
             return True
         if isinstance(step, Wait):
@@ -459,16 +476,34 @@ def is_foreign_with_keys(member: Member) -> bool:
 
 
 def run_join(session: Session, joining: JoinOptions) -> int:
-    """Run rounds until everything is as wanted, or for ever."""
-    agent = Agent(session, joining)
-    for _ in attempts(session.options.wait_s if joining.once else math.inf, min(ROUND_S, joining.interval_s)):
-        try:
-            if agent.round():
+    """Run rounds until everything is as wanted, or until SIGTERM or an error that needs an operator."""
+    agent, retry_limit = Agent(session, joining), RetryLimit()
+    obstacle: Exception | None = None
+    try:
+        for _ in attempts(
+            session.options.wait_s if joining.once else math.inf, min(ROUND_S, joining.interval_s)
+        ):
+            try:
+                is_done = agent.round()
+                if (
+                    is_done or agent.waiting or not agent.backoff_s
+                ):  # otherwise a failed move awaits its retry
+                    obstacle = agent.obstacle()
+            except (Unreachable, Refused, Stop) as error:
+                if agent.has_damage:
+                    raise
+                is_done, obstacle = False, error
+                agent.report(f"*** {str(error).strip()}")
+            if not joining.once:
+                retry_limit.record(obstacle)
+            if is_done:
                 if joining.once:
                     return 0
                 runtime.sleep(max(joining.interval_s - ROUND_S, 0))
-        except (Unreachable, Refused, Stop) as error:
-            if joining.once and agent.has_damage:
-                raise
-            agent.report(f"*** {str(error).strip()}")
-    raise Stop(f"[ERR] Not done within {session.options.wait_s:.0f} s. {agent.last_report}")
+    except GaveUp as error:
+        raise Stop(f"[ERR] Cannot continue: {error}") from None
+    except SystemExit:  # SIGTERM
+        if obstacle is None:
+            raise
+        raise Stop(f"[ERR] Stopped before the cluster was complete: {obstacle}") from None
+    raise Stop(f"[ERR] Not done within {session.options.wait_s:.0f} s. {agent.report.last}")

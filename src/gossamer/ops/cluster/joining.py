@@ -53,7 +53,7 @@ def next_step(state: State, wanted: DesiredLayout) -> Step | None:
     clusters = [family for family in families(state.members) if any(n.slots for m in family for n in m.known)]
     if len(clusters) > 1:
         names = " and ".join(str(family[0]) for family in clusters)
-        return Wait(f"there are two clusters, that of {names}: neither is touched")
+        return Wait(f"there are two clusters, that of {names}: neither is touched", needs_operator=True)
     is_ours = {member.node_id for family in clusters for member in family}
     members = [m for m in state.members if m.node_id in is_ours or m.node_id not in state.with_keys]
     if not clusters and (reason := reason_to_wait(state, members, wanted)):

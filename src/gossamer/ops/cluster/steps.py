@@ -73,6 +73,7 @@ class Wait(Step):
     """Nothing can be done now. Perhaps a person has to act first."""
 
     is_for_links: bool = False  # the agent waits for the nodes' cluster bus links
+    needs_operator: bool = False  # and until then, the agent has no cluster to look after
 
 
 @dataclass(frozen=True)

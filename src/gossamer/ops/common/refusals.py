@@ -29,6 +29,11 @@ def is_login_error(message: bytes) -> bool:
     return LOGIN.match(without_quoted_arguments(message)) is not None
 
 
+def is_access_error(message: bytes) -> bool:
+    """Whether the login or the command is certainly not allowed. An unknown error is only a denial."""
+    return is_login_error(message) or message.startswith((b"NOPERM ", b"DENIED ", b"ERR unknown command"))
+
+
 def is_from_standby(message: bytes) -> bool:
     """Whether Gossamer's write protection has refused a write. Unlike a replica's READONLY, no failover ends that."""
     return message.startswith((WRITE_PROTECTED, b"STANDBY "))  # the second is that of release 0.6.0

@@ -177,7 +177,7 @@ def new_signal_event() -> threading.Event:
 def handle_signals(names: Iterable[str], handler: Callable[[], object]) -> Callable[[], None]:
     """Call the handler at each of these signals. Returns a function that restores the previous handlers.
 
-    Only the main thread receives signals, so in another this does nothing.
+    Only the main thread receives signals, so in another this does nothing. Under `nohup`, SIGHUP stays ignored.
     """
     import signal
     import threading
@@ -188,6 +188,8 @@ def handle_signals(names: Iterable[str], handler: Callable[[], object]) -> Calla
     previous = ExitStack()
     if threading.current_thread() is threading.main_thread():
         for number in signals_named(*names):
+            if number in signals_named("SIGHUP") and signal.getsignal(number) == signal.SIG_IGN:
+                continue
             previous.callback(signal.signal, number, signal.signal(number, lambda *_: handler()))
     return previous.close
 

@@ -25,6 +25,7 @@ from gossamer.ops.common.inquiries import databases_of, info_of
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.replication import ReplicationStatus, stream_status
 from gossamer.ops.common.reports import Info
+from gossamer.ops.common.stalls import StatusLog
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.copy.applier import Applier
@@ -445,7 +446,9 @@ class SourceShards:
         if refreshes:
             self.reading.refresh()
         infos = self.reading.on_primaries(confirmed_info)
+        log_wait = StatusLog(self.job.print_line)
         while any(ReplicationStatus(each).is_loading for each in infos.values()):  # it has no history yet
+            log_wait(f"waiting until {self.reading.target} has loaded its data")
             if self.job.stop.wait(ITERATION_S):
                 raise DataError(f"stopped while {self.reading.target} was loading its data")
             infos = self.reading.on_primaries(confirmed_info)

@@ -16,6 +16,7 @@ from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import Info
+from gossamer.ops.common.stalls import StatusLog
 from gossamer.ops.common.targets import Address
 from gossamer.ops.copy.copy_job import CopyJob
 from gossamer.ops.data.dataset import DataError
@@ -42,10 +43,13 @@ class HeldPause:
         """Renew the pause until the job is stopped. Raises DataError if a primary may have accepted writes."""
         job = self.job
         job.print_line("holding the pause; stop this command when all clients have switched")
+        log_problem = StatusLog(job.print_line)
         with closing(self):
             self.renew_all()
             while not job.stop.wait(RENEWAL_S):
                 self.renew_all()
+                if lines := [gap_text(*each) for each in self.gaps.items()]:
+                    log_problem(f"warning: {'; '.join(lines)}; it is paused again")
             unconfirmed = self.renew_all()
         if lines := [gap_text(*each) for each in (unconfirmed | self.gaps).items()]:
             raise DataError(
@@ -85,7 +89,6 @@ class HeldPause:
         is_primary = self.was_primary(address) or not ReplicationStatus(info).is_replica
         if is_primary and (reason := gap_since(self.pauses.get(address), info)):
             self.gaps[address] = reason
-            self.job.print_line(f"warning: {gap_text(address, reason)}; it is paused again")
         self.pauses[address] = Pause(info, began_s)
         return ""
 

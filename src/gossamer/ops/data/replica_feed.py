@@ -5,7 +5,7 @@ the data is used.
 
     feed = ReplicaFeed(nodes, access)       # `nodes` gives the primary last; it is called again after a lost connection
     snapshot = feed.begin()                 # read it to its end
-    feed.read(1.0)                          # bytes of the stream, or none after 1 s; raises Gap
+    feed.read(1.0)                          # bytes of the stream, or none after 1 s; raises Gap, GaveUp
 
 Invariant: the bytes returned by `read` end at `offset`; no byte is returned twice, and none is missing. While
 `is_live()`, they arrive without delay. After a snapshot or a lost connection, they are late until we have
@@ -23,12 +23,15 @@ from typing import Final
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
+from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, DiscoveredNode
+from gossamer.ops.common.errors import NeedsOperator
 from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.common.refusals import is_denial
 from gossamer.ops.common.replication import ReplicationStatus, stream_status
 from gossamer.ops.common.reports import NO_INFO, Info
+from gossamer.ops.common.stalls import RetryLimit, StatusLog
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused, next_line, send_options
 from gossamer.ops.data.server_info import may_mix_databases, release_of
@@ -54,6 +57,10 @@ class Gap(Exception):
         )
 
 
+class ReplicationDenied(SnapshotRefused, NeedsOperator):
+    """The server does not offer PSYNC to this user."""
+
+
 class ReplicaFeed:
     """One shard as a replica receives it; see the top of this module."""
 
@@ -77,7 +84,8 @@ class ReplicaFeed:
         self.stored_offset: int | None = None
         self.acknowledged = -1
         self.acknowledgement: list[str] = []  # the REPLCONF ACK for the current node, without the offset
-        self.is_login_refused = False  # the last login was refused, and a warning was printed
+        self.retry_limit = RetryLimit()
+        self.log_refusal = StatusLog(print_error)
         # If set, we neither acknowledge nor reconnect, so that min-replicas-to-write does not count us.
         self.is_silent = False
 
@@ -92,7 +100,7 @@ class ReplicaFeed:
                 problem = error
         if isinstance(problem, SnapshotRefused) and problem.is_denial():
             hint = "following writes needs replication; a plain backup or restore reads by SCAN instead"
-            raise SnapshotRefused(f"{problem}; {hint}", problem.reply)
+            raise ReplicationDenied(f"{problem}; {hint}", problem.reply)
         raise problem or SnapshotRefused("no node is left that could give a snapshot")
 
     def begin_at(self, node: DiscoveredNode, primary: DiscoveredNode) -> ReplicaSnapshot:
@@ -141,8 +149,12 @@ class ReplicaFeed:
                 self.find_target_offset()
             if not data and self.connection.has_bytes(timeout_s):
                 data = self.connection.receive_bytes(READ_BYTES)
-        except Unreachable:
+            self.retry_limit.record(None)
+        except (Unreachable, Refused, SnapshotRefused) as error:
             self.close()
+            self.retry_limit.record(error)
+            if self.retry_limit.is_counting():
+                self.log_refusal(f"warning: {error}; retrying")
         if data:
             self.offset += len(data)
             self.last_received_s = runtime.monotonic()
@@ -181,7 +193,7 @@ class ReplicaFeed:
                     self.acknowledge(True)
                     status = stream_status(info_of(connection, "replication"))
         except Refused as error:
-            raise Unreachable(self.node.address, str(error)) from None
+            raise Unreachable(self.node.address, str(error)) from error
         if self.has_started:
             self.target_offset = status.info.history().offset
 
@@ -197,17 +209,15 @@ class ReplicaFeed:
             self.acknowledged_s = now_s
 
     def resume(self) -> None:
-        """Continue the stream from any node that can. Raises Gap if a node has another history."""
+        """Continue the stream from any node that can. Raises Gap for another history, or else the last error."""
         gap: Gap | None = None
+        problem: Exception | None = None
         for node in self.nodes():
             try:
                 connection = self.connect(node.address, self.access)
             except (Unreachable, Refused) as error:
-                if isinstance(error, LoginRefused) and not self.is_login_refused:
-                    self.is_login_refused = True
-                    print_error(f"warning: {error}; retrying")
+                problem = error
                 continue
-            self.is_login_refused = False
             try:
                 info = info_of(connection)
                 if node.role == "replica" and not self.is_in_backlog(info):
@@ -216,7 +226,8 @@ class ReplicaFeed:
                 self.acknowledgement = acknowledgement_for(info, send_options(connection, True))
                 connection.send(["PSYNC", self.replication_id, self.offset + 1])
                 line, rest = next_line(connection)
-            except (Unreachable, Refused):
+            except (Unreachable, Refused) as error:
+                problem = error
                 connection.close()
                 continue
             words, status = line.decode("latin-1").split(), ReplicationStatus(info)
@@ -233,8 +244,11 @@ class ReplicaFeed:
             if words[:1] == ["+FULLRESYNC"]:
                 is_related = self.replication_id in (words[1], status.promoted_from)
                 gap = Gap(str(node.address), int(words[2]) - self.offset if is_related else 0)
+            elif line.startswith(b"-"):
+                kind = ReplicationDenied if is_denial(line[1:]) else SnapshotRefused
+                problem = kind(f"{node.address}: {text_of(line[1:])}", line[1:])
         assert self.node is not None
-        raise gap or Unreachable(self.node.address, "no node continues the stream")
+        raise gap or problem or Unreachable(self.node.address, "no node continues the stream")
 
     def is_in_backlog(self, info: Info) -> bool:
         """False if a replica of our history reports that it lacks our position. A quorum member keeps more."""

@@ -26,6 +26,7 @@ from gossamer.ops.common.client import (
     text_of,
 )
 from gossamer.ops.common.discovery import Connect, System, discover
+from gossamer.ops.common.errors import NeedsOperator
 from gossamer.ops.common.outages import lack_of_quorum
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.refusals import is_from_standby, lacks_quorum
@@ -198,7 +199,7 @@ class RouterLink:
         self.in_flight.clear()
 
 
-class NoDatabase(DataError):
+class NoDatabase(DataError, NeedsOperator):
     """The server refuses to select a database."""
 
 

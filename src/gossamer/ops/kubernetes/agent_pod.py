@@ -16,10 +16,11 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.session import Session, SessionOptions, Stop
+from gossamer.ops.common.stalls import StatusLog
 from gossamer.ops.common.targets import Address
 from gossamer.ops.kubernetes.api import Api, ApiError
 from gossamer.ops.kubernetes.credentials import Credentials
-from gossamer.ops.kubernetes.release import Release, ReleaseError, StatusLog, log
+from gossamer.ops.kubernetes.release import Release, ReleaseError, log
 from gossamer.ops.kubernetes.status import Status, serve_status
 
 NEGOTIATE_EVERY_S: Final = 5.0
@@ -41,7 +42,7 @@ class ServiceLookup(Lookup):
     def __init__(self, name: str) -> None:
         super().__init__(name)
         self.api = Api()
-        self.log_problem = StatusLog()
+        self.log_problem = StatusLog(log)
 
     def addresses(self) -> set[Address]:
         try:
@@ -68,7 +69,7 @@ class AgentPod:
 
     def run(self, ip: str) -> int:
         serve_status(self.status, ip, self.release.status_port)
-        log_problem = StatusLog()
+        log_problem = StatusLog(log)
         while True:
             try:
                 self.status.unready = self.round()

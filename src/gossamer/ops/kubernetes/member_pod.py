@@ -19,13 +19,14 @@ from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, SessionOptions
+from gossamer.ops.common.stalls import StatusLog
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.kubernetes.config_files import Directive
 from gossamer.ops.kubernetes.copied_volume import USERS_FILE
 from gossamer.ops.kubernetes.credentials import Credentials, Users
 from gossamer.ops.kubernetes.decisions import should_delay_stop
-from gossamer.ops.kubernetes.release import Release, StatusLog, connect, log
+from gossamer.ops.kubernetes.release import Release, connect, log
 from gossamer.ops.kubernetes.server_pod import MEMBER_MARK, ServerPod
 from gossamer.ops.kubernetes.supervisor import LINGER_S, TICK_S, write_private
 from gossamer.resp.reply_reader import ErrorReply
@@ -110,7 +111,7 @@ class MemberPod(ServerPod):
         runtime.sleep(
             min(LINGER_S, self.pod.stop_within_s)
         )  # until the Service sends no more connections here
-        log_reason = StatusLog()
+        log_reason = StatusLog(log)
         for _ in attempts(end_s - runtime.monotonic(), TICK_S):
             if not should_delay_stop(self.me(), self.observer.servers(self.others())):
                 return

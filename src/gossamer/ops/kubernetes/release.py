@@ -35,18 +35,6 @@ def log(text: str) -> None:
     sys.stdout.flush()
 
 
-class StatusLog:
-    """Logs a line unless it repeats the last one."""
-
-    def __init__(self) -> None:
-        self.last = ""
-
-    def __call__(self, text: str) -> None:
-        if text and text != self.last:
-            log(text)
-        self.last = text
-
-
 def connect(address: Address, access: Access) -> Connection:
     connection = PeerConnection(address, access, CONNECT_S)
     connection.set_timeout(REPLY_S)

@@ -13,10 +13,11 @@ from typing import Final
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import as_list
+from gossamer.ops.common.stalls import StatusLog
 from gossamer.ops.common.targets import Address
 from gossamer.ops.kubernetes.api import Api, ApiError
 from gossamer.ops.kubernetes.peers import Observer
-from gossamer.ops.kubernetes.release import ReleaseError, StatusLog, connect, log
+from gossamer.ops.kubernetes.release import ReleaseError, connect, log
 from gossamer.ops.kubernetes.supervisor import Pod
 
 PRIMARY: Final = "primary"
@@ -45,7 +46,7 @@ class RoleLabel:
         self.read_s = 0.0
         self.disconnect_s = 0.0  # when to close the clients' connections
         self.error = ""
-        self.log_error = StatusLog()
+        self.log_error = StatusLog(log)
 
     def problem(self) -> str:
         """Why the pod is not ready. Once the label is set, an API failure does not make the pod unready."""

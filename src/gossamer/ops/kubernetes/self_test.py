@@ -17,12 +17,13 @@ from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.refusals import is_from_standby
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Stop
+from gossamer.ops.common.stalls import StatusLog
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.kubernetes.credentials import Credentials, rule_words
 from gossamer.ops.kubernetes.decisions import Peer
 from gossamer.ops.kubernetes.peers import Observer, with_status
-from gossamer.ops.kubernetes.release import Release, ReleaseError, StatusLog, connect, log
+from gossamer.ops.kubernetes.release import Release, ReleaseError, connect, log
 
 RETRY_S: Final = 2.0
 KEY_TTL_MS: Final = 10_000
@@ -166,7 +167,7 @@ def check_writes(release: Release, service: Address, access: Access) -> bool:
 
 
 def run_test(release: Release, service: Address, wait_s: float) -> int:
-    log_problem = StatusLog()
+    log_problem = StatusLog(log)
     for _ in attempts(wait_s, RETRY_S):
         try:
             servers, takes_writes = check_once(release, service)

@@ -17,13 +17,14 @@ from gossamer.ops.common.discovery import DiscoveredNode, parse_nodes
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.reports import Info
+from gossamer.ops.common.stalls import StatusLog
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.kubernetes.config_files import Directive, server_file, tls_files
 from gossamer.ops.kubernetes.copied_volume import adopt_volume
 from gossamer.ops.kubernetes.decisions import RUNNING, STOPPING, Peer
 from gossamer.ops.kubernetes.peers import with_status
-from gossamer.ops.kubernetes.release import Release, ReleaseError, StatusLog, connect, log
+from gossamer.ops.kubernetes.release import Release, ReleaseError, connect, log
 from gossamer.ops.kubernetes.supervisor import LINGER_S, TICK_S, Pod, Supervisor, write_private
 from gossamer.ops.topology.promotion import MANUAL_FAILOVER_S, pause_until_replicated, promote_in_cluster
 from gossamer.ops.topology.successor import (
@@ -166,7 +167,7 @@ class ReplicatedPod(ServerPod):
         """Prepare to stop as the primary. By default, the server's own shutdown waits for its replicas."""
 
     def drain(self, end_s: float) -> None:
-        log_problem = StatusLog()
+        log_problem = StatusLog(log)
         started_s = runtime.monotonic()
         while runtime.monotonic() < end_s:
             if self.me().role != "master":

@@ -19,6 +19,7 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.parallel import in_parallel
+from gossamer.ops.common.stalls import StatusLog
 from gossamer.ops.common.system_nodes import resolved
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import attempts
@@ -27,7 +28,7 @@ from gossamer.ops.kubernetes.config_files import Directive, listening
 from gossamer.ops.kubernetes.credentials import Credentials, Users, apply_users
 from gossamer.ops.kubernetes.decisions import RUNNING, STOPPING, WAITING
 from gossamer.ops.kubernetes.peers import Observer
-from gossamer.ops.kubernetes.release import Pods, Release, ReleaseError, StatusLog, connect, log
+from gossamer.ops.kubernetes.release import Pods, Release, ReleaseError, connect, log
 from gossamer.ops.kubernetes.status import Status, serve_status
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -82,7 +83,7 @@ class Supervisor:
         self.working_config = pod.data_directory / f".{release.topology}-{self.config_name}"
         self.files_read_s = 0.0
         self.negotiated_s = runtime.monotonic()
-        self.log_problem = StatusLog()
+        self.log_problem = StatusLog(log)
         self.child: subprocess.Popen[bytes]
 
     def prepare(self) -> list[str]:
@@ -127,11 +128,12 @@ class Supervisor:
         """Run the child until it ends, and return its exit status."""
         try:
             if not self.start():
-                return 0
+                log(f"stopped before the server could start: {self.status.unready}")
+                return 1
         except ReleaseError as error:
             log(str(error))
             return 1
-        log_readiness = StatusLog()
+        log_readiness = StatusLog(log)
         while self.child.poll() is None and not self.stop.wait(TICK_S):
             try:
                 if runtime.monotonic() - self.files_read_s > FILES_EVERY_S:
@@ -142,7 +144,8 @@ class Supervisor:
                     self.status.unready = str(error)
             except Exception:  # keep running: if this process exits, the server is killed
                 self.log_problem(traceback.format_exc())
-            log_readiness(f"not ready: {self.status.unready}" if self.status.unready else "ready")
+            unready = self.status.unready
+            log_readiness(f"not ready: {unready}" if unready else "ready", is_problem=bool(unready))
         if self.child.poll() is None:
             self.status.phase = STOPPING
             try:
@@ -160,7 +163,7 @@ class Supervisor:
 
     def start(self) -> bool:
         """Wait until it is safe, then start the child. False if the pod is stopped first."""
-        log_reason = StatusLog()
+        log_reason = StatusLog(log)
         while True:
             try:
                 self.check_address()

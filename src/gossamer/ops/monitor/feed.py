@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.monitor.history import History
 from gossamer.ops.monitor.key_samples import KeySampler
@@ -102,12 +103,15 @@ class Feed:
 
     def readings(self) -> Iterator[Reading]:
         """Make the readings, and yield each one. Keys are sampled in another thread."""
-        readings, sampler = Readings(), None
+        readings, sampler, thread = Readings(), None, None
         if self.monitor is not None and self.options.keys_per_second:
             sampler = KeySampler(self.monitor, self.options.keys_per_second)
             arguments = (lambda: self.latest, self.stopped)
-            runtime.new_thread(target=sampler.run, args=arguments, name="keys", daemon=True).start()
+            thread = runtime.new_thread(target=sampler.run, args=arguments, name="keys", daemon=True)
+            thread.start()
         for sample in self.samples:
+            if thread is not None and not thread.is_alive() and not self.stopped.is_set():
+                raise Stop("the thread that samples keys has failed")
             reading = readings.add_sample(sample)
             reading.keys = sampler.findings if sampler else None
             with self.news:

@@ -1,4 +1,4 @@
-"""What a process of `gossamer standby` has found. It prints each line once, and stores them all for `status`."""
+"""What a process of `gossamer standby` has found. It prints each new line, and stores them all for `status`."""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 It keeps no state of its own. Whatever interrupts a copy, it reads both sites again, and does what their roles call for.
 Meanwhile, each site has its keeper (keeper.py).
+
+An error that needs an operator ends it (common/stalls.py). A decision about the sites' roles or data does not: the
+process must keep the standby read-only meanwhile, and close the other site as soon as one is promoted.
 """
 
 from __future__ import annotations
@@ -18,8 +21,9 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import LoginRefused, Refused, Unreachable
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.parallel import in_parallel
+from gossamer.ops.common.stalls import REPEAT_S, RetryLimit
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.dataset import PrintLine
+from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.router import is_transient
 from gossamer.ops.standby.copying import ROUND_S, StandbyCopy
@@ -68,20 +72,36 @@ class Follower:
         self.stop = runtime.new_event()
         self.is_paired = False  # the sites were seen to be a pair, so an error is not one of the command line
         self.backoff_s = RETRY_S
+        self.retry_limit = RetryLimit()
+        self.has_finished = False  # after the stop, the standby got every write
         self.error: BaseException | None = None
 
     def run(self, stop: threading.Event) -> None:
-        """Return soon after `stop`, even if a site does not answer: ending the process at any moment is safe."""
+        """Return soon after `stop`, even if a site does not answer: ending the process at any moment is safe.
+
+        Raises DataError if the copy was not advancing then.
+        """
         self.stop = stop
         thread = runtime.new_thread(target=self.run_or_fail, name="standby", daemon=True)
         thread.start()
+        repeated_s = runtime.monotonic()
         while thread.is_alive() and not stop.wait(POLL_S):
-            pass
+            if runtime.monotonic() - repeated_s >= REPEAT_S:
+                repeated_s = runtime.monotonic()
+                for line in dict.fromkeys([*self.obstacles(), *self.findings.report().problems]):
+                    self.print_line(line)
         thread.join(STOP_S)
         if self.error is not None:
             raise self.error
         if self.is_paired:
             self.print_line(STILL_PAIRED)
+        if not self.has_finished and (obstacles := self.obstacles()):
+            raise DataError(f"stopped while the copy was not advancing: {obstacles[0]}")
+
+    def obstacles(self) -> list[str]:
+        """Why the copy does not advance."""
+        outages = [keeper.outage for keeper in self.keepers if keeper.outage]
+        return [*self.findings.problems.get("copy", ()), *outages, *self.findings.warnings.get("lag", ())]
 
     def run_or_fail(self) -> None:
         threads = [
@@ -122,6 +142,10 @@ class Follower:
             except (Waiting, *FAILURES) as error:
                 if self.options.dry_run or self.is_fatal(error):
                     raise
+                self.retry_limit.record(error)
+                if self.stop.is_set() and not self.retry_limit.is_counting():  # the stop may be its cause
+                    self.print_line(str(error))
+                    return 0.0
                 self.findings.set_problems("copy", [str(error)])
                 if is_outage(error) or len(sites) < 2 or type(error) in (Waiting, PairError):
                     return RETRY_S
@@ -185,6 +209,8 @@ class Follower:
         if not self.is_paired:
             roles_of(first, second)  # raises if the command line names a wrong site
         self.findings.set_problems("copy", [])
+        self.findings.set_warnings("lag", [])
+        self.retry_limit.record(None)
         self.print_line(f"another process copies into {owned}; this one takes over when that ends")
         while not self.stop.wait(POLL_S) and owned.read() and owned.has_live_owner():
             pass
@@ -200,6 +226,7 @@ class Follower:
                 Upkeep(copy).start()
                 runtime.new_thread(target=self.pass_on_stop, args=(copy,), daemon=True).start()
                 copy.advance()
+                self.retry_limit.record(None)
                 self.options = replace(self.options, allows_shrink=False)  # a later loss is another decision
                 self.print_line(f"{pair.standby} follows {pair.active}")
                 if not self.has_followed:
@@ -212,6 +239,7 @@ class Follower:
                         self.backoff_s = RETRY_S
                 copy.follow(is_last=True)
                 copy.finish()
+                self.has_finished = True
             except FAILURES:
                 copy.check()  # the first error is the cause
                 if copy.recorder is not None:

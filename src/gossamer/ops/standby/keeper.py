@@ -18,6 +18,7 @@ from gossamer.ops.backup.follow import FAILURES
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import as_list, sentinel_node
+from gossamer.ops.common.stalls import RetryLimit
 from gossamer.ops.common.targets import Target
 from gossamer.ops.standby.acl_rules import is_own
 from gossamer.ops.standby.copying import StandbyCopy
@@ -46,6 +47,8 @@ class SiteKeeper:
         self.state_s = 0.0
         self.nodes: object = None  # a summary of the last check, to notice a change
         self.opening_s = 0.0  # when the nodes of an active site are checked next
+        self.outage = ""  # why the last check could not connect to the site
+        self.retry_limit = RetryLimit()
         self.is_stopped = False
         self.due = runtime.new_event()
 
@@ -96,14 +99,18 @@ class SiteKeeper:
 
     def check(self) -> None:
         lines = []
+        outage: Exception | None = None
         try:
             self.look_after()
         except (Superseded, StandbyChanged):  # the next check reads the new state
             self.disconnect()
         except FAILURES as error:
+            outage = error if self.site is None else None
             self.disconnect()
             lines.append(f"cannot check {self.target}: {error}")
         self.findings.set_warnings(f"site {self.target}", lines)
+        self.outage = str(outage or "")
+        self.retry_limit.record(outage)
 
     def look_after(self) -> None:
         if self.copy is not None and self.copy.stop.is_set():

@@ -11,6 +11,7 @@ files hold. Names are relative, with `/` between their parts. New files and fold
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 from collections.abc import Iterator
@@ -22,6 +23,7 @@ from urllib.parse import unquote, urlsplit
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.console import print_error
+from gossamer.ops.common.errors import NeedsOperator
 from gossamer.ops.common.file_urls import is_file_url, local_path
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.readable import Readable
@@ -37,8 +39,8 @@ from gossamer.ops.stores.object_store import (
     open_store,
     request,
 )
-from gossamer.ops.stores.retries import Retries
-from gossamer.ops.stores.sftp import ABSENT, RMDIR, SftpClient, SftpFailure, SftpFile, SftpUpload
+from gossamer.ops.stores.retries import Retries, TemporaryFailure
+from gossamer.ops.stores.sftp import ABSENT, FAILURE, RMDIR, SftpClient, SftpFailure, SftpFile, SftpUpload
 from gossamer.system.files import make_private_directory, open_file
 
 READ_BYTES: Final = 1 << 16  # each read of a local file allocates its whole size first
@@ -59,6 +61,19 @@ class Absent(StoreError):
 
 class WriteAgain(StoreError):
     """The upload is lost, but writing the file again may succeed."""
+
+
+class StoreRefused(StoreError, NeedsOperator):
+    """The store rejects the login or the request, or its bucket does not exist."""
+
+
+def is_refusal(error: Exception) -> bool:
+    """False for an outage, and for a full disk: another job may free space."""
+    if isinstance(error, SftpFailure):
+        return error.code != FAILURE
+    if isinstance(error, OSError) and error.errno is not None:
+        return error.errno in (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOTDIR, errno.EEXIST)
+    return not isinstance(error, TemporaryFailure)
 
 
 def is_absent(error: Exception) -> bool:
@@ -85,7 +100,8 @@ def failures(location: str) -> Iterator[None]:
     except ExtraMissing as error:
         raise StoreError(str(error)) from None
     except Exception as error:
-        raise (Absent if is_absent(error) else StoreError)(f"{location}: {reason_line(error)}") from error
+        kind = Absent if is_absent(error) else StoreRefused if is_refusal(error) else StoreError
+        raise kind(f"{location}: {reason_line(error)}") from error
 
 
 class Upload(Protocol):

@@ -60,15 +60,14 @@ def was_replica(info: Info) -> bool:
 
 
 def is_no_restart(before: Info, after: Info, elapsed_s: float) -> bool:
-    """Whether a new process ran beside the one that it has replaced, or has another configuration file.
+    """Whether a new process ran beside the one that it has replaced.
 
     That proves nothing in a managed service, which names no executable.
     """
     if (before.get("executable") or "-") == "-" or after.run_id in (None, before.run_id):
         return False
     uptime_s = after.number("uptime_in_seconds")
-    has_overlapped = uptime_s is not None and uptime_s > elapsed_s + UPTIME_PRECISION_S
-    return has_overlapped or before.get("config_file") != after.get("config_file")
+    return uptime_s is not None and uptime_s > elapsed_s + UPTIME_PRECISION_S
 
 
 @dataclass(frozen=True)

@@ -18,6 +18,7 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, discover
+from gossamer.ops.common.errors import NeedsOperator
 from gossamer.ops.common.inquiries import databases_of, info_of
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import Info
@@ -38,6 +39,14 @@ class OtherSystem(Unreachable):
             "it is not part of the system that this command began with, or has restarted with other data; "
             "if it is the right server, start the command again",
         )
+
+
+class SystemReplaced(OtherSystem, NeedsOperator):
+    """An address that the user named leads to another system, and no known address leads to the tracked one."""
+
+
+class SystemSplit(Unreachable, NeedsOperator):
+    """The nodes have formed two clusters."""
 
 
 @dataclass
@@ -110,7 +119,7 @@ class TrackedSystem:
         best = max(candidates, key=lambda each: (each.match, known.shared_nodes(each.system)))
         for other in candidates:
             if other.match == best.match == Match.RELATED and known.are_rivals(best.system, other.system):
-                raise Unreachable(
+                raise SystemSplit(
                     best.seed, f"it and {other.seed} are now in separate clusters; start the command again"
                 )
         if best.match > Match.INCOMPLETE:
@@ -130,6 +139,7 @@ class TrackedSystem:
         found: list[Candidate] = []
         problems: list[Unreachable | Refused] = []
         covered: set[Address] = set()
+        foreign: list[Address] = []
         name = self.target.sentinel_name or known.sentinel_name
         for seed in dict.fromkeys([*self.seeds(), *further]):
             if seed in covered:
@@ -141,21 +151,24 @@ class TrackedSystem:
                 problems.append(error)
                 continue
             except SeveralPrimaries:  # this Sentinel no longer monitors it
-                problems.append(OtherSystem(seed))
+                foreign.append(seed)
                 continue
             found.append(Candidate(seed, system, match))
             if match == Match.SAME:
                 break
             if match >= Match.RELATED:
                 covered.update(system.seeds())
-            elif match == Match.NONE and seed not in self.departed:
-                problems.append(OtherSystem(seed))
+            elif match == Match.NONE:
+                foreign.append(seed)
         if any(each.match for each in found):
             return found
         if found:
             self.changed_s = runtime.monotonic()
-        answers = [each for each in problems if isinstance(each, Refused | OtherSystem)]
-        raise (answers or problems[-1:] or [OtherSystem(found[0].seed)])[0]
+        if refusals := [each for each in problems if isinstance(each, Refused)]:
+            raise refusals[0]  # that may be the system, for example while it is loading
+        if named := [seed for seed in foreign if seed in self.target.seeds]:
+            raise SystemReplaced(named[0])
+        raise OtherSystem(foreign[0]) if foreign else problems[-1]
 
     def judge(self, known: Identity, seed: Address, system: System, connect: Connect) -> Match:
         match = known.match(system, self.target.seeds)
@@ -337,4 +350,4 @@ def unreachable_if_refused() -> Iterator[None]:
     try:
         yield
     except Refused as error:
-        raise Unreachable(error.address, error.text) from None
+        raise Unreachable(error.address, error.text) from error

@@ -111,8 +111,12 @@ class BrowsePage(Page):
         """Begin to sample the servers, when the monitor is first used."""
 
         def sample(feed: Feed) -> None:
-            for _ in feed.readings():
-                pass
+            try:
+                for _ in feed.readings():
+                    pass
+            except Exception as error:  # the command ends, or it would serve its last reading for ever
+                self.workspace.main.error = f"the monitor has failed: {error!r}"
+                raise
 
         with self.feed_lock:
             if self.feed is None:
