@@ -23,6 +23,13 @@ RDB=good.rdb
 #> ### Finish the recovery
 expect "paid open new" cli MGET order:1 order:2 order:4
 grep -x 'auto-aof-rewrite-percentage 0' "$CONF"
+cli -e SET order:1 again
+gossamer restore good.rdb "$SERVER" --keys '*' || test $? = 1
+CONFLICTS=$(ls ~/.local/state/gossamer/removed/conflicts-*.rdb)
+cli -e SET order:2 newer
+#> When all data is back
+expect "paid newer" cli MGET order:1 order:2
+cli -e SET order:2 open
 await_children
 #> ## The server came back empty
 expect "save 3600 1 300 100 60 10000" cli CONFIG GET save
@@ -96,6 +103,6 @@ export REDISCLI_AUTH=$(cat new.password)
 expect paid cli GET order:1
 REDISCLI_AUTH=forgotten cli PING 2>&1 | grep WRONGPASS
 gossamer restore rescued.rdb "$SERVER" --exact 2>&1 | grep 'they are saved in'
-SAVED=$(ls ~/.local/state/gossamer/removed/*.rdb | tail -n 1)
+SAVED=$(ls ~/.local/state/gossamer/removed/removed-*.rdb | tail -n 1)
 #> The keys that only the wrong source had
 expect "paid open new accepted" cli MGET order:1 order:2 order:4 order:9

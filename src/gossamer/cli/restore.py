@@ -34,6 +34,10 @@ WRITE_COMMANDS: Final = (
     "set restore exists del function|load rename renamenx pexpireat append strlen rpush llen zadd zcard "
     "@set @hash @stream wait"
 )
+SHOWN_OPTIONS: Final = (
+    "user password-file sentinel-user allowed-peers via "
+    "cacert cacertdir cert tls-key sni tls-ciphers tls-ciphersuites"
+)
 
 
 def point_in_time(text: str) -> int:
@@ -85,6 +89,17 @@ def shown_target(word: str, target: Target | str) -> str:
     return f"{'rediss://' * bool(target.access.tls)}{target}{database}"
 
 
+def connection_words(arguments: Arguments) -> tuple[str, ...]:
+    """The connection options of this run, except for passwords."""
+    words = [
+        name for name in ("--tls", "--verify-hostname", "--insecure", "--askpass") if name in arguments.given
+    ]
+    for name in SHOWN_OPTIONS.split():
+        if value := getattr(arguments, name.replace("-", "_")):
+            words += [f"--{name}", value]
+    return tuple(words)
+
+
 def restore(arguments: Arguments) -> int:
     from gossamer.ops.backup.restore_jobs import run_restore
     from gossamer.ops.common.progress import Progress
@@ -96,7 +111,9 @@ def restore(arguments: Arguments) -> int:
         )  # a store named after its server may not exist yet
     origin, destination = locate(arguments.backup), locate_destination(arguments.target)
     check_output(arguments, arguments.target)
+    words = connection_words(arguments)  # reading the password file clears that option
     options = options_of(arguments, origin, destination)
+    options.connection_words = words
     options.replaces, options.allows_loss = arguments.replace or arguments.exact, arguments.allow_loss
     options.is_exact, options.removed_directory = arguments.exact, arguments.save_removed
     options.if_empty, options.if_backup_exists = arguments.if_empty, arguments.if_backup_exists
@@ -171,7 +188,7 @@ OPTIONS: Final = (
         default="",
         metavar="DIRECTORY|none",
         not_with="--follow",
-        help="where keys are saved before most of the selected ones are overwritten or deleted "
+        help="where keys are saved before they are overwritten or deleted "
         "(default: ~/.local/state/gossamer/removed)",
     ),
     flag(
@@ -221,7 +238,7 @@ SUBCOMMANDS: Final = (
             "gossamer restore old.example:6379 new.example:6379 --follow --hold",
             "gossamer restore /var/lib/redis 10.0.0.1:6379 --undo-flush",
         ],
-        needs=f"{SNAPSHOT_COMMANDS} {SCAN_COMMANDS} mget {WRITE_COMMANDS} get {FIND_SENTINELS}",
+        needs=f"{SNAPSHOT_COMMANDS} {SCAN_COMMANDS} mget {WRITE_COMMANDS} get multi exec {FIND_SENTINELS}",
         failures=failures,
     ),
 )

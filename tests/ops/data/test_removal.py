@@ -1,4 +1,4 @@
-"""--exact removes only what its source covers, and saves the keys before it removes most of a database or shard."""
+"""--exact removes only what its source covers, and saves the keys before it removes them."""
 
 import shutil
 
@@ -45,16 +45,12 @@ def keys_in(path):
     return sorted(succeeds("rdb", "-c", "justkeys", path).split())
 
 
-def test_most_of_a_database_is_saved_first_even_on_a_second_attempt(redis_pair, saved, tmp_path):
+def test_the_removed_keys_are_saved_in_a_private_file(redis_pair, saved):
     source, target = redis_pair
     do(source, fill("new", 100))
     do(target, fill("old", 9), "EXPIRE old1 9000", "XADD s 1 a b", "ZADD z 1 a")
     before = data(target)
     assert "would be saved" in succeeds("restore", source, target, "--exact", "--dry-run") and not saved()
-    (tmp_path / "file").touch()
-    assert "cannot be saved" in fails(
-        "restore", source, target, "--exact", "--save-removed", tmp_path / "file"
-    )
     assert data(target) == before
     output = succeeds("restore", source, target, "--exact")
     [path] = saved()
@@ -63,10 +59,10 @@ def test_most_of_a_database_is_saved_first_even_on_a_second_attempt(redis_pair, 
     assert data(target) == before and saved() == [path]
 
 
-def test_an_ordinary_refresh_saves_nothing(redis_pair, nodes, saved, tmp_path):
+def test_a_refresh_that_only_adds_keys_saves_nothing(redis_pair, nodes, saved, tmp_path):
     targets = redis_pair[1], tmp_path / "copy.rdb"
     for number in range(2):
-        do(nodes[1], f"DEL {{a}}{number}")
+        do(nodes[1], f"SET {{a}}new{number} 1")
         for target in targets:
             succeeds("restore", nodes[0], target, "--exact")
     succeeds("compare", *targets)
@@ -154,13 +150,12 @@ def test_a_file_is_guarded_like_a_server(redis_pair, saved, tmp_path):
         (["PING"], "--keys k1", True),
         (["PING"], "--db 0", True),
         (["FLUSHDB", fill("new", 20)], "", True),
-        (["DEL k1 k2"], "", False),
+        (["DEL k1"], "", True),
+        (["SET new 1"], "", False),
         (["PING"], "--keys k1 --save-removed none", False),
     ],
 )
-def test_a_file_is_saved_before_replace_drops_most_keys(
-    redis_pair, saved, tmp_path, change, options, is_saved
-):
+def test_a_file_is_saved_before_replace_drops_keys(redis_pair, saved, tmp_path, change, options, is_saved):
     source = redis_pair[0]
     do(source, fill("k", 9), "SELECT 1", "SET other 1")
     succeeds("restore", source, path := tmp_path / "a.rdb")

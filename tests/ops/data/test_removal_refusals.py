@@ -8,11 +8,10 @@ from gossamer.ops.backup.restore import PASSES
 from gossamer.ops.common.scanning import SlotsKeepMoving
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.copy import copy_marker
-from gossamer.ops.data import removed_keys
+from gossamer.ops.data import old_values
 from gossamer.ops.data.dataset import MARKER, DataError, Scope
 from gossamer.ops.data.destination import Destination
 from gossamer.ops.data.router import SystemRouter
-from gossamer.ops.data.snapshot_file import SnapshotFile
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
 from support.tools.data_path import at, fails, library, succeeds
 from support.tools.live_copies import copying
@@ -68,7 +67,7 @@ def test_saved_keys_keep_their_compaction_rules_and_field_expiry(source, target,
 
 def test_a_series_whose_rules_cannot_be_read_is_saved_with_a_warning(source, target, saved, monkeypatch):
     """As on Redis, for a user who may not run TS.INFO."""
-    monkeypatch.setattr(removed_keys, "recover_rules", lambda _, entry: entry.key != b"raw")
+    monkeypatch.setattr(old_values, "recover_rules", lambda _, entry: entry.key != b"raw")
     target.execute("TS.ADD", "raw", 1, 5)
     output = succeeds("restore", source, target, "--exact")
     assert any("may lack" in line and "raw" in line for line in output.splitlines()), output
@@ -76,16 +75,15 @@ def test_a_series_whose_rules_cannot_be_read_is_saved_with_a_warning(source, tar
     assert target.execute("TS.RANGE", "raw", "-", "+") == [[1, b"5"]]
 
 
-def test_keys_that_the_saved_file_cannot_hold_are_kept(source, target, saved, monkeypatch):
+def test_keys_that_the_saved_file_cannot_hold_get_another_file(source, target, saved, monkeypatch):
     """As in a cluster of several releases, whose first key comes from an old node."""
-    monkeypatch.setattr(
-        removed_keys,
-        "SnapshotFile",
-        lambda path, _, mode: SnapshotFile(path, VERSION_OLDEST_WRITTEN, mode=mode),
-    )
+    monkeypatch.setattr(old_values, "version_for_all_keys", lambda *_: VERSION_OLDEST_WRITTEN)
     target.execute(*EXPIRING_FIELD)
-    assert "cannot be saved" in fails("restore", source, target, "--exact")
-    assert keys_of(target) == ["h", "mine"] and not saved()
+    output = succeeds("restore", source, target, "--exact")
+    for path in saved():
+        assert f"gossamer restore {path}" in output
+        succeeds("restore", path, target, "--replace")
+    assert keys_of(target) == ["h", "mine", "new"] and target.execute("HTTL", "h", "FIELDS", 1, "f")[0] > 0
 
 
 def test_an_incomplete_restore_deletes_nothing_unless_the_loss_is_allowed(source, target):

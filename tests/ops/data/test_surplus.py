@@ -139,7 +139,7 @@ def test_resuming_an_unchanged_file_keeps_the_keys_of_clients(redis_pair, monkey
     assert sorted(do(target, "KEYS *")) == [b"a", b"mine"]
 
 
-def test_the_pass_after_a_restart_reads_nothing_back_and_removes_its_own_stale_keys(redis_pair, monkeypatch):
+def test_the_pass_after_a_restart_removes_its_own_stale_keys(redis_pair, monkeypatch):
     source = redis_pair[0]
     do(source, "MSET a 1 b 2 c 3")
     write_keys = ServerRestore.write_keys
@@ -154,7 +154,6 @@ def test_the_pass_after_a_restart_reads_nothing_back_and_removes_its_own_stale_k
 
         monkeypatch.setattr(ServerRestore, "write_keys", write_then_restart)
         assert "2 keys written" in succeeds("restore", source, target)
-        assert "cmdstat_dump" not in target.info("commandstats")
         assert do(target, "MGET a b c mine") == [b"new", None, b"3", b"1"]
 
 

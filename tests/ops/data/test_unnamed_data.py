@@ -1,4 +1,4 @@
-"""No tool overwrites or deletes what the user did not name, and a restore checks and saves before its first write."""
+"""No tool overwrites or deletes what the user did not name, and a restore checks before its first write."""
 
 import io
 import sys
@@ -198,9 +198,8 @@ def test_a_damaged_pipe_overwrites_nothing(kit_pair, target, tmp_path, monkeypat
     assert content(target) == content(kit_pair[0])
 
 
-def test_a_half_restored_source_and_an_unusable_directory_overwrite_nothing(kit_pair, old, target):
+def test_a_half_restored_source_overwrites_nothing(kit_pair, old, target):
     before = content(target)
-    assert "cannot be saved" in fails("restore", old, target, "--replace", "--save-removed", old)
     kit_pair[0].execute("SET", MARKER, '{"done": 0, "was_empty": true}')
     assert "had not finished" in fails("restore", kit_pair[0], target, "--exact", "--save-removed", "none")
     assert content(target) == before
@@ -211,18 +210,18 @@ def test_a_half_restored_source_and_an_unusable_directory_overwrite_nothing(kit_
     ("changed", "added", "options", "is_saved"),
     [
         (10, 4, "--exact", True),
-        (4, 4, "--exact", True),
-        (3, 2, "--exact", False),
-        (6, 0, "--replace", True),
-        (5, 0, "--replace", False),
-        (6, 0, "--exact --keys k*", True),
-        (5, 0, "--exact --keys k*", False),
-        (6, 0, "--replace --keys k*", True),
+        (0, 1, "--exact", True),
+        (0, 0, "--exact", False),
+        (1, 0, "--replace", True),
+        (0, 0, "--replace", False),
+        (1, 0, "--exact --keys k*", True),
+        (0, 4, "--exact --keys k*", False),
+        (1, 0, "--replace --keys k*", True),
         (0, 4, "--exact --keys added*", True),
     ],
 )
 @pytest.mark.parametrize("is_file", [False, True])
-def test_overwritten_and_deleted_keys_count_against_the_selected_ones(
+def test_overwritten_and_deleted_keys_are_saved(
     kit_pair, old, saved, changed, added, options, is_saved, is_file
 ):
     server = kit_pair[1]
@@ -240,12 +239,6 @@ def test_overwritten_and_deleted_keys_count_against_the_selected_ones(
         server.execute("FLUSHALL") if is_file else None
         succeeds("restore", path, server, "--replace", "--save-removed", "none")
         assert content(server) == before
-
-
-def test_a_small_share_of_the_selected_keys_is_not_saved(old, target, saved):
-    fill(target, "k", 100, "new")
-    succeeds("restore", old, target, "--replace", "--keys", "k*")
-    assert not saved()
 
 
 def test_keys_that_appear_during_the_restore_are_saved_too(old, target, saved, monkeypatch):

@@ -4,7 +4,7 @@ Owns which targets are refused, and how an interrupted restore resumes: until
 everything is written and checked, the key MARKER in the target records which restore is running.
 
 Invariant: a key is deleted only if --exact asks for that, or if this process wrote it. What can be checked is checked
-before the first write (`admit`).
+before the first write (`admit`). Every value that is overwritten or deleted is saved (`old_values.py`).
 
 The data is read in parts. A part is one snapshot: a file, or one shard of a backup or of a live server.
 """
@@ -24,7 +24,7 @@ from typing import Any, Final
 from gossamer.ops.backup.flushed_keys import flushed_keys
 from gossamer.ops.backup.origins import CollapsedBackup, NoBackup, parts_of
 from gossamer.ops.backup.restore_file import FileRestore
-from gossamer.ops.backup.restore_preview import Preview, by_shard, make_repeatable
+from gossamer.ops.backup.restore_preview import Preview, make_repeatable
 from gossamer.ops.backup.restore_source import (
     BackupRestoreOptions,
     check_duplicates,
@@ -36,6 +36,7 @@ from gossamer.ops.backup.restore_source import (
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Reply, Unreachable, Word
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Target, without_passwords
 from gossamer.ops.data.dataset import (
     MARKER,
@@ -57,20 +58,31 @@ from gossamer.ops.data.expiry import by_clock
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.indexes import carry_indexes, warn_of_shards
 from gossamer.ops.data.live_source import identifiers_in, is_forbidden
+from gossamer.ops.data.old_values import OldValues
 from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.reader import DataReader
-from gossamer.ops.data.removal import KeyCounts, RemovalPlan, note_deleted
-from gossamer.ops.data.removed_keys import NOWHERE, save_removed, write_live_keys
+from gossamer.ops.data.removal import RemovalPlan, note_deleted
+from gossamer.ops.data.removed_keys import NOWHERE
 from gossamer.ops.data.replica_target import refusal_text, unnamed_primary
 from gossamer.ops.data.router import SystemRouter
+from gossamer.ops.data.saved_keys import SavedKeys
+from gossamer.ops.data.saving_writer import SavingWriter
 from gossamer.ops.data.server_clock import warn_of_clocks
 from gossamer.ops.data.standby_site import TargetSite
-from gossamer.ops.data.surplus import Keys, beyond, delete_keys, held_keys, prune_definitions, prune_libraries
-from gossamer.ops.data.writer import TrialWriter
+from gossamer.ops.data.surplus import (
+    Keys,
+    beyond,
+    held_keys,
+    joined,
+    prune_definitions,
+    prune_libraries,
+)
+from gossamer.ops.data.writer import PIPELINED_KEYS, TrialWriter
 from gossamer.ops.topology.own_key import OwnKey
 from gossamer.ops.topology.system_ids import ids_of_sides, unrecognized_sides
 from gossamer.ops.topology.tracking import tracker_of
 from gossamer.rdb.transfer.conversion import Losses
+from gossamer.rdb.transfer.entries import Entry
 
 PASSES: Final = 3
 SHARDS_AT_ONCE: Final = 4  # this process cannot keep more servers busy
@@ -98,8 +110,9 @@ class ServerRestore:
         self.version = source_version(self.parts)  # as the first run found it
         self.may_have_leftovers = False  # an earlier run may have written keys that the source no longer has
         self.earlier: list[KeyLog] = []  # the keys that the earlier passes of this run have written
-        self.before: KeyCounts = {}
-        self.saved: KeyLog | None = None  # the keys that were saved before the first write, if most were
+        self.old_values: list[OldValues] = []  # of each pass
+        self.conflicts = SavedKeys(self.router, self.options.removed_directory, "conflicts", self.print_line)
+        self.saves_conflicts = not self.options.dry_run and self.options.removed_directory != NOWHERE
         self.markers: set[bytes] = set()  # the values that this run has set
         self.systems: dict[str, Any] = {}  # the IDs of the source and of the target
         self.is_recognized = True  # both are those of the interrupted run, if there was one
@@ -126,8 +139,7 @@ class ServerRestore:
 
     def mark(self, done: int) -> None:
         if self.marks:
-            before = [[*name, count] for name, count in self.before.items()]
-            state = {"done": done, "was_empty": self.was_empty, "version": self.version, "before": before}
+            state = {"done": done, "was_empty": self.was_empty, "version": self.version}
             value = json.dumps(self.plan | state | self.systems).encode()
             self.markers.add(value)
             self.on_marker("SET", value)
@@ -155,7 +167,6 @@ class ServerRestore:
         if not (count and options.if_empty):
             self.site.check_writable()
         marker = self.on_marker("GET")
-        self.before = key_counts(info_snapshot, marker)
         self.systems = ids_of_sides(
             self.parts[0].system_ids, self.router.system, info_snapshot.nodes.values()
         )
@@ -173,7 +184,7 @@ class ServerRestore:
             ) and not options.replaces:
                 raise DataError(
                     f"{self.target}: another restore or copy is running there or was interrupted; "
-                    "finish that one, use --replace, or empty it first"
+                    "finish that one, overwrite the existing keys with --replace, or empty it first"
                 )
             if options.is_selective() and not marker_state.get("scope"):
                 self.marks = False  # the other job still needs its marker
@@ -244,11 +255,11 @@ class ServerRestore:
         )
 
     def check_source(self, info_snapshot: InfoSnapshot) -> None:
-        """Check all that can be known before the first write, and save what would be lost if that is most keys."""
+        """Check all that can be known before the first write."""
         options, has_keys = self.options, info_snapshot.key_count(self.scope.in_target().db) > 0
         self.check_target(info_snapshot)
         needs_preview = (options.replaces and has_keys) and (
-            options.removed_directory != NOWHERE
+            options.dry_run
             or options.needs_one_database()
             or (options.is_exact and not options.allows_shrink)
             or not self.parts[0].is_live
@@ -260,14 +271,15 @@ class ServerRestore:
             with closing(
                 Preview(self.parts, self.router, options, self.progress, self.print_line)
             ) as preview:
-                preview.check(self.before)
-                self.saved = preview.save()
-                surplus = preview.plan.log.count
-                if surplus and not self.saved:  # otherwise `save` has warned
-                    self.warn_of_deletion(number_of(surplus, "key"))
+                preview.check()
+                if options.removed_directory == NOWHERE:
+                    if surplus := preview.plan.log.count:
+                        self.warn_of_deletion(number_of(surplus, "key"))
+                elif options.dry_run and preview.compares and preview.lost_count():
+                    self.print_line(f"note: {number_of(preview.lost_count(), 'old value')} would be saved")
         else:
             self.check_contents(reads_all=info_snapshot.key_count(options.into_db) > 0)
-            if options.is_exact and has_keys:
+            if options.is_exact and has_keys and options.removed_directory == NOWHERE:
                 self.warn_of_deletion("the selected keys")
 
     def warn_of_deletion(self, keys: str) -> None:
@@ -312,11 +324,31 @@ class ServerRestore:
         )
         try:
             self.mark(self.done)
-            with ExitStack() as resources:
+            with ExitStack() as resources, cleanup_on_error(self.conflicts.discard):
                 return self.run_passes(resources)
         except KeyboardInterrupt as interrupt:
             interrupt.add_note(self.progress_text())
             raise
+        finally:
+            self.report_old_values()
+
+    def report_old_values(self) -> None:
+        # A later pass may have saved what an earlier one wrote, so the files of the first are restored last.
+        paths = self.tally.saved_files = [
+            path for each in reversed(self.old_values) for path in each.finish()
+        ]
+        if paths:
+            self.print_line(f"note: to get the old values back, run: {self.options.command_for(paths)}")
+
+    def save_conflicts(self, reader: DataReader, entries: list[Entry]) -> None:
+        if not self.saves_conflicts:
+            return
+        try:
+            self.conflicts.add(entries, reader.version)
+        except DataError as error:
+            self.print_line(f"warning: the source's values of the keys in conflict are not saved: {error}")
+            self.saves_conflicts = False
+            self.conflicts.discard()
 
     def progress_text(self) -> str:
         """Requests may be unanswered, so the counts are lower bounds."""
@@ -344,7 +376,8 @@ class ServerRestore:
                 if not destination.has_failed_over:
                     break
             self.done, self.is_resumed = 0, True
-            # Much cheaper than reading back the keys of the last pass.
+            self.conflicts.discard()
+            # The keys of the last pass are no conflicts, even if the source has changed them since.
             self.replaces |= self.was_empty and self.is_recognized
             if self.replaces and self.parts[0].is_live:
                 self.earlier.append(destination.stored)
@@ -353,15 +386,29 @@ class ServerRestore:
                 raise DataError(f"{self.target}: a failover may have dropped writes; run the restore again")
             self.print_line(f"{self.target}: a failover or restart may have dropped writes; restoring again")
         tally.held -= self.marks
+        tally.conflict_files = self.conflicts.paths()
         return tally
+
+    def choose_writer(self, destination: Destination) -> None:
+        options, before = self.options, destination.before
+        if options.dry_run:
+            destination.writer = TrialWriter(self.router, self.tally, self.replaces, destination.expect)
+        elif self.replaces:
+            renews_ttls = options.ttl == "shift" and not self.parts[0].is_live
+            nodes = list(before.nodes.values())
+            old = OldValues(self.router, nodes, options.removed_directory, renews_ttls, self.print_line)
+            self.old_values.append(old)
+            if old.is_saving:
+                is_empty = before.key_count(self.scope.in_target().db) <= int(self.marks)
+                destination.writer = SavingWriter(destination.writer, old, is_empty)
 
     def write(self, destination: Destination) -> None:
         options, tally = self.options, destination.tally
         width = min(len(self.router.addresses), SHARDS_AT_ONCE)
         reader = DataReader(self.parts, self.scope, tally, self.progress, width)
         reader.own_markers = self.markers
-        if options.dry_run:
-            destination.writer = TrialWriter(self.router, tally, self.replaces, destination.expect)
+        self.choose_writer(destination)
+        destination.writer.on_conflicts = partial(self.save_conflicts, reader)
         try:
             self.write_keys(reader, destination)
             if not options.dry_run:
@@ -408,39 +455,16 @@ class ServerRestore:
         """Delete the candidates that the source covers and lacks."""
         options = self.options
         with closing(RemovalPlan(reader, self.router.is_cluster())) as plan:
-            before = self.before if options.is_exact else key_counts(destination.before, None)
-            plan.find(destination.stored, candidates, before, partial(by_shard, self.router))
+            plan.find(destination.stored, candidates)
             if not options.allows_shrink:
                 plan.check_source(str(self.target), options.is_exact and is_half_restored(reader))
-            if self.saved:
-                self.save_new_keys(self.saved, plan.log)
-            elif plan.is_most:
-                write = partial(write_live_keys, self.router, plan.log, self.print_line)
-                save_removed(options.removed_directory, plan.reason_to_save(), write, self.print_line)
-            for db_index, keys in plan.log.by_database():
+            for db_index, keys in joined(plan.log.by_database(), PIPELINED_KEYS):
                 if not options.dry_run:
                     self.has_deleted = True
-                    delete_keys(self.router, ((db_index, key) for key in keys))
+                    self.old_values[-1].delete(db_index, keys)
                 reader.tally.deleted += len(keys)
                 note_deleted(reader.tally, "keys", (label(db_index, key) for key in keys), options.dry_run)
         return plan
-
-    def save_new_keys(self, saved: KeyLog, doomed: KeyLog) -> None:
-        """Clients may have created keys since the others were saved."""
-        with closing(KeyLog()) as new:
-            for db_index, keys in beyond(saved, doomed.by_database()):
-                new.append_keys(db_index, keys, [])
-            if new.count:
-                write = partial(write_live_keys, self.router, new, self.print_line)
-                reason = (
-                    f"{number_of(new.count, 'more key to delete has', 'more keys to delete have')} appeared "
-                    "during the restore"
-                )
-                save_removed(self.options.removed_directory, reason, write, self.print_line, new.count == 1)
-
-    def close(self) -> None:
-        if self.saved:
-            self.saved.close()
 
     def prune_extras(self, plan: RemovalPlan, extras: Extras, tally: KeyTally) -> None:
         is_dry_run = self.options.dry_run
@@ -496,22 +520,6 @@ def source_version(parts: Sequence[Part]) -> list[list[int]] | None:
     return [[part.size_bytes, os.stat(part.name).st_ctime_ns] for part in files]
 
 
-def key_counts(info_snapshot: InfoSnapshot, marker: Reply) -> KeyCounts:
-    """How many keys each database of each shard had before this restore and any interrupted one."""
-    counts = {
-        (str(address), db_index): count
-        for address, fields in info_snapshot.nodes.items()
-        for db_index, count in fields.databases().items()
-    }
-    if isinstance(marker, bytes):
-        with suppress(KeyError, TypeError, ValueError):  # it is from an earlier release, or from a live copy
-            return {
-                (name, db): min(count, counts.get((name, db), 0))
-                for name, db, count in marked(marker)["before"]
-            }
-    return counts
-
-
 def holds_data(destination: Target | str, options: BackupRestoreOptions) -> bool:
     """Whether the destination has data, so that --if-empty has nothing to do. A partial restore does not count."""
     if isinstance(destination, str):
@@ -565,5 +573,5 @@ def restore(
         job = ServerRestore(parts, router, options, progress, print_line)
         if parts[0].is_live:  # the next run may read from other nodes
             job.plan.update(parts=[without_passwords(word)], taken_ms=[0])
-        with closing(job), tracker_of(router.target).recognizing_data(job.own_key):
+        with tracker_of(router.target).recognizing_data(job.own_key):
             return job.run() if job.admit() else None

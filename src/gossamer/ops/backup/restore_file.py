@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from collections import Counter
 from collections.abc import Generator, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
@@ -19,7 +18,6 @@ from gossamer.ops.backup.restore_source import (
     is_incomplete,
     timed_batches,
 )
-from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.aof_files import has_usual_aof
 from gossamer.ops.data.dataset import (
@@ -36,7 +34,7 @@ from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.partitions import KeyLog, seen_keys
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.removal import RemovalPlan, note_deleted
-from gossamer.ops.data.removed_keys import NOWHERE, save_removed, write_copy
+from gossamer.ops.data.removed_keys import NOWHERE, NoDirectory, save_anywhere, write_copy
 from gossamer.ops.data.server_clock import ServerClock
 from gossamer.ops.data.snapshot_file import SnapshotFile
 from gossamer.ops.data.sources import SourceError, file_source
@@ -50,8 +48,11 @@ DIGEST_BYTES: Final = 8
 
 
 def versions_of(batch: list[Entry]) -> list[bytes]:
-    """Each key, followed by a hash of its value that does not depend on the encoding."""
-    hashes = (hash((each.kind, each.content, frozenset(each.fields))) for each in map(digest_of, batch))
+    """Each key, followed by a hash of its value, in any encoding, and of whether it expires."""
+    hashes = (
+        hash((each.kind, each.content, frozenset(each.fields), each.expire_at_ms < 0))
+        for each in map(digest_of, batch)
+    )
     return [
         entry.key + number.to_bytes(DIGEST_BYTES, signed=True)
         for entry, number in zip(batch, hashes, strict=True)
@@ -84,7 +85,6 @@ class FileRestore:
         self.written, self.old_keys = KeyLog(), KeyLog()
         self.new_versions, self.old_versions = KeyLog(), KeyLog()
         self.compares = self.options.removed_directory != NOWHERE
-        self.old_counts: Counter[tuple[str, int]] = Counter()
         self.kept_extras = Extras()
         self.reason_to_save = ""  # why a copy of the old file is needed
 
@@ -125,11 +125,25 @@ class FileRestore:
                 self.reason_to_save = f"the contents of {self.path} are replaced by no keys"
             elif old_extras:
                 self.plan_replacement()
-            if self.reason_to_save:
-                write = partial(write_copy, self.path)
-                save_removed(options.removed_directory, self.reason_to_save, write, self.print_line)
+            if self.reason_to_save and self.compares:
+                self.save_old_file(is_readable=old_extras is not None)
             file.finish()
         return tally
+
+    def save_old_file(self, is_readable: bool) -> None:
+        reason, directory = self.reason_to_save, self.options.removed_directory
+        if self.options.dry_run:
+            self.print_line(f"note: {reason}, so they would be saved")
+            return
+        try:
+            path = save_anywhere(directory, "removed", partial(write_copy, self.path), self.print_line)
+        except NoDirectory as error:
+            self.print_line(f"warning: {self.path} is overwritten without being saved: {error}")
+            return
+        self.tally.saved_files = [path]
+        self.print_line(f"note: {reason}, so they are saved in {path}")
+        if is_readable:
+            self.print_line(f"note: to get the old values back, run: {self.options.command_for([path])}")
 
     def timed(self, reader: DataReader, ttl: str) -> Generator[list[Entry]]:
         return timed_batches(reader, ttl, lambda batch: [(self.clock(), batch)])
@@ -158,7 +172,6 @@ class FileRestore:
         try:
             for batch in reader.batches():
                 self.old_keys.append_keys(batch[0].db_index, keys_of(batch), [])
-                self.old_counts[self.path, batch[0].db_index] += len(batch)
                 if self.compares:
                     self.old_versions.append_keys(batch[0].db_index, versions_of(batch), [])
         except (DataError, SourceError) as error:
@@ -179,17 +192,11 @@ class FileRestore:
 
     def plan_replacement(self) -> None:
         """Without --exact, the file loses every value that was not written again, whatever the source covers."""
-        lost: Counter[int] = Counter()
-        for db_index, keys in beyond(self.new_versions, self.old_versions.by_database()):
-            lost[db_index] += len(keys)
-        if any(2 * count > self.old_counts[self.path, db_index] for db_index, count in lost.items()):
-            self.reason_to_save = (
-                f"the {number_of(lost.total(), 'key')} that {self.path} loses "
-                f"{'includes' if lost.total() == 1 else 'include'} most of a database"
-            )
+        if any(beyond(self.new_versions, self.old_versions.by_database())):
+            self.reason_to_save = f"keys of {self.path} are overwritten or deleted"
 
-    def find_overwritten(self) -> None:
-        """The written keys that the old file has, but not with that value."""
+    def overwrites_values(self) -> bool:
+        """Whether the old file has one of the written keys with another value."""
         changed = (
             (db_index, [version[:-DIGEST_BYTES] for version in versions])
             for db_index, versions in beyond(self.new_versions, self.old_versions.by_database())
@@ -197,10 +204,7 @@ class FileRestore:
         with seen_keys() as written:
             for db_index, keys in self.written.by_database():
                 written.unseen_keys(db_index, keys)
-            for db_index, keys in changed:
-                unwritten = set(written.unseen_keys(db_index, keys))
-                if overwritten := [key for key in keys if key not in unwritten]:
-                    self.plan.overwritten.append_keys(db_index, overwritten, [])
+            return any(len(written.unseen_keys(db_index, keys)) < len(keys) for db_index, keys in changed)
 
     def incomplete(self) -> DataError:
         losses = "; ".join(loss_lines(self.tally.losses))
@@ -208,14 +212,13 @@ class FileRestore:
 
     def plan_removal(self) -> None:
         plan = self.plan
-        self.find_overwritten()
-        plan.find(self.written, self.old_keys.by_database(), self.old_counts, lambda keys: {self.path: keys})
+        plan.find(self.written, self.old_keys.by_database())
         if plan.log.count and is_incomplete(self.reader, self.options):
             raise self.incomplete()
         if not self.options.allows_shrink:
             plan.check_source(self.path, is_half_restored(self.reader))
-        if plan.is_most:
-            self.reason_to_save = plan.reason_to_save()
+        if plan.log.count or self.overwrites_values():
+            self.reason_to_save = f"keys of {self.path} are overwritten or deleted"
         for db_index, keys in plan.log.by_database():
             self.tally.deleted += len(keys)
             note_deleted(self.tally, "keys", (label(db_index, key) for key in keys), self.options.dry_run)

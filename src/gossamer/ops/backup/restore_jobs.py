@@ -99,7 +99,17 @@ def run_restore(
     for line in loss_lines(tally.losses):
         outcome.record_error(f"lost: {line}")
         print_error(f"lost: {line}")
+    if tally.existing:
+        print_error(f"note: {conflict_advice(tally, options)}")
     return 1 if tally.losses.counts and not options.allows_loss else 0
+
+
+def conflict_advice(tally: KeyTally, options: BackupRestoreOptions) -> str:
+    """The same command with --replace would also undo what clients have done to all other keys since."""
+    if not tally.conflict_files:
+        return "to overwrite a key in conflict, select only that key, with --db N --keys NAME --replace"
+    command = options.command_for(tally.conflict_files, "keep" if options.ttl == "keep" else "shift")
+    return f"to overwrite only the {number_of(tally.existing, 'key')} in conflict, run: {command}"
 
 
 def run_compare(
@@ -199,6 +209,8 @@ def tally_document(tally: KeyTally) -> Document:
         **{what.replace(" ", "_"): count for what, count in tally.outcomes().items()},
         "deleted": tally.deleted,
         "target_keys": tally.held if tally.held >= 0 else None,
+        "saved_files": tally.saved_files,
+        "conflict_files": tally.conflict_files,
         "notes": loss_documents(tally.notes),
         "losses": loss_documents(tally.losses),
     }

@@ -1,12 +1,12 @@
-"""Finds out what a restore would overwrite and delete in a live system, before its first write.
+"""Checks a restore that overwrites or deletes keys in a live system, before its first write.
 
-It reads the source once more than the restore itself does, and compares each value with the target's.
+It reads the source once more than the restore itself does.
 """
 
 from __future__ import annotations
 
 import weakref
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import closing
 from functools import partial
 
@@ -19,9 +19,7 @@ from gossamer.ops.backup.restore_source import (
     timed_batches,
 )
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.common.client import Refused
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.data.conflicts import absent_keys, already_held
 from gossamer.ops.data.dataset import DataError, KeyTally, Part, PrintLine
 from gossamer.ops.data.destination import check_databases
@@ -29,12 +27,11 @@ from gossamer.ops.data.expiry import by_clock
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.partitions import KeyLog, Partitions
 from gossamer.ops.data.reader import DataReader
-from gossamer.ops.data.removal import KeyCounts, RemovalPlan
-from gossamer.ops.data.removed_keys import NOWHERE, save_removed, write_live_keys
+from gossamer.ops.data.removal import RemovalPlan
+from gossamer.ops.data.removed_keys import NOWHERE
 from gossamer.ops.data.router import Interrupted, SystemRouter
-from gossamer.ops.data.shards import SlotsMoved
 from gossamer.ops.data.sources import CHUNK_BYTES
-from gossamer.ops.data.surplus import Keys, held_keys
+from gossamer.ops.data.surplus import held_keys
 from gossamer.rdb.transfer.entries import Entry
 from gossamer.rdb.transfer.entry_batches import keys_of
 
@@ -49,12 +46,8 @@ def make_repeatable(part: Part) -> None:
     part.opener, part.size_bytes, part.is_repeatable = lambda: ChunkReader(chunks.read(0)), chunks.end, True
 
 
-def by_shard(router: SystemRouter, keys: list[bytes]) -> dict[str, list[bytes]]:
-    return {str(address): group for address, group in router.by_owner(keys).items()}
-
-
 class Preview:
-    """Call `check`, then `save`. Both raise DataError, after which nothing may be written."""
+    """`check` raises DataError, after which nothing may be written."""
 
     def __init__(
         self,
@@ -73,9 +66,11 @@ class Preview:
         self.source_keys = KeyLog()
         self.shared = 0  # keys that both sides have
         self.identical = 0  # those of them that are known to have the same value
-        self.compares = options.removed_directory != NOWHERE or options.needs_one_database()
+        self.compares = options.needs_one_database() or (
+            options.dry_run and options.removed_directory != NOWHERE
+        )
 
-    def check(self, before: KeyCounts) -> None:
+    def check(self) -> None:
         options, target = self.options, str(self.router.target)
         self.read_source()
         check_duplicates(self.reader, options)
@@ -85,7 +80,8 @@ class Preview:
                     f"{target} is unchanged, because the replay of {part.name} has missing keys ({part.missing}); "
                     "--allow-loss restores the others"
                 )
-        self.find_losses(before)
+        if options.is_exact and not is_incomplete(self.reader, options):
+            self.plan.find(self.source_keys, held_keys(self.router, self.scope.in_target()))
         if options.is_exact and not options.allows_shrink:
             self.plan.check_source(target, is_half_restored(self.reader))
         if options.needs_one_database():
@@ -100,7 +96,8 @@ class Preview:
                         self.scope.for_one_database(reader.databases)
                     check_databases(self.router, self.scope, reader.databases - checked)
                     checked |= reader.databases
-                self.source_keys.append_keys(batch[0].db_index, keys_of(batch), [])
+                if self.options.is_exact:
+                    self.source_keys.append_keys(batch[0].db_index, keys_of(batch), [])
                 self.compare(batch)
 
     def compare(self, batch: list[Entry]) -> None:
@@ -115,27 +112,14 @@ class Preview:
         except DataError as error:
             if not is_forbidden(error) and not isinstance(error, Interrupted):
                 raise
-            self.print_line(f"warning: values are overwritten without being saved: {error}")
+            self.print_line(f"warning: the values of the target can be neither compared nor saved: {error}")
             self.compares, self.identical = False, 0
-            self.plan.overwritten.close()
-            self.plan.overwritten = KeyLog()
             return
         self.identical += sum(are_held)
-        if differing := [entry.key for entry, is_held in zip(shared, are_held, strict=True) if not is_held]:
-            self.plan.overwritten.append_keys(db_index, differing, [])
 
-    def find_losses(self, before: KeyCounts) -> None:
-        plan, split = self.plan, partial(by_shard, self.router)
-        held: Iterable[Keys] = held_keys(self.router, self.scope.in_target())
-        if self.options.is_exact and not is_incomplete(self.reader, self.options):
-            plan.find(self.source_keys, held, before, split)
-            return
-        if self.scope.patterns and plan.overwritten.count:
-            try:
-                before = plan.count_selected(held, before, split)
-            except (Refused, SlotsMoved):  # a restore that deletes nothing does not depend on SCAN
-                before = plan.count_selected(self.source_keys.by_database(), before, split)
-        plan.measure(self.source_keys, before, split)
+    def lost_count(self) -> int:
+        """The keys that would be deleted, and if `compares`, those that would get another value."""
+        return self.shared - self.identical + self.plan.log.count
 
     def check_chosen_database(self) -> None:
         """The target's address names a database, and the source has keys in one other. Is that the one meant?
@@ -143,7 +127,7 @@ class Preview:
         It is if the target's database is evidently a copy of it. Database 0 is where keys are by default, so for it
         a common key name is enough.
         """
-        wanted, replaced = self.scope.into_db, self.shared - self.identical + self.plan.log.count
+        wanted, replaced = self.scope.into_db, self.lost_count()
         for found in self.reader.databases - {wanted} if replaced else ():
             is_copy = self.identical > replaced or (found == 0 and self.shared > 0)
             if not is_copy or any(wanted in part.earlier_databases for part in self.reader.parts):
@@ -152,20 +136,6 @@ class Preview:
                     f"which would replace {number_of(replaced, 'key')} of database {wanted} in {self.router.target}; "
                     f"if you mean that, pass --db {found}"
                 )
-
-    def save(self) -> KeyLog | None:
-        """If most keys would be lost, save them and return their names. The caller closes the result."""
-        plan = self.plan
-        if not plan.is_most:
-            return None
-        lost = KeyLog()
-        with cleanup_on_error(lost.close):
-            for log in (plan.overwritten, plan.log):
-                for db_index, keys in log.by_database():
-                    lost.append_keys(db_index, keys, [])
-            write = partial(write_live_keys, self.router, lost, self.print_line)
-            save_removed(self.options.removed_directory, plan.reason_to_save(), write, self.print_line)
-        return lost
 
     def close(self) -> None:
         self.plan.close()

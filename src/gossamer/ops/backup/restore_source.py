@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Callable, Generator, Iterable
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
@@ -42,7 +43,7 @@ class BackupRestoreOptions(Choice):
     ttl: str = "shift"  # or "keep", "drop" or "drop-all"
     replaces: bool = False
     is_exact: bool = False  # delete what the source does not have; needs `replaces`
-    removed_directory: str = ""  # see `save_removed`
+    removed_directory: str = ""  # see removed_keys.py
     if_empty: bool = False
     if_backup_exists: bool = False
     dry_run: bool = False
@@ -50,15 +51,25 @@ class BackupRestoreOptions(Choice):
     flush_number: int = 0  # 0: the only flush
     merges: bool = True  # whether several databases may go into `into_db`
     target_word: str = ""  # the target as a recommended command names it
+    connection_words: tuple[
+        str, ...
+    ] = ()  # the options that such a command needs to connect, without secrets
+
+    def command_for(self, paths: Iterable[str], ttl: str = "keep") -> str:
+        """The command line that writes the keys of these files, and no others, into the target."""
+        words = [self.target_word, "--replace", "--ttl", ttl, *self.connection_words]
+        words += ["--save-removed", self.removed_directory] * bool(self.removed_directory)
+        return " && ".join(shlex.join(["gossamer", "restore", path, *words]) for path in paths)
 
     def request(self, has_written: bool) -> Request:
-        """The same restore. After this one has written keys, another one must overwrite them."""
+        """The same restore. It must overwrite the keys that this one wrote into an empty target, but no client's."""
         words = [word for pattern in self.keys for word in ("--keys", pattern_text(pattern))]
         words += ["--db", str(self.db)] * (self.db >= 0)
         words += ["--into-db", str(self.into_db)] * (self.merges and self.into_db >= 0)
         words += ["--ttl", self.ttl] * (self.ttl != "shift")
         words += ["--save-removed", self.removed_directory] * bool(self.removed_directory)
-        if self.is_exact or self.replaces or (has_written and not self.dry_run):
+        has_only_own_keys = not self.is_selective() or self.target_word.endswith(".rdb")
+        if self.is_exact or self.replaces or (has_written and not self.dry_run and has_only_own_keys):
             words.append("--exact" if self.is_exact else "--replace")
         elif not self.is_selective() and not self.target_word.endswith(".rdb"):
             words += ["--keys", "*"]  # the target need not be empty

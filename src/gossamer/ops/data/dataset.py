@@ -142,6 +142,8 @@ class KeyTally:
         self.rejected = 0  # the target cannot hold them
         self.deleted = 0  # keys that only the target had
         self.held = -1  # all keys of the target afterwards; -1 if not counted
+        self.saved_files: list[str] = []  # have the target's old values; to be restored in this order
+        self.conflict_files: list[str] = []  # have the source's values of the keys that count as `existing`
         self.losses = Losses()  # what did not reach the target; unlike notes, these fail the job
         self.notes = Losses()
 

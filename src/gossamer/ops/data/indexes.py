@@ -16,7 +16,7 @@ from gossamer.rdb.transfer.conversion import Losses
 
 PROBE: Final = b"gossamer:restore:probe"
 DEFINING_FIELDS: Final = ("index_options", "index_definition", "attributes", "stopwords_list")
-CONFLICT: Final = "the target has another definition; --replace overwrites it"
+CONFLICT: Final = "the target has another definition; --replace overwrites it, but existing keys too"
 
 T = TypeVar("T")
 

@@ -25,6 +25,7 @@ from gossamer.rdb.reader import KeyAttributes
 from gossamer.rdb.transfer.entries import Entry
 from gossamer.rdb.types.templates import as_plain_hash, is_templated
 from gossamer.resp.errors import NO_SUCH_KEY
+from gossamer.resp.pipelines import key_requests
 from gossamer.resp.reply_reader import ErrorReply
 
 FIRST_BATCH_KEYS: Final = 4
@@ -141,6 +142,25 @@ class KeyReader:
         ]:
             self.read_protection(unsure)
         return entries
+
+    def read_pipelined(self, db_index: int, keys: list[bytes]) -> list[Entry]:
+        """The keys that exist, in any order. Only those without a regular reply take the slower `read_batch`."""
+        found: list[Entry] = []
+        unread: list[bytes] = []
+        for address, group in self.router.by_owner(keys).items():
+            replies = None
+            if self.is_exact() and self.protecting.get(address) is False:
+                data = key_requests([b"DUMP", b"PEXPIRETIME"], group)
+                replies = self.router.send(address, db_index, data, 2 * len(group)).wait()
+            if replies is None:
+                unread += group
+                continue
+            for key, payload, expiry in zip(group, replies[::2], replies[1::2], strict=True):
+                if (entry := self.entry_of((db_index, key), payload, expiry, 0)) is not None:
+                    found.append(entry)
+                elif payload is not None:
+                    unread.append(key)
+        return found + [each for each in self.read_batch([(db_index, key) for key in unread]) if each]
 
     def may_be_protected(self, db_index: int, key: bytes) -> bool:
         """Each node is asked once. Its RDB version does not tell: Gossamer keeps the marks in every mode."""

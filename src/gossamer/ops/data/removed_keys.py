@@ -1,4 +1,4 @@
-"""Saves the keys that a restore is about to remove or overwrite, in an RDB file that only this user can read.
+"""Saves the keys that a tool is about to remove or overwrite, in an RDB file that only this user can read.
 
 By default the file is in neither the working directory nor the target's: a folder of snapshots is a source, and
 would gain these keys. No tool deletes or overwrites it.
@@ -31,6 +31,10 @@ PRIVATE: Final = 0o600
 WITHOUT_RULES: Final = "saved time series may lack their compaction rules"
 
 
+class NoDirectory(DataError):
+    """A file could be written in none of the directories."""
+
+
 def default_directory() -> str:
     """The user's state directory, or the temporary one where there is no writable home, as in many containers."""
     state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser(os.path.join("~", ".local", "state"))
@@ -38,6 +42,27 @@ def default_directory() -> str:
     while not os.path.exists(existing) and existing != os.path.dirname(existing):
         existing = os.path.dirname(existing)
     return directory if os.path.isdir(existing) and os.access(existing, os.W_OK) else tempfile.gettempdir()
+
+
+def new_path(directory: str, prefix: str) -> str:
+    os.makedirs(directory, 0o700, exist_ok=True)
+    name = f"{prefix}-{runtime.utc_now():%Y%m%d-%H%M%S}-{runtime.token_hex(4)}.rdb"
+    return os.path.abspath(os.path.join(directory, name))
+
+
+def save_anywhere(directory: str, prefix: str, write: Callable[[str], None], print_line: PrintLine) -> str:
+    """Have `write` create a new file in this directory, or else in the default one. Raises NoDirectory."""
+    problems: list[str] = []
+    for candidate in dict.fromkeys((directory, "")):
+        try:
+            write(path := new_path(candidate or default_directory(), prefix))
+        except (OSError, DataError) as error:
+            problems.append(str(error))
+        else:
+            for problem in problems:
+                print_line(f"warning: {os.path.dirname(path)} is used instead of {directory}: {problem}")
+            return path
+    raise NoDirectory("; ".join(problems))
 
 
 def save_removed(
@@ -52,9 +77,7 @@ def save_removed(
         if is_dry_run():
             print_line(f"warning: {reason}, so {they} would be saved in {directory}")
             return
-        os.makedirs(directory, 0o700, exist_ok=True)
-        name = f"removed-{runtime.utc_now():%Y%m%d-%H%M%S}-{runtime.token_hex(4)}.rdb"
-        write(path := os.path.join(directory, name))
+        write(path := new_path(directory, "removed"))
     except (OSError, DataError, Refused) as error:
         raise DataError(
             f"{reason}, and cannot be saved, so {they} {are} kept: {error}. "

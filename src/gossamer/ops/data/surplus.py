@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
+from itertools import groupby, islice
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.client import Word
@@ -65,6 +66,14 @@ def beyond(wanted: KeyLog, candidates: Iterable[Keys]) -> Iterator[Keys]:
         for db_index, keys in candidates:
             if unseen := seen.unseen_keys(db_index, keys):
                 yield db_index, unseen
+
+
+def joined(batches: Iterable[Keys], size: int) -> Iterator[Keys]:
+    """The same keys in batches of `size`, as far as their databases allow."""
+    for db_index, group in groupby(batches, lambda batch: batch[0]):
+        keys = (key for _, batch in group for key in batch)
+        while batch := list(islice(keys, size)):
+            yield db_index, batch
 
 
 def delete_keys(router: Router, names: Iterable[Name]) -> None:

@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
 from gossamer.datatypes.back_lengths import UNKNOWN
-from gossamer.ops.common.client import LargeArgument, Refused, Word, text_of
+from gossamer.ops.common.client import LargeArgument, Refused, Reply, Word, text_of
 from gossamer.ops.common.refusals import is_denial
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.conflicts import absent_keys, already_held
@@ -50,7 +50,7 @@ from gossamer.rdb.transfer.conversion import Losses, can_hold, payload_for
 from gossamer.rdb.transfer.entries import Entry, oldest_version
 from gossamer.rdb.transfer.entry_batches import batches_of, is_long_bitmap, keys_of, of_types
 from gossamer.rdb.transfer.entry_times import DamagedEntry, has_expired
-from gossamer.rdb.transfer.write_requests import LARGE_BYTES, VERSIONS, RequestEncoder
+from gossamer.rdb.transfer.write_requests import LARGE_BYTES, VERSIONS, EncodedBatch, RequestEncoder
 from gossamer.rdb.types.expiring_sets import is_expiring_set
 from gossamer.rdb.types.foreign import LOST_BITMAP, LOST_PATH_HASH, LOST_PROTECTION, LOST_RATE_LIMITER
 from gossamer.rdb.types.modules import module_type_name
@@ -66,7 +66,8 @@ ATTEMPTS: Final = 3
 # Gossamer accepts the RDB versions that have these types, but cannot hold every value of them.
 UNCONVERTIBLE: Final = {TYPE_PATH_HASH: LOST_PATH_HASH, TYPE_RATE_LIMITER: LOST_RATE_LIMITER}
 FOREIGN_TYPES: Final = frozenset((TYPE_BITMAP, *UNCONVERTIBLE))
-LOST_EXISTING: Final = "keys were not written because the target has another value (--replace overwrites it)"
+IN_CONFLICT: Final = "keys were not written because the target has another value"
+LOST_EXISTING: Final = f"{IN_CONFLICT} (--replace overwrites it)"
 
 
 class Encoded(NamedTuple):
@@ -174,6 +175,8 @@ class KeyWriter:
         self.on_full: Callable[[Entry], None] | None = (
             None  # if set, OOM is the loss of an entry, not an error
         )
+        # If set, it gets the entries that are in conflict, and its owner advises what to do with them.
+        self.on_conflicts: Callable[[list[Entry]], None] | None = None
         self.pending: list[Entry] = []
         self.pending_bytes = 0
         self.encoders = defaultdict[Address, RequestEncoder](partial(RequestEncoder, self.replaces))
@@ -210,10 +213,7 @@ class KeyWriter:
     def submit(self, entries: list[Entry]) -> None:
         """Send a batch of one database, and count the outcome of the batch before it."""
         groups = {} if self.router.asks else self.router.entries_by_owner(entries)
-        batches = {
-            address: self.encoders[address].encode(group, self.router.clock(address).now_ms())
-            for address, group in groups.items()
-        }
+        batches = {address: self.encode_batch(address, group) for address, group in groups.items()}
         if self.before_batch is not None:
             self.receive([])
             self.before_batch(entries)
@@ -222,13 +222,27 @@ class KeyWriter:
         for address, batch in batches.items():
             self.tally.expired += batch.expired
             if batch.entries:
-                pipeline = self.router.send(address, entries[0].db_index, batch.data, len(batch.entries))
+                count = self.replies_per_key() * len(batch.entries)
+                pipeline = self.router.send(address, entries[0].db_index, batch.data, count)
                 self.may_have_written = True
                 sent.append(Sent(pipeline, batch.entries, batch.lost))
         self.receive(sent)
         if left or not self.tally.written:  # a target that refuses everything gets only one batch
             self.receive([])
             self.write_each(left)
+
+    def encode_batch(self, address: Address, entries: list[Entry]) -> EncodedBatch:
+        return self.encoders[address].encode(entries, self.router.clock(address).now_ms())
+
+    def replies_per_key(self) -> int:
+        return 1
+
+    def replies_to(self, sent: Sent) -> list[Reply] | None:
+        """The reply to each entry's write; None if the connection was lost."""
+        return sent.pipeline.wait()
+
+    def run_restores(self, requests: list[Request]) -> None:
+        self.router.run(requests)
 
     def receive(self, following: list[Sent]) -> None:
         """Count the outcomes of the entries in flight, and record `following` as the ones now in flight."""
@@ -240,7 +254,7 @@ class KeyWriter:
 
     def count_replies(self, sent: Sent) -> list[Entry]:
         """Count the entries that were written. Returns those that must be sent again."""
-        replies = sent.pipeline.wait()
+        replies = self.replies_to(sent)
         if replies is None:
             self.has_lost_replies = True
             return sent.entries
@@ -292,7 +306,7 @@ class KeyWriter:
                 self.write_pieces(entry)
                 continue
             batch.append((encoded, request))
-        self.router.run(small)
+        self.run_restores(small)
         if not self.tally.written and not self.has_lost_replies and not self.in_flight:
             self.may_have_written = not all(request.error() for _, request in batch)
         return [encoded.original for encoded, request in batch if not self.record_outcome(encoded, request)]
@@ -446,13 +460,18 @@ class KeyWriter:
         """
         conflicts, self.conflicts = self.conflicts, []
         entries = [each.entry for each in conflicts if each.entry]
+        what = LOST_EXISTING if self.on_conflicts is None else IN_CONFLICT
+        differing = []
         for encoded, is_held in zip(conflicts, already_held(self.router, entries), strict=True):
             if is_held:
                 self.tally.identical += 1
                 self.stored(encoded)
             else:
                 self.tally.existing += 1
-                self.tally.losses.add(LOST_EXISTING, label(encoded.original.db_index, encoded.original.key))
+                self.tally.losses.add(what, label(encoded.original.db_index, encoded.original.key))
+                differing.append(encoded.original)
+        if differing and self.on_conflicts is not None:
+            self.on_conflicts(differing)
 
 
 class TrialWriter(KeyWriter):
