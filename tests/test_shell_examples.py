@@ -5,6 +5,8 @@ process behind. Blocks marked `sh` need more, and do not run.
 
 With `--cases main`, the command `gossamer` forks a process that has done the imports (support/forked_python.py).
 
+A page runs on the installation that the manual describes for it: the libraries of all other extras are hidden.
+
 A page may have a script in tests/manual/, for what its reader must not find in a block: the accident from which a
 recipe recovers, the reader's variables, and checks of the data. Each part of the script begins with a line
 `#> TEXT`, and runs when the page reaches that text. A page without a script gets a server on port 6379.
@@ -16,15 +18,15 @@ import shlex
 import subprocess
 import sys
 from contextlib import ExitStack
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 import pytest
 
+from support.extras import search_path
 from support.forked_python import SERVER, SHELL, TOOLS, forked_python, write_program
 from support.network import namespaces
 from support.programs import OPTIONAL, require
-from support.servers import PACKAGE_ROOT
 
 pytestmark = pytest.mark.processes
 
@@ -38,7 +40,12 @@ SCRIPTS = ROOT / "tests/manual"
 PART = re.compile(r"^#> (.*)\n((?:(?!#> ).*\n)*)", re.MULTILINE)
 # `set -e` overlooks a failure in the middle of `a && b`.
 BLOCK_SUCCEEDED = 'test $? = 0 || { echo "failed: the block above"; exit 1; }\n'
-ENVIRONMENT = {"PATH": os.environ["PATH"], "PYTHONPATH": str(PACKAGE_ROOT), "LANG": "C.UTF-8"}
+ENVIRONMENT = {"PATH": os.environ["PATH"], "LANG": "C.UTF-8"}
+USUAL_EXTRAS = "ops"  # as in reference/deployment.md
+OTHER_EXTRAS = {
+    "ops search hnsw phonetic": "aggregation json modules search search-aids vector-sets",
+    "ops testing": "README tutorial",
+}
 GOSSAMER = """#!/bin/sh
 {pause}
 case $1 in
@@ -55,32 +62,40 @@ def run_examples(tmp_path_factory, all_cases):
     unshare = namespaces.unshare_command()
     if unshare is None:
         pytest.skip("network namespaces are not available here")
-    programs = tmp_path_factory.mktemp("bin")
+    with ExitStack() as templates:
+        installed = cache(
+            lambda extras: install(extras, tmp_path_factory.mktemp("bin"), templates, all_cases)
+        )
+        yield partial(run_script, unshare, installed)
+
+
+def install(extras, programs, templates, all_cases):
+    """Writes the commands into the directory `programs`, and returns the environment in which they run."""
+    environment = {**ENVIRONMENT, "PYTHONPATH": search_path(programs / "site", extras.split())}
     write_program(programs / "python", [sys.executable])
     write_program(programs / "pytest", [sys.executable, "-m", "pytest"])
-    with ExitStack() as templates:
 
-        def python_with(*preloaded):
-            return templates.enter_context(forked_python(all_cases, *preloaded, environment=ENVIRONMENT))
+    def python_with(*preloaded):
+        return templates.enter_context(forked_python(all_cases, *preloaded, environment=environment))
 
-        server, tools = python_with(SERVER), [sys.executable]
-        if server != tools:  # `cluster up` starts its nodes with sys.executable
-            for_nodes = write_program(programs / "python-for-nodes", server)
-            tools = python_with(TOOLS, f"import sys; sys.executable = {for_nodes!r}")
-        (programs / "gossamer").write_text(
-            GOSSAMER.format(
-                pause="" if server == tools else f"sleep {START_S}",
-                server=shlex.join(server), shell=shlex.join(python_with(SHELL)), tools=shlex.join(tools),
-            )
-        )  # fmt: skip
-        (programs / "gossamer").chmod(0o755)
-        yield partial(run_script, unshare, programs)
+    server, tools = python_with(SERVER), [sys.executable]
+    if server != tools:  # `cluster up` starts its nodes with sys.executable
+        for_nodes = write_program(programs / "python-for-nodes", server)
+        tools = python_with(TOOLS, f"import sys; sys.executable = {for_nodes!r}")
+    (programs / "gossamer").write_text(
+        GOSSAMER.format(
+            pause="" if server == tools else f"sleep {START_S}",
+            server=shlex.join(server), shell=shlex.join(python_with(SHELL)), tools=shlex.join(tools),
+        )
+    )  # fmt: skip
+    (programs / "gossamer").chmod(0o755)
+    return {**environment, "PATH": f"{programs}:{os.environ['PATH']}"}
 
 
-def run_script(unshare, programs, script, directory):
+def run_script(unshare, installed, script, directory, extras=USUAL_EXTRAS):
     for name in ("home", "work"):
         (directory / name).mkdir()
-    environment = {**ENVIRONMENT, "PATH": f"{programs}:{os.environ['PATH']}", "HOME": str(directory / "home")}
+    environment = {**installed(extras), "HOME": str(directory / "home")}
     return subprocess.run(
         [*unshare, "bash", "-c", f". {SCRIPTS}/common.sh || exit\n{script}\ntrue"],
         cwd=directory / "work", env=environment, timeout=400,
@@ -117,8 +132,9 @@ def case(page):
 @pytest.mark.long
 def test_every_command_of_a_page_succeeds(run_examples, page, tmp_path):
     script = script_of(page)
-    require(*re.findall(rf"^ *({OPTIONAL.replace('.*', '[a-z-]*')}) ", script, re.MULTILINE))
-    done = run_examples(script, tmp_path)
+    require(*re.findall(rf"(?:^|\|) *({OPTIONAL.replace('.*', '[a-z-]*')}) ", script, re.MULTILINE))
+    extras = next((key for key, pages in OTHER_EXTRAS.items() if page.stem in pages.split()), USUAL_EXTRAS)
+    done = run_examples(script, tmp_path, extras)
     assert done.returncode == 0, done.stdout[-5000:]
 
 
@@ -134,3 +150,8 @@ def test_a_failing_command_is_noticed(run_examples, tmp_path):
 def test_wrong_data_is_noticed(run_examples, tmp_path):
     done = run_examples("expect paid echo paid\nexpect paid echo open\n", tmp_path)
     assert done.returncode and "printed 'open', not 'paid'" in done.stdout
+
+
+def test_the_usual_installation_lacks_the_libraries_of_search(run_examples, tmp_path):
+    done = run_examples("default_server\ngossamer cli -e FT._LIST\n", tmp_path)
+    assert done.returncode and "install the extra search" in done.stdout
