@@ -44,7 +44,9 @@ def commands_of(text):
 def unsafe_commands(text):
     lines = list(commands_of(text))
     preset = set(PRESET.findall("\n".join(lines)))
-    found = [line for line in lines if OVERWRITES_SECRET.search(line) and "test -e " not in line]
+    found = [
+        line for line in lines if OVERWRITES_SECRET.search(line) and not re.search("test -e |set -C;", line)
+    ]
     for command in (part.strip() for line in lines for part in re.split(r";|&&|\|\|", line)):
         is_risky = DESTROYS.search(command) or (ASKS_NOTHING.search(command) and not PRACTICE.search(command))
         if is_risky and "--dry-run" not in command and not set(GUARD.findall(command)) - preset:

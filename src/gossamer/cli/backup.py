@@ -16,7 +16,8 @@ from gossamer.ops.common.targets import LocationError
 SNAPSHOT_COMMANDS: Final = f"{DISCOVERY} dbsize select {READ_SNAPSHOT}"
 SCAN_COMMANDS: Final = "scan dump pttl pexpiretime select asking readonly function|list client|no-touch"
 RETENTION_STATUS: Final = (
-    "0 success; 1 error; 2 usage error; 3 with --keep: the backup is stored, but the source was emptied"
+    "0 success; 1 error; 2 usage error; "
+    "3 the backup is stored, but the source is stale or, with --keep, was emptied"
 )
 CHECK_STATUS: Final = "0 success; 1 error; 2 usage error; 3 a check failed"
 
@@ -57,6 +58,12 @@ def key_of(arguments: Arguments) -> bytes | None:
     return read_key(arguments.key_file) if arguments.key_file else None
 
 
+def has_new_key(arguments: Arguments) -> bool:
+    if arguments.new_key and not arguments.key_file:
+        raise UsageError("--new-key needs --key-file")
+    return bool(arguments.new_key)
+
+
 def failures() -> tuple[type[Exception], ...]:
     from gossamer.ops.backup.jobs import FAILURES
 
@@ -74,6 +81,7 @@ def run_backup(arguments: Arguments) -> int:
         arguments.system,
         arguments.allow_shrink,
         arguments.allow_loss,
+        has_new_key=has_new_key(arguments),
     )
     options.shows_progress = arguments.progress
     return jobs.run_backup(
@@ -83,9 +91,11 @@ def run_backup(arguments: Arguments) -> int:
 
 def check(arguments: Arguments) -> int:
     from gossamer.ops.backup import jobs
+    from gossamer.ops.backup.create import BackupOptions
 
+    options = BackupOptions(key_of(arguments), system=arguments.system, has_new_key=has_new_key(arguments))
     return jobs.check(
-        target_of(arguments, arguments.source), arguments.store, key_of(arguments), arguments.outcome.document
+        target_of(arguments, arguments.source), arguments.store, options, arguments.outcome.document
     )
 
 
@@ -96,6 +106,7 @@ def follow(arguments: Arguments) -> int:
     options = BackupOptions(
         key_of(arguments), arguments.keep, False, arguments.system, arguments.allow_shrink
     )
+    options.has_new_key = has_new_key(arguments)
     options.key_file = arguments.key_file or ""
     source = target_of(arguments, arguments.source)
     with event_on("SIGTERM", "SIGINT", "SIGHUP") as stop:
@@ -131,9 +142,12 @@ def prune(arguments: Arguments) -> int:
 
     if not arguments.keep:
         raise UsageError("--keep is required")
+    if arguments.include_other_keys and not arguments.key_file:
+        raise UsageError("--include-other-keys needs --key-file")
     options = BackupOptions(
         key_of(arguments), arguments.keep, False, arguments.system, arguments.allow_shrink
     )
+    options.includes_other_keys = arguments.include_other_keys
     return jobs.prune(arguments.store, options, arguments.outcome.document)
 
 
@@ -159,6 +173,7 @@ KEY_FILE: Final = Option(
     metavar="FILE",
     help="the backups' encryption key (`openssl rand -hex 32`)",
 )
+NEW_KEY: Final = flag("--new-key", help="accept a --key-file that differs from that of the last backup")
 KEEP: Final = Option(
     "--keep",
     type=keep_rules,
@@ -199,6 +214,7 @@ SUBCOMMANDS: Final = (
             STORE,
             *RETENTION,
             KEY_FILE,
+            NEW_KEY,
             flag("--scan", help="use SCAN and DUMP; not a point-in-time snapshot", needs=SCAN_COMMANDS),
             flag("--allow-loss", help="make a backup even if SCAN cannot read search indexes or libraries"),
             PROGRESS,
@@ -217,7 +233,7 @@ SUBCOMMANDS: Final = (
         "backup check",
         "test each step of a backup without making one",
         check,
-        [SOURCE, STORE, KEY_FILE],
+        [SOURCE, STORE, SYSTEM, KEY_FILE, NEW_KEY],
         Writes.FILES,
         ["gossamer backup check @orders s3://backups/orders"],
         needs=SNAPSHOT_COMMANDS,
@@ -249,6 +265,7 @@ SUBCOMMANDS: Final = (
             ),
             *RETENTION,
             KEY_FILE,
+            NEW_KEY,
         ],
         Writes.FILES,
         ["gossamer backup follow @orders s3://backups/orders --keep daily=7"],
@@ -282,7 +299,12 @@ SUBCOMMANDS: Final = (
         "backup prune",
         "check the newest backup, then remove those that the retention policy does not keep",
         prune,
-        [STORE, *RETENTION, KEY_FILE],
+        [
+            STORE,
+            *RETENTION,
+            KEY_FILE,
+            flag("--include-other-keys", help="also remove expired backups that have another key"),
+        ],
         Writes.FILES,
         ["gossamer backup prune /var/backups/redis --keep daily=7,weekly=4 --dry-run"],
         failures=failures,

@@ -31,7 +31,7 @@ from support.network.links import Link
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.tools.archiving import archived_until, following, now_ms
-from support.tools.data_path import AT_ONCE, data, do, fails, move_slot, succeeds
+from support.tools.data_path import AT_ONCE, SLOT, data, do, fails, move_slot, succeeds
 from support.tools.ssh import ssh_server
 from support.wire import encode, take_replies
 
@@ -205,6 +205,47 @@ def test_a_slot_that_moved_there_and_back_is_noticed():
             cluster.nodes.reverse()
         with pytest.raises(SlotsMoved):
             layout.check_unchanged()
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("kind", ["valkey-server", "valkey-server-9"])
+def test_the_archive_advances_while_valkey_moves_slots_key_by_key(kind, tmp_path):
+    with ClusterOfProcesses([kind], 2, 1, AT_ONCE) as cluster, ServerProcess("gossamer") as target:
+        first, second = cluster.nodes[:2]
+        do(first, *(f"RPUSH {{b}}{n} a b" for n in range(20)))
+        with following(first.port, tmp_path):
+            archived_until(tmp_path, now_ms() + 1000)
+            do(second, f"CLUSTER SETSLOT {SLOT} IMPORTING {cluster.node_id(0)}")
+            do(first, f"CLUSTER SETSLOT {SLOT} MIGRATING {cluster.node_id(1)}")
+            do(first, ["MIGRATE", "127.0.0.1", second.port, "", 0, 9000, "KEYS", *do(first, "KEYS *")])
+            for node in (second, first):
+                do(node, f"CLUSTER SETSLOT {SLOT} NODE {cluster.node_id(1)}")
+            store, begun_ms = open_location(str(tmp_path)), now_ms()
+
+            def has_restorable_second():
+                """A busy machine may make some writes late, but not all."""
+                do(second, "INCR a")
+                do(first, "CLUSTER SETSLOT 1 STABLE")
+                periods = window_of(store, backups_in(store)[0]).periods()
+                return any(end - max(begin, begun_ms) > 1000 for begin, end in periods)
+
+            wait_until(has_restorable_second, 60, pause_s=0.02)
+        succeeds("restore", tmp_path, target, "--to", "latest")
+        assert data(target) == data(first, second)
+
+
+def test_only_an_atomic_migration_and_its_cleanup_count_as_one():
+    moves = KeyMoves(2)
+
+    def counts(text, at_ms):
+        moves.feed(0, encode(text.split()), at_ms)
+        return moves.migration_ms == at_ms
+
+    ordinary = ["CLUSTER SETSLOT 1 NODE a", "cluster flushslot 1", "TRIMSLOTS RANGES 1 1 1"]
+    assert not any(counts(text, 1) for text in ordinary)
+    assert counts("CLUSTER SYNCSLOTS FINISH STATE success NAME a", 2)
+    assert [counts(text, 3 + n) for n, text in enumerate(ordinary)] == [False, True, True]
+    assert not any(counts(text, 3_600_000) for text in ordinary)
 
 
 def test_a_period_within_one_second_is_listed_with_milliseconds():

@@ -173,7 +173,7 @@ def test_the_records_are_no_data(stage):
     a, b, other = stage.primary, stage.standby, stage.start()
     wanted = user_data(a)
     count = len(wanted)
-    succeeds("backup", b, "store")
+    fails("backup", b, "store", status=3)  # nothing is copying
     assert f"saved    {count} keys\nrestored {count} keys" in succeeds("backup", "verify", "store")
     assert f"{count} keys read: {count} written; the target now holds {count}" in succeeds(
         "restore", "store", other, "--ttl", "keep"

@@ -37,7 +37,7 @@ from gossamer.ops.backup.archive import (
     stream_folder,
     stream_marker,
 )
-from gossamer.ops.backup.create import Backup, BackupError, store_snapshot
+from gossamer.ops.backup.create import Backup, BackupError, has_first_slot, refuse_stale, store_snapshot
 from gossamer.ops.backup.flush_watch import FlushWatch, split_at_flushes
 from gossamer.ops.backup.flushes import Request, recovery_from
 from gossamer.ops.backup.key_moves import FLUSHES, KeyMoves
@@ -49,11 +49,13 @@ from gossamer.ops.backup.unknown_commands import known_names, remedy_for, unknow
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.parallel import GrowingPool
+from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.stalls import GaveUp, RetryLimit, StatusLog
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.replica_feed import Gap
 from gossamer.ops.data.shards import SlotsMoved
+from gossamer.ops.data.staleness import replica_staleness
 from gossamer.ops.stores.stores import Absent, Store, StoreError
 from gossamer.ops.topology.identity import UPTIME_PRECISION_S, node_ids_of, was_replica
 
@@ -96,12 +98,24 @@ class Receiver:
         backup, feed = self.archive.backup, self.feed
         snapshot = feed.begin()
         assert feed.node is not None
+        refuse_stale(replica_staleness(feed.node, ReplicationStatus(feed.info), feed.shard, feed.access))
         self.record = backup.record_of(self.index, feed.node, snapshot, self.archive.timeline.now_ms())
-        slots = backup.new_slot_counts()
+        slots, site = backup.new_slot_counts(), self.archive.timeline.moves.site
         store_snapshot(
-            snapshot, store, backup.manifest.name, backup.options.key, self.record, stop=stop, slots=slots
+            snapshot,
+            store,
+            backup.manifest.name,
+            backup.options.key,
+            self.record,
+            stop=stop,
+            slots=slots,
+            site=site,
         )
         backup.check_record(self.record, feed.node, feed.info, slots)
+        if has_first_slot(feed.shard):
+            refuse_stale(
+                site.staleness(self.record.taken_ms + self.record.clock_lead_ms, allows_restart=True)
+            )
 
     def checkpoint(self, at_ms: int) -> None:
         if covered := [count for count in self.counts if count.offset <= self.confirmed_offset]:
@@ -253,6 +267,7 @@ class Archiver:
     def begin(self, stop: threading.Event, previous: Archiver | None) -> None:
         """Store the snapshots, the manifest and the first checkpoint. Raises BackupError if stopped early."""
         manifest = self.backup.manifest
+        self.backup.refuse_stale_site()
         known_names()  # loaded now, so that it delays no write
         self.start(self.run)
         for index in range(len(self.backup.shards)):
@@ -440,6 +455,8 @@ class Archiver:
             ):
                 raise BackupError("the stream lags behind its primary")
             moves = timeline.moves
+            site_ms = asked_ms + min(receiver.record.clock_lead_ms for receiver in self.receivers)
+            refuse_stale(moves.site.staleness(site_ms, allows_restart=True))
             if moves.is_ambiguous:
                 self.problem = BackupError("an atomic slot import has mixed up the stream's databases")
                 raise self.problem

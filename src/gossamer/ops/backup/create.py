@@ -17,9 +17,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from gossamer.base.copies import CONTINUES, UNRELATED, relation
 from gossamer.base.errors import CorruptError, NewerVersionError
 from gossamer.ops.backup.drops import take_census, write_census
 from gossamer.ops.backup.evidence import read_reports
+from gossamer.ops.backup.key_changes import OtherKey, refuse_other_key, warn_of_key
 from gossamer.ops.backup.records import (
     Manifest,
     ShardRecord,
@@ -35,21 +37,21 @@ from gossamer.ops.backup.systems import identify
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable
-from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import DiscoveredNode, Shard, System
 from gossamer.ops.common.inquiries import counted_info_of, info_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.reports import Info
-from gossamer.ops.common.targets import Target, without_passwords
+from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.data.dataset import DataError, PrintLine, key_text, now_ms
 from gossamer.ops.data.live_source import READ_FAILURES, LiveSource
-from gossamer.ops.data.reader import UNLIMITED, Discarding
+from gossamer.ops.data.reader import UNLIMITED
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
 from gossamer.ops.data.server_clock import ServerClock, read_clock
 from gossamer.ops.data.server_info import check_count, shares_definitions
 from gossamer.ops.data.shards import SlotsMoved, check_coverage, data_shards
+from gossamer.ops.data.staleness import RecordJoiner, SiteRecord, Staleness
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter
 from gossamer.ops.stores.stores import Store, StoreError
 from gossamer.rdb.crc64 import crc64
@@ -79,6 +81,8 @@ class BackupOptions:
     shows_progress: bool | None = False  # None: only on a terminal
     key_file: str = ""  # where `key` is from
     on_removed: Callable[[str], None] = lambda _: None  # gets the name of each backup that retention removes
+    has_new_key: bool = False  # accept that the system's earlier backups have another key
+    includes_other_keys: bool = False  # retention may remove those backups
 
 
 class StoringReader:
@@ -117,8 +121,9 @@ def store_snapshot(
     progress: Progress | None = None,
     stop: threading.Event | None = None,
     slots: SlotCounts | None = None,
+    site: SiteRecord | None = None,
 ) -> None:
-    """Store a snapshot, and record what it holds in `shard` and `slots`.
+    """Store a snapshot, and record what it holds in `shard`, `slots` and `site`.
 
     Raises CorruptError or DataError if it is damaged.
     """
@@ -129,13 +134,15 @@ def store_snapshot(
         keys: Counter[int] = Counter()
         version = 0
         try:
-            reader = EntryReader(passing.read, True, Discarding())
+            reader = EntryReader(passing.read, True, RecordJoiner())
             version = reader.version()
             while batch := reader.batch(BATCH_BYTES):
                 for entries in batches_of(batch, len(batch), UNLIMITED):
                     keys[entries[0].db_index] += len(entries)
                 if slots is not None:
                     slots.add_entries(batch)
+                if site is not None:
+                    site.find_in(batch)
                 if progress is not None:
                     progress.advance(len(batch))
         except NewerVersionError:
@@ -176,20 +183,45 @@ def shards_to_save(system: System) -> list[Shard]:
     return data_shards(system)
 
 
-def warn_of_missing_key(target: Target, system: System, store: Store, options: BackupOptions) -> None:
-    """Warn if there is no key, but the system has encrypted backups. For a new system, the whole store counts."""
-    if options.key is not None:
+def check_key(target: Target, system: System, store: Store, options: BackupOptions) -> None:
+    """Before a backup: raise OtherKey if the system's key would change, and warn if it is missing."""
+    if options.has_new_key:
         return
     catalog = read_catalog(store)
-    if not any(each.encrypted for each in catalog.backups):
+    if all(catalog.fits(options.key, each) for each in catalog.backups if each.encrypted):
         return
     planned = Manifest("", str(target), system.kind, "", 0, system=options.system)
     identify(planned, catalog.backups, target, system, read_reports(data_shards(system), target.access))
-    if any(each.encrypted for each in catalog.of_system(planned.system) or catalog.backups):
-        print_error(
-            f"warning: {without_passwords(store.location)} has encrypted backups, "
-            "but without --key-file the new one is not encrypted"
-        )
+    refuse_other_key(store, catalog, planned.system, options.key)
+    warn_of_key(store, catalog, planned.system, options.key)
+
+
+def refuse_stale(staleness: Staleness | None) -> None:
+    if staleness:
+        raise BackupError(f"the data is stale: {staleness.reason}")
+
+
+def may_be_newer(state: State, stale: Staleness, taken_ms: int) -> bool:
+    """Whether a stored state may have writes that a stale snapshot lacks: by replication history, or else by time."""
+    if stale.replica and (related := {relation(stale.replica, each) for each in state.shards} - {UNRELATED}):
+        return related != {CONTINUES}
+    return stale.age_ms is None or taken_ms - stale.age_ms < state.at_ms
+
+
+def has_first_slot(shard: Shard) -> bool:
+    return not shard.primary.node_id or any(first == 0 for first, _ in shard.primary.slots)
+
+
+def fetch_site(shard: Shard, access: Access) -> tuple[SiteRecord | None, int]:
+    """A shard's standby record, and the time at its primary. The record is None if only a snapshot can show it."""
+    site, at_ms = SiteRecord(), now_ms()
+    if not has_first_slot(shard):
+        return site, at_ms
+    with suppress(Unreachable, Refused), Connection(shard.primary.address, access) as connection:
+        at_ms = read_clock(connection.call).now_ms()
+        if site.fetch(connection):
+            return site, at_ms
+    return None, at_ms
 
 
 def server_name(fields: Info) -> str:
@@ -211,12 +243,13 @@ class Backup:
         self.options = options
         self.print_line = print_line
         try:
-            self.source = LiveSource(target, print_line, options.scans)
+            self.source = LiveSource(target, print_line, options.scans, wants_current=True)
         except DataError as error:
             raise BackupError(f"no backup: {error}") from None
         self.system, self.shards = self.source.layout.system, self.source.layout.shards
         self.slots = SlotCounts()
-        warn_of_missing_key(target, self.system, store, options)
+        self.stale: list[tuple[Staleness, int]] = []  # each with the time of its snapshot
+        check_key(target, self.system, store, options)
         self.predecessors = set(store.folders())
         self.started_s = runtime.monotonic()
         now = runtime.utc_now()
@@ -229,6 +262,11 @@ class Backup:
             encrypted=options.key is not None,
             system=options.system,
         )
+
+    def refuse_stale_site(self) -> None:
+        """For an archiver, which is restarted until it succeeds: fail before the servers make snapshots."""
+        for site, at_ms in (fetch_site(shard, self.target.access) for shard in self.shards):
+            refuse_stale(site.staleness(at_ms, allows_restart=True) if site else None)
 
     def record_of(self, index: int, node: DiscoveredNode, snapshot: Readable, taken_ms: int) -> ShardRecord:
         """The record of a shard's snapshot that has begun to arrive."""
@@ -270,17 +308,30 @@ class Backup:
 
     def save(self, index: int, node: DiscoveredNode, snapshot: Readable) -> ShardRecord:
         record = self.record_of(index, node, snapshot, now_ms())
-        slots = self.new_slot_counts()
+        slots, site = self.new_slot_counts(), SiteRecord()
         progress = Progress(sys.stderr, self.options.shows_progress)
         with (
             progress.showing(record.node, self.source.info.known_key_count() or -1, "keys"),
             closing(snapshot),
         ):
             store_snapshot(
-                snapshot, self.store, self.manifest.name, self.options.key, record, progress, slots=slots
+                snapshot,
+                self.store,
+                self.manifest.name,
+                self.options.key,
+                record,
+                progress,
+                slots=slots,
+                site=site,
             )
         check_omitted(snapshot, self.options, self.print_line)
         self.check_record(record, node, self.source.info, slots)
+        for stale in filter(
+            None, (self.source.staleness, site.staleness(record.taken_ms + record.clock_lead_ms))
+        ):
+            self.stale.append((stale, record.taken_ms))
+            self.manifest.stale = stale.reason
+            self.manifest.stale_source = "replica" if stale.replica else "standby"
         return record
 
     def new_slot_counts(self) -> SlotCounts | None:
@@ -327,6 +378,13 @@ class Backup:
         self.reports = read_reports(self.shards, self.target.access)
         identify(manifest, catalog.backups, self.target, self.system, self.reports)
         states = states_of(self.store, catalog.of_system(manifest.system))
+        try:
+            if not self.options.has_new_key:  # again, because only now is the system certain
+                refuse_other_key(self.store, catalog, manifest.system, self.options.key)
+            self.refuse_older_data(states)
+        except (OtherKey, BackupError):
+            remove_backup(self.store, manifest.name)
+            raise
         self.order_after(states)
         earlier = [] if self.options.allows_shrink else states
         self.census = take_census(
@@ -342,6 +400,16 @@ class Backup:
         write_census(self.store, manifest, self.census)
         write_manifest(self.store, manifest, self.options.key)
         return manifest
+
+    def refuse_older_data(self, states: list[State]) -> None:
+        """Stale data is stored only if it is the latest, because a restore takes the newest backup."""
+        latest = next((state for state in reversed(states) if not state.backup.stale), None)
+        for stale, taken_ms in self.stale:
+            if latest and latest.key_count() and may_be_newer(latest, stale, taken_ms):
+                raise BackupError(
+                    f"no backup: {stale.reason}; {latest} may have newer data. "
+                    "To save the stale data too, name a new store"
+                )
 
     def order_after(self, states: list[State]) -> None:
         """Order this backup after those that existed when it began."""
@@ -398,6 +466,7 @@ def summary_line(manifest: Manifest) -> str:
     return (
         f"backup {manifest.name} is complete: {number_of(manifest.key_count(), 'key')}{slots}, "
         f"{size_text(manifest.stored_bytes())}{', encrypted' if manifest.encrypted else ''}"
+        f"{', STALE' if manifest.stale else ''}"
     )
 
 
@@ -407,7 +476,7 @@ def summary_line(manifest: Manifest) -> str:
 def check_path(target: Target, store: Store, options: BackupOptions) -> Iterator[tuple[bool, str]]:
     """Try each step of a backup without making one. Yields (succeeded, message) for each step."""
     try:
-        source = LiveSource(target, lambda line: None, options.scans)
+        source = LiveSource(target, lambda line: None, options.scans, wants_current=True)
     except DataError as error:
         yield False, str(error)
         return
@@ -415,25 +484,37 @@ def check_path(target: Target, store: Store, options: BackupOptions) -> Iterator
     yield True, f"{target}: {source.layout.system.kind}, {number_of(len(shards), 'shard')}"
     for shard in shards:
         try:
-            yield True, source.read_shard(shard, partial(try_snapshot, options))
+            yield True, source.read_shard(shard, partial(try_snapshot, source, shard, options))
         except (*READ_FAILURES, BackupError) as error:
             yield False, str(error)
     works, line = try_store(store, options.key)
     yield works, line
     if works:
-        warn_of_missing_key(target, source.layout.system, store, options)
+        try:
+            check_key(target, source.layout.system, store, options)
+        except OtherKey as error:
+            yield False, str(error)
 
 
-def try_snapshot(options: BackupOptions, node: DiscoveredNode, snapshot: Readable) -> str:
-    """Read the first keys of a snapshot. Returns a line about it."""
+def try_snapshot(
+    source: LiveSource, shard: Shard, options: BackupOptions, node: DiscoveredNode, snapshot: Readable
+) -> str:
+    """Read the first keys of a snapshot, or up to a standby record that cannot be fetched. Returns a line about it."""
     line = f"{node.address} ({node.role}) gives a snapshot"
     if isinstance(snapshot, ScanSnapshot):
         line += " by SCAN and DUMP, which is not a point in time"
     with closing(snapshot):
+        refuse_stale(source.staleness)
+        fetched, at_ms = fetch_site(shard, source.access)
+        site = fetched or SiteRecord()
         try:
-            EntryReader(snapshot.read, True, Discarding()).batch(1)
+            reader = EntryReader(snapshot.read, True, RecordJoiner())
+            site.find_in(batch := reader.batch(1))
+            while fetched is None and not site.fields and batch and batch[-1].db_index == 0:
+                site.find_in(batch := reader.batch(BATCH_BYTES))
         except NewerVersionError as error:
             line += f"; it can be stored, but not restored: {error.reason}"
+    refuse_stale(site.staleness(at_ms))
     check_omitted(snapshot, options, lambda line: None)
     return line
 

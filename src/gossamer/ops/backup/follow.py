@@ -72,7 +72,7 @@ def follow(
                 print_line(summary_line(backup.manifest) + "; every write is archived from now on")
             if previous is not None:
                 previous.stop()  # only now, so that no write falls between the two archives
-            options = replace(options, system=backup.manifest.system)
+            options = replace(options, system=backup.manifest.system, has_new_key=False)
             watch(archiver, previous.checkpoint_ms if previous else 0, backup_every_s, stop)
     except GaveUp as error:
         if archiver is None:

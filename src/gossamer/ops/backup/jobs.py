@@ -14,16 +14,24 @@ from gossamer.base.errors import CorruptError
 from gossamer.ops.backup.create import (
     BackupError,
     BackupOptions,
+    check_key,
     check_path,
     create_backup,
+    fetch_site,
     shards_to_save,
-    warn_of_missing_key,
 )
 from gossamer.ops.backup.drops import census_at, counted, read_census, take_census, write_census
 from gossamer.ops.backup.evidence import read_reports
 from gossamer.ops.backup.follow import follow
 from gossamer.ops.backup.listing import list_backups
-from gossamer.ops.backup.records import Manifest, ShardRecord, backups_in, open_store, read_catalog
+from gossamer.ops.backup.records import (
+    Manifest,
+    ShardRecord,
+    authenticate,
+    backups_in,
+    open_store,
+    read_catalog,
+)
 from gossamer.ops.backup.retention import apply_retention, read_back
 from gossamer.ops.backup.states import newest_snapshot, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
@@ -31,15 +39,17 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.console import print_error, print_line
-from gossamer.ops.common.discovery import SeveralPrimaries, discover
+from gossamer.ops.common.discovery import SeveralPrimaries
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.inquiries import databases_of
 from gossamer.ops.common.outcome import Document, Outcome
 from gossamer.ops.common.targets import Target, TargetError
 from gossamer.ops.data.dataset import DataError, PrintLine
+from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
-from gossamer.ops.data.shards import candidates
+from gossamer.ops.data.shards import status_if_reachable
 from gossamer.ops.data.sources import SourceError
+from gossamer.ops.data.staleness import replica_staleness
 from gossamer.ops.files.rdb_reading import ToolError
 from gossamer.ops.stores.object_store import is_object_url
 from gossamer.ops.stores.stores import Store, StoreError
@@ -63,11 +73,17 @@ def run_backup(source: Target, location: str, options: BackupOptions, document: 
     if is_dry_run():
         planned = show_plan(source, store, options, print_line)
         document.update(system=planned.system, keys=planned.key_count())
-        return 0
+        if planned.stale:
+            print_error(f"nothing would be removed, because the data is stale: {planned.stale}")
+        return UNHEALTHY if planned.stale and options.keep else 0
     manifest = create_backup(source, store, options, print_line)
     document.update(
         asdict(manifest), keys=manifest.key_count(), stored_bytes=manifest.stored_bytes(), problems=[]
     )
+    if manifest.stale and not is_rescue(store, manifest, options):
+        document["problems"] = [manifest.stale]
+        print_error(f"the backup is stored and nothing was removed, but its data is stale: {manifest.stale}")
+        return UNHEALTHY
     census = read_census(store, manifest)
     if options.keep and census and (drop := census.emptied()) and drop.at_ms == census.at_ms:
         document["problems"] = [drop.describe(store)]
@@ -76,20 +92,30 @@ def run_backup(source: Target, location: str, options: BackupOptions, document: 
     return 0
 
 
+def is_rescue(store: Store, manifest: Manifest, options: BackupOptions) -> bool:
+    """Whether a replica that has outlived its primary was saved into a new store, and not by a routine job."""
+    return manifest.stale_source == "replica" and not options.keep and len(read_catalog(store).backups) == 1
+
+
 def show_plan(
     source: Target, store: Store, options: BackupOptions, print_line: PrintLine, follows: bool = False
 ) -> Manifest:
     """Print what a backup would save and remove, judged by the servers' present key counts."""
-    system = discover(source)
+    live = LiveSource(source, print_line, wants_current=True)
+    system = live.layout.system
     manifest = Manifest("", str(source), system.kind, "", int(runtime.unix_time() * 1000), follows=follows)
     for shard in shards_to_save(system):
-        node = candidates(shard)[0]
+        node = next(each for each in live.nodes_to_try(shard) if live.may_read(shard, each))
+        site, at_ms = fetch_site(shard, source.access)
+        stale = replica_staleness(node, status_if_reachable(node, source.access), shard, source.access)
+        if stale := stale or (site.staleness(at_ms, follows) if site else None):
+            manifest.stale = stale.reason
         with Connection(node.address, source.access) as connection:
             keys = {str(index): count for index, count in databases_of(connection).items()}
         slots = [list(each) for each in shard.primary.slots]
         manifest.shards.append(ShardRecord("", str(node.address), node.role, slots, 0, keys))
     manifest.system, manifest.encrypted = options.system, options.key is not None
-    warn_of_missing_key(source, system, store, options)
+    check_key(source, system, store, options)
     catalog = read_catalog(store)
     reports = read_reports(shards_to_save(system), source.access)
     identify(manifest, catalog.backups, source, system, reports)
@@ -103,12 +129,12 @@ def show_plan(
     return manifest
 
 
-def check(source: Target, store: str, key: bytes | None, document: Document) -> int:
+def check(source: Target, store: str, options: BackupOptions, document: Document) -> int:
     """Try every step of a backup without making one, and print a line for each."""
     status = 0
     steps: list[Document] = []
     document["steps"] = steps
-    for works, line in check_path(source, open_store(store), BackupOptions(key)):
+    for works, line in check_path(source, open_store(store), options):
         print_line(f"{'ok' if works else 'NO'}  {line}")
         steps.append({"ok": works, "text": line})
         status = status if works else UNHEALTHY
@@ -164,6 +190,9 @@ def prune(location: str, options: BackupOptions, document: Document) -> int:
         raise StoreError(f"{location}: no backup")
     states = states_of(store, backups)
     newest = newest_snapshot(states)
+    authenticate(store, newest.backup, options.key)
+    if newest.backup.stale:
+        raise StoreError(f"nothing was removed: {newest} has stale data: {newest.backup.stale}")
     census = census_at(store, states, newest)
     if options.allows_shrink:  # later counts are compared with the latest ones, which may be an archive's
         census = replace(counted(states[-1]), flushes=census.flushes) if states[-1].window else census
@@ -180,6 +209,7 @@ def prune(location: str, options: BackupOptions, document: Document) -> int:
         options.key,
         print_line,
         is_checked=True,
+        includes_other_keys=options.includes_other_keys,
         on_removed=options.on_removed,
     )
     return 0

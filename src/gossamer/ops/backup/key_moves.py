@@ -2,7 +2,8 @@
 
 MIGRATE appears as RESTORE-ASKING in one stream and DEL in another, and the two arrive in either order. Whatever
 arrives in between gets the time of the later one, so no restore can end between them. An atomic slot migration has no
-such pairs; it is tracked as a whole, by the CLUSTER SYNCSLOTS commands around it.
+such pairs; it is tracked as a whole, by the CLUSTER SYNCSLOTS commands around it. Other CLUSTER commands, such as the
+SETSLOT that Valkey replicates, move no key.
 """
 
 from __future__ import annotations
@@ -11,13 +12,17 @@ import bisect
 from typing import Final
 
 from gossamer.ops.backup.migration_events import MigrationEvent, migration_event
+from gossamer.ops.data.dataset import ANCHOR_KEY
+from gossamer.ops.data.staleness import SiteRecord
 from gossamer.ops.data.write_stream import WriteStream
 
 FLUSHES: Final = frozenset((b"FLUSHALL", b"FLUSHDB", b"SFLUSH"))
+CLEANUP_MS: Final = 60_000  # slots that are emptied this soon after an atomic migration count as a part of it
 
 
 class KeyMoves:
     def __init__(self, shards: int) -> None:
+        self.site = SiteRecord()  # kept current here, so that streams are parsed once
         self.streams = [WriteStream() for _ in range(shards)]
         self.names: set[bytes] = set()  # names of the commands seen
         self.databases = [b"0"] * shards
@@ -27,6 +32,7 @@ class KeyMoves:
         self.spans: list[tuple[int, int]] = []  # when keys were between shards; sorted and disjoint
         self.migrations: set[tuple[int, bytes]] = set()  # running atomic migrations: (shard, name)
         self.migration_ms = 0  # when a migration command last arrived
+        self.cleanup_until_ms = 0
         self.switched: set[int] = set()  # the shards that changed database since their last import began
         self.is_ambiguous = False  # a Valkey slot import has made the database of a write uncertain
 
@@ -42,6 +48,10 @@ class KeyMoves:
                 self.selected[shard] = int(argv[-1])
             elif name in FLUSHES:
                 flushed.append(self.selected[shard] if name == b"FLUSHDB" else -1)
+                if flushed[-1] <= 0:
+                    self.site.apply(argv)
+            elif ANCHOR_KEY in argv and (argv[1] == ANCHOR_KEY or name in (b"DEL", b"UNLINK")):
+                self.site.apply(argv)
             if len(self.streams) == 1:
                 continue
             if name == b"SELECT":
@@ -53,10 +63,13 @@ class KeyMoves:
                     self.apply_half(key, True, shard, at_ms)
             elif name == b"RESTORE-ASKING":
                 self.apply_half(argv[1], False, shard, at_ms)
-            elif name in (b"CLUSTER", b"TRIMSLOTS"):
-                self.migration_ms = at_ms
+            elif name == b"CLUSTER" and argv[1].upper() == b"SYNCSLOTS":
+                self.migration_ms, self.cleanup_until_ms = at_ms, at_ms + CLEANUP_MS
                 if event := migration_event(argv):
                     self.apply_migration(shard, event)
+            elif name == b"TRIMSLOTS" or (name == b"CLUSTER" and argv[1].upper() == b"FLUSHSLOT"):
+                if at_ms < self.cleanup_until_ms:
+                    self.migration_ms = at_ms
             elif self.halves and len(argv) > 1:
                 written = (self.databases[shard], argv[1])
                 if self.halves.get(written, ())[:2] == (True, shard):

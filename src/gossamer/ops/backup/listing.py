@@ -3,12 +3,13 @@
 A recovery window is the period to which a backup can be restored by replaying its archive: the replication stream that
 `backup follow` stored.
 
-Health is judged from manifests and file sizes alone; `gossamer backup verify` reads the contents.
+Health is judged from manifests and file sizes; `gossamer backup verify` reads the contents.
 """
 
 from __future__ import annotations
 
 import time
+from contextlib import closing, suppress
 from dataclasses import asdict, dataclass, field
 from typing import Final
 
@@ -16,7 +17,7 @@ from gossamer.ops.backup.archive import Window, archive_of, backup_damage, momen
 from gossamer.ops.backup.drops import Census, restorable_census
 from gossamer.ops.backup.flush_notes import notes, recoveries
 from gossamer.ops.backup.flushes import Recovery, Request
-from gossamer.ops.backup.records import Manifest, authenticated, read_catalog
+from gossamer.ops.backup.records import Manifest, check_key_fits_any, open_shard, read_catalog
 from gossamer.ops.backup.states import states_of
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of, size_text
@@ -24,7 +25,7 @@ from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.outcome import Outcome
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.targets import without_passwords
-from gossamer.ops.stores.stores import Store
+from gossamer.ops.stores.stores import Store, StoreError
 
 CLOCKS_DIFFER_S: Final = 300.0  # tolerated clock skew; a backup dated further ahead has a wrong time
 
@@ -35,6 +36,7 @@ class ListedBackup:
     window: Window | None
     damage: list[str]
     recoveries: list[Recovery] = field(default_factory=list)
+    has_other_key: bool = False
 
     def line(self, expects_encryption: bool = False) -> str:
         backup, shards = self.backup, len(self.backup.shards)
@@ -44,6 +46,10 @@ class ListedBackup:
             words.append(f"taken {moment_text(backup.begun_ms)}")
         if expects_encryption:
             words.append("encrypted" if backup.encrypted else "NOT ENCRYPTED")
+        if self.has_other_key:
+            words.append("OTHER KEY")
+        if backup.stale:
+            words.append("STALE")
         if backup.method == "scan":
             words.append("no point in time")
         if self.damage:
@@ -60,7 +66,13 @@ class ListedBackup:
     def document(self, store: Store, request: Request) -> dict[str, object]:
         periods = self.window.periods() if self.window else []
         flushes = [each.document(store, request) for each in self.recoveries]
-        return {**asdict(self.backup), "windows_ms": periods, "damage": self.damage, "flushes": flushes}
+        return {
+            **asdict(self.backup),
+            "windows_ms": periods,
+            "damage": self.damage,
+            "flushes": flushes,
+            "has_other_key": self.has_other_key,
+        }
 
 
 def inspect(store: Store, backup: Manifest) -> ListedBackup:
@@ -71,8 +83,19 @@ def inspect(store: Store, backup: Manifest) -> ListedBackup:
     return ListedBackup(backup, window if window.periods() else None, window.damage)
 
 
+def decrypts(store: Store, backup: Manifest, key: bytes) -> bool:
+    """Tells a changed manifest from one with another key, by the beginning of the first snapshot."""
+    with suppress(StoreError), closing(open_shard(store, backup, backup.shards[0], key)) as reader:
+        return bool(reader.packed())
+    return False
+
+
 def newest_times_s(entries: list[ListedBackup]) -> tuple[float, float]:
-    """When the newest intact backup began, and where the newest archive ends; 0 if there is none."""
+    """When the newest intact backup began, and where the newest archive ends; 0 if there is none.
+
+    Backups of stale data, and those that the given key cannot restore, do not count.
+    """
+    entries = [each for each in entries if not each.backup.stale and not each.has_other_key]
     limit_s = runtime.unix_time() + CLOCKS_DIFFER_S
     started_s = [each.backup.begun_ms / 1000 for each in entries if not each.damage]
     ends = [each.window.periods()[-1][1] / 1000 for each in entries if each.window]
@@ -95,9 +118,15 @@ def list_backups(
     location = without_passwords(store.location)
     catalog = read_catalog(store)
     backups = catalog.of_system(system) if system else catalog.backups
-    entries = [inspect(store, authenticated(store, backup, key)) for backup in backups]
+    check_key_fits_any(store, catalog, backups, key)
+    entries = [inspect(store, backup) for backup in backups]
     systems: dict[str, list[ListedBackup]] = {}
     for each in entries:
+        if key is not None and each.backup.encrypted and not catalog.fits(key, each.backup):
+            if decrypts(store, each.backup, key):
+                each.damage, each.window = ["the manifest was changed"], None
+            else:
+                each.has_other_key = True
         systems.setdefault(each.backup.system, []).append(each)
         if each.backup.begun_ms / 1000 > runtime.unix_time() + CLOCKS_DIFFER_S:
             print_error(
@@ -105,6 +134,11 @@ def list_backups(
             )
     censuses, request = {}, Request(key, key_file)
     for name in systems:
+        newest = systems[name][-1]
+        if newest.has_other_key:
+            print_error(f"warning: this key cannot restore {newest.backup.name}, the newest backup of {name}")
+        if newest.backup.stale:
+            print_error(f"warning: backup {newest.backup.name} has stale data: {newest.backup.stale}")
         states = states_of(store, catalog.of_system(name))
         censuses[name] = restorable_census(store, states, states[-1])
         for each in systems[name] if form != "metrics" else ():
@@ -140,7 +174,11 @@ def too_old(location: str, systems: dict[str, list[ListedBackup]], max_age_s: fl
         if runtime.unix_time() - newest_s > max_age_s or not newest_s:
             age = duration_text(runtime.unix_time() - newest_s) + " old" if newest_s else "absent"
             where = f"{location}: {name}" if name else location
-            lines.append(f"{where}: the newest backup is {age}; the limit is {duration_text(max_age_s)}")
+            kind = " of current data" * bool(entries and entries[-1].backup.stale)
+            kind += " with this key" * bool(entries and entries[-1].has_other_key)
+            lines.append(
+                f"{where}: the newest backup{kind} is {age}; the limit is {duration_text(max_age_s)}"
+            )
     return lines
 
 

@@ -29,7 +29,16 @@ from gossamer.ops.backup.archive import (
 from gossamer.ops.backup.drops import FEW_KEYS, is_almost_empty, restorable_census
 from gossamer.ops.backup.flush_notes import notes, recoveries
 from gossamer.ops.backup.flushes import Request
-from gossamer.ops.backup.records import MANIFEST, Manifest, backups_at, is_name, open_shard, read_catalog
+from gossamer.ops.backup.records import (
+    MANIFEST,
+    Manifest,
+    authenticate,
+    backups_at,
+    has_other_key,
+    is_name,
+    open_shard,
+    read_catalog,
+)
 from gossamer.ops.backup.replay import ReplayedSnapshot
 from gossamer.ops.backup.restarts import changes_across
 from gossamer.ops.backup.states import State, end_of, newest_snapshot, restarts_before, states_of
@@ -179,6 +188,20 @@ def check_no_manifest_is_lost(store: Store) -> None:
             raise DataError(f"{store.where(name)} holds an archive, but its {MANIFEST} is missing")
 
 
+def check_newest(
+    store: Store, backups: Sequence[Manifest], chosen: Manifest, key: bytes | None, print_line: PrintLine
+) -> None:
+    """Authenticate the backup that was chosen as the newest, and warn if there may be newer data."""
+    authenticate(store, chosen, key)
+    if chosen.stale:
+        print_line(f"warning: backup {chosen.name} has stale data: {chosen.stale}")
+    for backup in backups:
+        if backup.name > chosen.name and has_other_key(store, backup, key):
+            print_line(
+                f"warning: {store.where(backup.name)} may be newer, but this key does not fit its manifest"
+            )
+
+
 def check_key_count(
     store: Store, states: Sequence[State], chosen: State, choice: Choice, print_line: PrintLine
 ) -> None:
@@ -223,6 +246,9 @@ def check_restarts(
         if not before.window.periods() or backup_damage(store, before.backup):
             print_line(f"warning: the source restarted after {earlier}, which is too damaged to compare")
             continue
+        if any(has_other_key(store, each.backup, choice.key) for each in (before, after)):
+            print_line(f"warning: the source restarted after {earlier}, which this key cannot compare")
+            continue
         parts = replayed_parts(store, before.backup, before.window, choice)
         changed, is_lost = changes_across(
             store, after, parts, snapshot_parts(store, after.backup, choice.key)
@@ -248,6 +274,7 @@ def parts_of_backups(
     states = states_of(store, backups)
     if choice.to_ms in (LATEST, NEWEST_SNAPSHOT):
         chosen = states[-1] if choice.to_ms == LATEST else newest_snapshot(states)
+        check_newest(store, backups, chosen.backup, choice.key, print_line)
         check_key_count(store, states, chosen, choice, print_line)
         if len(backups) > 1 and chosen.at_ms > now_ms() + CLOCKS_DIFFER_MS:
             print_line(
@@ -261,7 +288,7 @@ def parts_of_backups(
         if choice.to_ms == LATEST and not choice.allows_shrink:
             check_restarts(store, states, chosen, choice, print_line)
     else:
-        chosen = archive_with(store, states, choice.to_ms, print_line)
+        chosen = archive_with(store, states, choice.to_ms, choice.key, print_line)
         request = choice.request(has_written=True)
         found = recoveries(store, states, None, chosen.backup, request)
         for line in notes(store, [each for each in found if each.until_ms <= choice.to_ms], request):
@@ -291,13 +318,16 @@ def parts_of_backups(
     return snapshot_parts(store, manifest, choice.key)
 
 
-def archive_with(store: Store, states: Sequence[State], at_ms: int, print_line: PrintLine) -> State:
-    """Choose the archive to replay for a moment, preferring intact ones, then the newest. Returns its end state."""
+def archive_with(
+    store: Store, states: Sequence[State], at_ms: int, key: bytes | None, print_line: PrintLine
+) -> State:
+    """Choose the archive to replay for a moment, preferring readable ones, then the newest. Returns its end state."""
     archives = [(state, state.window) for state in states if state.window and state.window.periods()]
     covering = [state for state, window in archives if window.holds(at_ms)]
     if covering:
         intact = [state for state in covering if not backup_damage(store, state.backup)] or covering
-        chosen = max(intact, key=lambda state: state.backup.position_ms())
+        readable = [state for state in intact if not has_other_key(store, state.backup, key)] or intact
+        chosen = max(readable, key=lambda state: state.backup.position_ms())
         for other in intact:
             if other is not chosen and not chosen.relations(other):
                 where = store.where(other.backup.name)
@@ -316,6 +346,7 @@ def archive_with(store: Store, states: Sequence[State], at_ms: int, print_line: 
 
 
 def snapshot_parts(store: Store, manifest: Manifest, key: bytes | None) -> list[Part]:
+    authenticate(store, manifest, key)
     return [
         Part(
             shard.file,

@@ -72,6 +72,8 @@ class Manifest:
     has_checkpoints: bool = False  # the archive ends at its last checkpoint, not at its last segment
     shares_definitions: bool = False  # the shards have the same search indexes, except during a change
     order_ms: int = 0  # replaces `begun_ms` for ordering, if the store already had a later time
+    stale: str = ""  # why the data is older than `begun_ms`; empty if it is not
+    stale_source: str = ""  # with `stale`: "replica" or "standby"
 
     def start_time(self) -> datetime:
         return datetime.fromtimestamp(self.begun_ms / 1000, UTC)
@@ -97,7 +99,7 @@ class Manifest:
 
     def text(self, key: bytes | None) -> bytes:
         body = asdict(self)
-        for name in ("order_ms", "shares_definitions"):
+        for name in ("order_ms", "shares_definitions", "stale", "stale_source"):
             if not body[name]:
                 del body[name]  # earlier releases refuse fields that they do not know
         for shard in body["shards"]:
@@ -122,18 +124,20 @@ def canonical(body: dict[str, Any]) -> bytes:
     return json.dumps(body, sort_keys=True, separators=(",", ":")).encode()
 
 
+def is_authentic(data: bytes, key: bytes) -> bool:
+    body = json.loads(data)
+    mac = str(body.pop("mac", ""))
+    return mac.isascii() and hmac.compare_digest(mac, mac_of(key, canonical(body)))
+
+
 def parse_manifest(data: bytes, where: str, key: bytes | None) -> Manifest:
     """Read a manifest. If a key is given, the manifest must have been written with the same key."""
     try:
         body = json.loads(data)
-        mac = body.pop("mac", "")
+        body.pop("mac", "")
         if body["format"] != FORMAT:
             raise StoreError(f"{where}: written by a newer gossamer")
-        if (
-            key is not None
-            and body["encrypted"]
-            and not hmac.compare_digest(mac, mac_of(key, canonical(body)))
-        ):
+        if key is not None and body["encrypted"] and not is_authentic(data, key):
             raise StoreError(f"{where}: wrong key, or the manifest was changed")
         shards = [ShardRecord(**shard) for shard in body.pop("shards")]
         return checked(Manifest(**body, shards=shards))
@@ -179,6 +183,11 @@ class Catalog:
     backups: list[Manifest] = field(default_factory=list)  # the oldest first
     unfinished: list[str] = field(default_factory=list)  # folders without a manifest
     unreadable: dict[str, StoreError] = field(default_factory=dict)
+    texts: dict[str, bytes] = field(default_factory=dict)  # the stored manifests, by name
+
+    def fits(self, key: bytes | None, backup: Manifest) -> bool:
+        """Whether a backup is encrypted with this key, and its manifest is unchanged."""
+        return key is not None and backup.encrypted and is_authentic(self.texts[backup.name], key)
 
     def systems(self) -> list[str]:
         return sorted({backup.system for backup in self.backups})
@@ -192,7 +201,9 @@ def read_catalog(store: Store) -> Catalog:
     newest: dict[str, Manifest] = {}  # by system
     for name in filter(is_name, store.folders()):
         try:
-            manifest = read_manifest(store, name)
+            path = f"{name}/{MANIFEST}"
+            catalog.texts[name] = store.get(path)
+            manifest = parse_manifest(catalog.texts[name], store.where(path), None)
             if manifest.name != name:
                 raise StoreError(f"{store.where(name)} holds backup {manifest.name}: rename the folder back")
         except Absent:
@@ -241,19 +252,32 @@ def unused_name(name: str, backups: Sequence[Manifest]) -> str:
     return next(each for each in (name, *numbered) if each not in used)
 
 
-def authenticated(store: Store, backup: Manifest, key: bytes | None) -> Manifest:
-    """A manifest from the catalog, with its MAC verified if a key is given."""
-    if key is None:
-        return backup
-    return replace(
-        read_manifest(store, backup.name, key), system=backup.system, identifiers=backup.identifiers
-    )
+def has_other_key(store: Store, backup: Manifest, key: bytes | None) -> bool:
+    """Whether a key is given, but does not authenticate the manifest of an encrypted backup."""
+    if key is None or not backup.encrypted:
+        return False
+    path = f"{backup.name}/{MANIFEST}"
+    stored = parse_manifest(data := store.get(path), store.where(path), None)
+    is_same = replace(stored, system=backup.system, identifiers=backup.identifiers) == backup
+    return not (is_same and is_authentic(data, key))
+
+
+def authenticate(store: Store, backup: Manifest, key: bytes | None) -> None:
+    """Raise StoreError if the key does not fit the backup that is about to be read."""
+    if has_other_key(store, backup, key):
+        catalog = read_catalog(store)
+        usable = [each.name for each in catalog.of_system(backup.system) if catalog.fits(key, each)]
+        hint = f"; the key fits {store.where(usable[-1])}, which you can name" if usable else ""
+        raise StoreError(
+            f"{store.where(backup.name)}/{MANIFEST}: wrong key, or the manifest was changed{hint}"
+        )
 
 
 def backups_in(store: Store, key: bytes | None = None, system: str = "") -> list[Manifest]:
     """The complete backups of one system, the oldest first; empty only if the store certainly has none.
 
-    Raises StoreError if a manifest is unreadable, or if there are several systems and `system` names none.
+    Raises StoreError if a manifest is unreadable, if there are several systems and `system` names none, or if the key
+    fits none of the encrypted backups. They may have different keys, so a reader must `authenticate` its own.
     """
     catalog = read_catalog(store)
     for error in catalog.unreadable.values():
@@ -266,17 +290,16 @@ def backups_in(store: Store, key: bytes | None = None, system: str = "") -> list
         )
     if catalog.backups and not backups:
         raise StoreError(f"{store.location} holds no system named {system}, only: {names}")
-    accepted: list[Manifest] = []
-    for backup in reversed(backups):  # so that a wrong key is reported for the newest
-        try:
-            accepted.append(authenticated(store, backup, key))
-        except StoreError as error:
-            if usable := next((each for each in accepted if each.encrypted), None):
-                raise StoreError(
-                    f"{error}; the key fits {store.where(usable.name)}, which you can name"
-                ) from None
-            raise
-    return accepted[::-1]
+    check_key_fits_any(store, catalog, backups, key)
+    return backups
+
+
+def check_key_fits_any(
+    store: Store, catalog: Catalog, backups: Sequence[Manifest], key: bytes | None
+) -> None:
+    encrypted = [each for each in backups if each.encrypted]
+    if encrypted and not any(catalog.fits(key, each) for each in reversed(encrypted)):
+        authenticate(store, encrypted[-1], key)
 
 
 def open_store(word: str) -> Store:

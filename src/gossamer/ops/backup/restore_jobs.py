@@ -9,7 +9,7 @@ from typing import Final
 
 from gossamer.base.quoting import quote
 from gossamer.ops.backup.drops import restorable_census
-from gossamer.ops.backup.origins import NEWEST_SNAPSHOT, Choice, may_be_store, parts_of
+from gossamer.ops.backup.origins import NEWEST_SNAPSHOT, Choice, check_newest, may_be_store, parts_of
 from gossamer.ops.backup.records import Manifest, backups_at
 from gossamer.ops.backup.restore import restore
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
@@ -49,8 +49,11 @@ def run_verify(word: str, choice: Choice, show_progress: bool | None, document: 
         raise StoreError(f"{store.location}: no backup")
     require_libraries(choice.key)  # their absence says nothing about the backup
     states = states_of(store, backups)
-    manifests = dict.fromkeys([newest_snapshot(states).backup.name, states[-1].backup.name])
-    results = [verify_one(store, b, choice, show_progress) for b in backups if b.name in manifests]
+    names = {newest_snapshot(states).backup.name, states[-1].backup.name}
+    chosen = [backup for backup in backups if backup.name in names]
+    for backup in chosen:
+        check_newest(store, backups, backup, choice.key, print_error)
+    results = [verify_one(store, backup, choice, show_progress) for backup in chosen]
     is_equal = all(result["equal"] for result in results)
     is_emptied = restorable_census(store, states, states[-1]).report(store)
     document.update(equal=is_equal, source_was_emptied=is_emptied, backups=results)

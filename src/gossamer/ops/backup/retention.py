@@ -5,13 +5,13 @@ A system is the server or cluster that was backed up. A backup's archive is the 
 
 Invariants: only the backups of one system are considered. None is removed before the newest one has been read
 back from the store. A backup is removed only if it precedes
-the newest one both by replication history and by time. An archive is kept or removed as a whole. An unencrypted
-backup never replaces an encrypted one.
+the newest one both by replication history and by time. An archive is kept or removed as a whole. An encrypted
+backup is replaced only by one with the same key. A backup of stale data replaces none.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from typing import Final
@@ -36,6 +36,7 @@ from gossamer.ops.stores.stores import CLAIMED, Store, StoreError
 ABANDONED_AFTER: Final = timedelta(days=1)  # without a manifest, or without a write to the archive
 READ_BYTES: Final = 1 << 20
 ENCRYPTED: Final = "encrypted, unlike the newest"
+OTHER_KEY: Final = "encrypted with another key"
 PERIODS: Final[dict[str, Callable[[datetime], tuple[int, ...]]]] = {
     "hourly": lambda at: (at.toordinal(), at.hour),
     "daily": lambda at: (at.toordinal(),),
@@ -80,11 +81,18 @@ def kept_by_rules(backups: Sequence[Manifest], rules: Rules) -> Reasons:
 
 
 def kept_encrypted(
-    earlier: Sequence[Manifest], intact: Sequence[Manifest], newest: Manifest, rules: Rules
+    earlier: Sequence[Manifest],
+    intact: Sequence[Manifest],
+    newest: Manifest,
+    rules: Rules,
+    other_keys: Collection[str],
 ) -> Reasons:
     if newest.encrypted:
-        return kept_by_rules([each for each in (*intact, newest) if each.encrypted], rules)
-    return ((each.name, ENCRYPTED) for each in earlier if each.encrypted)
+        own = [each for each in (*intact, newest) if each.encrypted and each.name not in other_keys]
+        yield from kept_by_rules(own, rules)
+        yield from ((name, OTHER_KEY) for name in other_keys)
+    else:
+        yield from ((each.name, ENCRYPTED) for each in earlier if each.encrypted)
 
 
 def may_be_growing(end: State, snapshots: Sequence[State], now: datetime) -> bool:
@@ -137,21 +145,27 @@ def pinned(states: Sequence[State], census: Census) -> Reasons:
 
 
 def reasons_to_keep(
-    store: Store, catalog: Catalog, newest: Manifest, census: Census, rules: Rules, now: datetime
+    store: Store,
+    catalog: Catalog,
+    newest: Manifest,
+    census: Census,
+    rules: Rules,
+    now: datetime,
+    other_keys: Collection[str] = (),
 ) -> dict[str, list[str]]:
     """Each backup of the system of `newest`, the oldest first, with the reasons to keep it; none if it has expired."""
     others = [each for each in catalog.of_system(newest.system) if each.name != newest.name]
     states = states_of(store, [*others, newest])
     backups = [state.backup for state in states if state.window is None]
     earlier = [each for each in backups[: backups.index(newest)] if each.begun_ms < newest.begun_ms]
-    intact = [each for each in earlier if not backup_damage(store, each)]
+    intact = [each for each in earlier if not each.stale and not backup_damage(store, each)]
     reasons = {each.name: ["dated after the newest"] for each in backups}
     reasons.update({each.name: [] for each in (*earlier, newest)})
     for name, reason in (
         *kept_by_rules([*earlier, newest], rules),
-        *kept_by_rules([*intact, newest], rules),  # a damaged backup never replaces an intact one
+        *kept_by_rules([*intact, newest], rules),  # a damaged or stale backup never replaces an intact one
         *kept_archives(states, [*earlier, newest], rules, now),
-        *kept_encrypted(earlier, intact, newest, rules),
+        *kept_encrypted(earlier, intact, newest, rules, other_keys),
         *pinned(states, census),
     ):
         if name in reasons and reason not in reasons[name]:
@@ -203,18 +217,28 @@ def apply_retention(
     print_line: Callable[[str], None],
     is_checked: bool = False,
     on_removed: Callable[[str], None] = lambda _: None,
+    includes_other_keys: bool = False,
 ) -> None:
     """Check the newest backup of a system, then remove what has expired. Raises StoreError.
 
     `on_removed` gets the name of each, also in a dry run.
     """
+    if newest.stale:
+        return
     catalog, now = read_catalog(store), runtime.utc_now()
-    reasons = reasons_to_keep(store, catalog, newest, census, rules, now) if rules else {}
+    compared = [] if key is None or includes_other_keys else catalog.of_system(newest.system)
+    other_keys = {each.name for each in compared if each.encrypted and not catalog.fits(key, each)}
+    reasons = reasons_to_keep(store, catalog, newest, census, rules, now, other_keys) if rules else {}
     names, unfinished = [name for name in reasons if not reasons[name]], leftovers(store, catalog, now)
     if expired := [name for name, why in reasons.items() if why == [ENCRYPTED]]:
         print_error(
             f"warning: {number_of(len(expired), 'encrypted backup is', 'encrypted backups are')} kept beyond --keep, "
             "because the newest backup is not encrypted; make one with --key-file"
+        )
+    if expired := [name for name, why in reasons.items() if why == [OTHER_KEY]]:
+        print_error(
+            f"warning: kept beyond --keep: {number_of(len(expired), 'backup')} with another key. If you have a copy of "
+            "the current key elsewhere, run `gossamer backup prune` with --include-other-keys"
         )
     if is_dry_run():
         for line in [f"would keep {name}: {', '.join(why)}" for name, why in reasons.items() if name and why]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gossamer.ops.backup.archive import backup_damage
-from gossamer.ops.backup.origins import snapshot_parts
+from gossamer.ops.backup.origins import check_newest, snapshot_parts
 from gossamer.ops.backup.records import backups_at
 from gossamer.ops.backup.states import newest_snapshot, states_of
 from gossamer.ops.common.console import print_error
@@ -17,6 +17,7 @@ def store_sources(word: str, key: bytes | None, system: str) -> list[Source]:
     if not backups:
         return []
     backup = newest_snapshot(states_of(store, backups)).backup
+    check_newest(store, backups, backup, key, print_error)
     for damage in backup_damage(store, backup):
         raise SourceError(f"backup {backup.name} is damaged: {damage}")
     archive = ", without the writes archived after it" if backup.follows else ""

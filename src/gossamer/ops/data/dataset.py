@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 MARKER: Final = b"gossamer:restore:unfinished"  # marks a target that a job is writing to; not copied
 PARTIAL_PREFIX: Final = b"gossamer:restore:partial:"  # a large value that is being assembled
 STANDBY_PREFIX: Final = b"gossamer:standby:{"  # the records of `gossamer standby`; not copied
+ANCHOR_KEY: Final = STANDBY_PREFIX + b"265b}"  # the one in slot 0
 AUX_OMITTED: Final = b"gossamer-omitted"  # an RDB aux field: something that SCAN could not read
 LOST_FIELD_EXPIRY: Final = "hashes whose fields no longer expire"  # as `rdb/types/hashes.py` reports it
 SHOWN_BYTES: Final = 120

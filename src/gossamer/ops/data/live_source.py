@@ -8,6 +8,7 @@ from contextlib import ExitStack, suppress
 from functools import cached_property, partial
 from typing import Final, TypeVar
 
+from gossamer.base.copies import has_collapsed, objection
 from gossamer.base.errors import CorruptError
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode, Shard, System
@@ -35,6 +36,7 @@ from gossamer.ops.data.shards import (
     refuse_unconfirmed,
     status_if_reachable,
 )
+from gossamer.ops.data.staleness import Staleness, broken_link, replica_staleness
 from gossamer.ops.stores.stores import WriteAgain
 from gossamer.ops.topology.system_ids import system_ids
 
@@ -94,15 +96,22 @@ def check_followable(target: Target, system: System, print_line: PrintLine) -> N
 class LiveSource:
     """Reads all keys of a live server, group or cluster: by replication if that is allowed, else by SCAN.
 
-    A replica that the target names is read itself. A primary is spared if a replica has the same data.
+    A replica that the target names is read itself, unless it is behind and the job `wants_current` data.
+    A primary is spared if a replica has the same data.
     """
 
     def __init__(
-        self, target: Target, print_line: PrintLine, scans: bool = False, scope: Scope | None = None
+        self,
+        target: Target,
+        print_line: PrintLine,
+        scans: bool = False,
+        scope: Scope | None = None,
+        wants_current: bool = False,
     ) -> None:
         self.access = target.access
         self.print_line = print_line
         self.scans = scans
+        self.wants_current = wants_current
         self.scope = scope  # a hint: other keys need not be read
         self.may_use_mget = False  # see ScanSnapshot
         self.layout = Layout(target)
@@ -110,6 +119,7 @@ class LiveSource:
         self.pinned: DiscoveredNode | None = None  # the named replica, if no other node may replace it
         self.only_shard: Shard | None = None  # the one shard of a cluster to read; None: all shards
         self.info = NO_INFO  # INFO of the node being read, from just before its snapshot
+        self.staleness: Staleness | None = None  # of that node, at that time
 
     def pin(self, shard: Shard) -> DiscoveredNode | None:
         """The node that alone may be read for a shard, if there is one.
@@ -128,12 +138,25 @@ class LiveSource:
                 raise DataError(
                     f"{node.address} is an empty replica without a link to its primary; name the primary"
                 )
-            if node is primary or not is_current(node, primary, self.access):
-                self.print_line(
-                    f"warning: reading the replica {node.address}, which is not in sync with its primary"
-                )
+            if not is_current(node, primary, self.access):
+                is_cut_off = broken_link(ours, shard, self.access) is not None
+                has_own_writes = not (is_cut_off or ours.is_read_only)
+                if self.wants_current and not has_own_writes and self.can_replace(primary, ours):
+                    return None
+                if not is_cut_off:  # otherwise `read_shard` warns
+                    self.print_line(
+                        f"warning: reading the replica {node.address}, which is not in sync with its primary"
+                    )
             self.pinned = node
         return node
+
+    def can_replace(self, primary: DiscoveredNode, replica: ReplicationStatus) -> bool:
+        """Whether a primary is up, and is not known to have lost data that its replica has, even by a flush."""
+        status = status_if_reachable(primary, self.access)
+        if not (status.is_primary or status.is_linked) or status.guard_refuses_replicas:
+            return False
+        ours, theirs = replica.stream, status.stream
+        return not objection(theirs, ours) and not has_collapsed(ours.keys, theirs.keys)
 
     def nodes_to_try(self, shard: Shard) -> list[DiscoveredNode]:
         if pinned := self.pin(shard):
@@ -144,6 +167,9 @@ class LiveSource:
         if self.named in nodes and status_if_reachable(shard.primary, self.access).has_answered:
             nodes.sort(key=lambda node: node != self.named)
         return nodes
+
+    def may_read(self, shard: Shard, node: DiscoveredNode) -> bool:
+        return node in (shard.primary, self.pinned) or self.can_stand_in(node, shard.primary)
 
     def can_stand_in(self, node: DiscoveredNode, primary: DiscoveredNode) -> bool:
         """Whether a replica has its primary's data. With another time, or with writes of its own, it may not."""
@@ -162,9 +188,11 @@ class LiveSource:
     def explain_choice(self, shard: Shard, node: DiscoveredNode) -> None:
         """Say why the node that was read is not the one that was named."""
         if self.named and self.named in shard.nodes() and node != self.named:
-            self.print_line(
-                f"note: reading {node.address}, because {self.named.address} cannot give the current data"
-            )
+            named = self.named.address
+            line = f"note: reading {node.address}, because {named} cannot give the current data"
+            if not node.node_id and not ReplicationStatus(self.info).quorum.state:
+                line += f"; `gossamer restore {named} FILE.rdb` saves its own data"
+            self.print_line(line)
         elif (
             node is not shard.primary
             and not node.node_id
@@ -196,8 +224,10 @@ class LiveSource:
         problems: list[Exception] = []
         for node in self.nodes_to_try(shard):
             try:
-                if node in (shard.primary, self.pinned) or self.can_stand_in(node, shard.primary):
-                    result = self.read_retrying(node, consume)
+                if self.may_read(shard, node):
+                    result = self.read_retrying(shard, node, consume)
+                    if self.staleness:
+                        self.print_line(f"warning: {self.staleness.reason}")
                     self.explain_choice(shard, node)
                     self.warn_of_fuller_seeds(node)
                     return result
@@ -213,14 +243,16 @@ class LiveSource:
                 return self.read_shard(shard, consume)
         raise next((each for each in problems[::-1] if is_without_quorum(each)), problems[-1])
 
-    def read_retrying(self, node: DiscoveredNode, consume: Callable[[DiscoveredNode, Readable], T]) -> T:
+    def read_retrying(
+        self, shard: Shard, node: DiscoveredNode, consume: Callable[[DiscoveredNode, Readable], T]
+    ) -> T:
         """Read a node. Retry if a backup store lost the upload, or was so slow that `repl-timeout` passed."""
         for _ in range(ATTEMPTS - 1):
             try:
-                return self.read_node(node, consume)
+                return self.read_node(shard, node, consume)
             except (ReadTooSlowly, WriteAgain) as error:
                 self.print_line(f"{error}; reading it again")
-        return self.read_node(node, consume)
+        return self.read_node(shard, node, consume)
 
     def request_snapshot(self, connection: Connection, on_failure: ExitStack) -> ReplicaSnapshot:
         """Request a snapshot by PSYNC. If the connection is closed twice, that counts as a refusal.
@@ -238,12 +270,15 @@ class LiveSource:
             reply = "it closes the connection on PSYNC"
             raise SnapshotRefused(f"{connection.address}: no snapshot: {reply}", reply.encode()) from None
 
-    def read_node(self, node: DiscoveredNode, consume: Callable[[DiscoveredNode, Readable], T]) -> T:
+    def read_node(
+        self, shard: Shard, node: DiscoveredNode, consume: Callable[[DiscoveredNode, Readable], T]
+    ) -> T:
         with ExitStack() as on_failure:
             connection = on_failure.enter_context(Connection(node.address, self.access))
             self.info = info_of(connection)
             if ReplicationStatus(self.info).quorum.state:
                 refuse_unconfirmed(connection, self.scans)
+            self.staleness = replica_staleness(node, ReplicationStatus(self.info), shard, self.access)
             snapshot: Readable
             if self.scans:
                 connection.close()

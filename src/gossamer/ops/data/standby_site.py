@@ -8,15 +8,12 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
 
 from gossamer.ops.common.client import pairs, text_of, unless_denied
-from gossamer.ops.data.dataset import STANDBY_PREFIX, DataError, Scope
+from gossamer.ops.data.dataset import ANCHOR_KEY, DataError, Scope
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import Request, SystemRouter
 from gossamer.ops.data.surplus import held_keys
-
-ANCHOR_KEY: Final = STANDBY_PREFIX + b"265b}"
 
 
 @dataclass

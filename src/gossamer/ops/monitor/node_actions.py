@@ -142,7 +142,7 @@ def backups(location: str) -> Table:
                 max(0.0, runtime.unix_time() - max(each.backup.begun_ms / 1000, *newest_times_s([each])))
             ),
             "keys": str(each.backup.key_count()),
-            "state": "damaged" if each.damage else "complete",
+            "state": "damaged" if each.damage else "stale" if each.backup.stale else "complete",
         }
         for each in entries
     ]
