@@ -34,7 +34,7 @@ def migrate_if_needed(core: Core) -> None:
         if working == 0 and not node.is_failed() and node.slot_count > 0 and node.flags & MIGRATE_TO:
             if node.orphaned_ms == 0:
                 node.orphaned_ms = core.now_ms
-            if orphan is None:
+            if orphan is None and not is_regaining_replicas(core, node):
                 orphan = node
         else:
             node.orphaned_ms = 0
@@ -46,6 +46,19 @@ def migrate_if_needed(core: Core) -> None:
     core.log(LOG_WARNING, b"Migrating to orphaned master %b" % orphan.node_id)
     assert myself.primary is not orphan
     roles.follow(core, orphan)
+
+
+def is_regaining_replicas(core: Core, primary: Node) -> bool:
+    """Whether running nodes of its shard are still listed in their roles from before a failover.
+
+    Their next heartbeats correct that, but may take longer than `ORPHAN_MS`.
+    """
+    for node in core.state.order:
+        former = node if node.primary is None else node.primary
+        if node.shard_id == primary.shard_id != b"" and former.slot_count == 0 and not is_suspect(node):
+            if node.offset_ms <= primary.orphaned_ms:
+                return True
+    return False
 
 
 def should_migrate(core: Core, most: i64) -> bool:
