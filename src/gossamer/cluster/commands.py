@@ -13,7 +13,7 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.base.event_log import LOG_WARNING
 from gossamer.base.numbers import is_int64, to_int64
-from gossamer.cluster import election, epochs, failure, manual_failover, membership, replies, resetting, roles
+from gossamer.cluster import epochs, failure, manual_failover, membership, replies, resetting, roles
 from gossamer.cluster.cluster_scan import clusterscan
 from gossamer.cluster.core import Core
 from gossamer.cluster.migration.commands import (
@@ -239,22 +239,7 @@ def failover(client: Caller, argv: list[bytes]) -> None:
     how = argv[2].lower() if len(argv) == 3 else b""
     if how not in (b"", b"force", b"takeover"):
         raise CommandError(SYNTAX)
-    myself = core.state.myself
-    primary = myself.primary
-    if myself.is_primary():
-        raise CommandError(b"ERR You should send CLUSTER FAILOVER to a replica")
-    if primary is None:
-        raise CommandError(b"ERR I'm a replica but my master is unknown to me")
-    if how != b"takeover" and core.backend.has_diverged():
-        raise CommandError(b"ERR This replica has diverged from its primary, see INFO replication")
-    if how != b"takeover" and election.is_outside_group(core):
-        raise CommandError(b"ERR This replica is not a member of its primary's quorum group")
-    if not how and (primary.is_failed() or primary.link is None):
-        raise CommandError(b"ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")
-    if how == b"takeover":
-        manual_failover.take_over(core)
-    else:
-        manual_failover.begin(core, how == b"force")
+    manual_failover.request(core, how)
     client.reply.ok()
 
 

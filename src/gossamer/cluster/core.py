@@ -78,8 +78,22 @@ class ManualFailover:
     def __init__(self) -> None:
         self.end_ms: i64 = 0  # the deadline; 0: none is in progress
         self.can_start: bool = False
-        self.replica: Node | None = None  # on the primary: the replica for which writes are paused
+        self.replica: Node | None = None  # on the primary: the replica that has asked
+        self.is_paused: bool = False  # on the primary: writes are paused for it
         self.offset: i64 = -1  # on the replica: the offset at which the primary paused
+
+
+@final
+class TakeoverRequest:
+    """A primary's latest request that a replica take over (stepping_down.py)."""
+
+    def __init__(self, replica_id: bytes = b"", is_forced: bool = False, sent_ms: i64 = 0) -> None:
+        self.replica_id: bytes = replica_id
+        self.is_forced: bool = is_forced
+        self.sent_ms: i64 = sent_ms  # 0: there is none
+        self.has_failed: bool = False  # the command was refused, and has yet to be repeated on the bus
+        self.prepares_election: bool = False
+        self.has_announced_failure: bool = False
 
 
 @final
@@ -124,7 +138,7 @@ class Core:
         self.manual: ManualFailover = ManualFailover()
         self.pace: FailoverStagger = FailoverStagger()
         self.is_silent: bool = False  # sends no heartbeats, so that a replica with more data takes over
-        self.asked_ms: i64 = 0  # when a replica was last asked to take over
+        self.takeover: TakeoverRequest = TakeoverRequest()
         self.suspects: i64 = 0  # nodes with PFAIL, as of the last tick
         self.new_suspects: list[Node] = []  # since the last tick
         self.suspect_entries: bytes = b""  # cached gossip entries of the PFAIL nodes; empty: to be rebuilt
@@ -365,7 +379,7 @@ class Core:
         if state.handovers:
             message.features |= HAS_HANDOVERS
         message.message_flags = HAS_EXTENSIONS
-        if myself.is_primary() and self.manual.end_ms:
+        if myself.is_primary() and self.manual.is_paused:
             message.message_flags |= PAUSED
         return message
 

@@ -90,11 +90,15 @@ def broadcast_failures(core: Core) -> None:
     while core.new_failures and left > 0:
         node = core.new_failures.pop(0)
         if node.is_unannounced_failure and node.is_failed():
-            message = core.new_message(FAIL)
-            message.about = node.node_id
-            core.broadcast(message)
+            announce_failure(core, node)
             left -= i64(len(core.state.order))
         node.is_unannounced_failure = False
+
+
+def announce_failure(core: Core, node: Node) -> None:
+    message = core.new_message(FAIL)
+    message.about = node.node_id
+    core.broadcast(message)
 
 
 def majority_suspects(core: Core, node: Node) -> bool:
@@ -224,4 +228,6 @@ def must_wait(core: Core) -> bool:
     if core.now_ms - core.started_ms < WRITABLE_DELAY_MS:
         return True
     delay_ms: i64 = min(max(core.state.settings.node_timeout_ms, REJOIN_MIN_MS), REJOIN_MAX_MS)
-    return core.in_minority_ms > 0 and core.now_ms - core.in_minority_ms < delay_ms
+    if core.in_minority_ms > 0 and core.now_ms - core.in_minority_ms < delay_ms:
+        return True
+    return core.backend.awaits_replicas()

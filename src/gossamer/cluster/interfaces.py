@@ -149,8 +149,18 @@ class ClusterBackend:
         raise NotImplementedError
 
     def ask_to_take_over(self, replica: Node, option: bytes) -> None:
-        """Send CLUSTER FAILOVER to a replica. `option` is FORCE, TAKEOVER or empty."""
+        """Send CLUSTER FAILOVER to a replica. `option` is FORCE, TAKEOVER or empty.
+
+        A failure sets `Core.takeover.has_failed`.
+        """
         raise NotImplementedError
+
+    def resume_candidate(self, replica: Node) -> None:
+        """Accept the next PSYNC of a replica that has more data, so that it counts its data as recent."""
+
+    def has_candidate_resumed(self) -> bool:
+        """Whether that has happened since the last call of resume_candidate()."""
+        return False
 
     def is_loading(self) -> bool:
         """Whether this server has just started, and still loads its data set."""
@@ -158,6 +168,10 @@ class ClusterBackend:
 
     def lacks_data(self) -> bool:
         """Whether this server has started with less data than a replica, which should then replace it."""
+        return False
+
+    def awaits_replicas(self) -> bool:
+        """Whether a restarted primary must stay down until its replicas report. If not, it begins to serve."""
         return False
 
     def confirm_data(self) -> bool:

@@ -46,6 +46,7 @@ from gossamer.cluster.wire import (
     MYSELF,
     NO_ADDRESS,
     NO_FAILOVER,
+    NO_ID,
     PFAIL,
     PING,
     PONG,
@@ -99,6 +100,7 @@ class Cluster:
         self.ticks += 1
         left_keys.forget_emptied(core, self.ticks)
         stepping_down.check_for_lost_data(core)
+        stepping_down.repeat_on_bus(core)
         unconfirmed.advance(core)
         handover.advance(core, True)
         if self.ticks % TICKS_A_SECOND == 0:
@@ -355,6 +357,8 @@ class Cluster:
             election.on_vote(core, message, sender)
         elif kind == UPDATE:
             ownership.on_update(core, message)
+        elif kind == MFSTART and message.primary == NO_ID:
+            manual_failover.on_primary_request(core, message, sender)
         elif kind == MFSTART:
             manual_failover.on_start(core, link, sender)
 

@@ -147,6 +147,6 @@ def promote(core: Core) -> None:
 
 def end_manual_failover(core: Core) -> None:
     """End a manual failover, and resume writes if they were paused for it."""
-    if core.manual.replica is not None:
+    if core.manual.is_paused:
         core.backend.resume_writes()
     core.manual = ManualFailover()

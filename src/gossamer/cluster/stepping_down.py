@@ -1,9 +1,12 @@
 """A primary steps down in favour of a replica: before shutdown, and after restarting with less data than the replica.
 
-The bus has no message for this, so the primary sends CLUSTER FAILOVER to the replica, as an operator would;
-that works with Redis and Valkey too. Before a shutdown this is an ordinary manual failover, which loses no
-write. A primary that has lost its data adds FORCE, since there is nothing to wait for. It also stops sending
-heartbeats: if the command does not arrive, the others flag it FAIL and an automatic failover follows.
+Before a shutdown this is an ordinary manual failover, which loses no write. A primary that has lost data adds FORCE,
+since there is nothing to wait for, and stops sending heartbeats. Each step is for the case that the one before fails:
+
+1. It logs in to the replica and sends CLUSTER FAILOVER, as an operator would. That needs `+cluster|failover`.
+2. It sends the request on the bus, as MFSTART. Only Gossamer acts on that.
+3. If it has lost data, it broadcasts its own failure, so that a replica of any make holds an ordinary election. Silence
+   is not enough for that: if most primaries are silent, no majority reports them.
 
 A primary that imports its first slots has keys too, but a shard without slots holds no election. Its replica is asked
 for a TAKEOVER, which needs no vote because it claims nothing.
@@ -16,12 +19,13 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_WARNING
-from gossamer.cluster import gossip, replacement
-from gossamer.cluster.core import Core
+from gossamer.cluster import failure, gossip, replacement
+from gossamer.cluster.core import Core, TakeoverRequest
 from gossamer.cluster.nodes import Node
-from gossamer.cluster.wire import NO_FAILOVER, NO_SLOTS, PONG
+from gossamer.cluster.wire import FORCE_ACK, MFSTART, NO_FAILOVER, NO_SLOTS, PONG
 
 MARGIN_MS: Final = 500  # added to the manual failover timeout before asking again
+REQUEST_MS: Final = 500  # the time for the first two steps
 
 
 def successor(core: Core, with_data: bool) -> Node | None:
@@ -63,8 +67,51 @@ def ask(core: Core, forced: bool) -> bool:
         option = b"FORCE" if has_slots else b"TAKEOVER"
         if replica.link is not None and core.lacks_claim(replica):
             gossip.send_heartbeat(core, replica.link, PONG)
+    core.takeover = TakeoverRequest(replica.node_id, forced, core.now_ms)
     core.backend.ask_to_take_over(replica, option)
     return True
+
+
+def repeat_on_bus(core: Core) -> None:
+    """At every tick: send a request whose command has failed as MFSTART."""
+    request = core.takeover
+    if not request.has_failed or core.now_ms - request.sent_ms > core.state.settings.manual_failover_ms:
+        return
+    replica = core.state.nodes.get(request.replica_id)
+    if replica is not None and replica.primary is core.state.myself and replica.inbound is not None:
+        request.has_failed = False
+        message = core.new_message(MFSTART)
+        if request.is_forced:
+            message.message_flags |= FORCE_ACK
+        core.send(replica.inbound, message)
+
+
+def resign(core: Core) -> None:
+    """Let the chosen replica win an automatic election: first it must count its data as recent."""
+    request = core.takeover
+    replica = core.state.nodes.get(request.replica_id)
+    if replica is None or request.has_announced_failure or not core.state.myself.votes():
+        return
+    if not request.prepares_election:
+        request.prepares_election = True
+        core.backend.resume_candidate(replica)
+    elif core.backend.has_candidate_resumed():
+        request.has_announced_failure = True
+        core.log(LOG_WARNING, b"Reporting myself as failed, so that replica %b is elected." % replica.node_id)
+        failure.announce_failure(core, core.state.myself)
+
+
+def may_ask(core: Core) -> bool:
+    """Whether the best replica is known, and could win. Redis repeats a lost election only after four node timeouts."""
+    state = core.state
+    if core.now_ms - core.started_ms < failure.WRITABLE_DELAY_MS and not core.group.exists():
+        for replica in state.myself.replicas:
+            if replica.offset == 0 and core.backend.offset_asked_by(replica) == 0:
+                return False
+    if state.settings.has_voters or not state.myself.votes():
+        return True
+    reachable = [node for node in state.order if node.votes() and node.link is not None and node.link.is_open]
+    return i64(len(reachable)) + 1 >= failure.majority(core)
 
 
 def check_for_lost_data(core: Core) -> None:
@@ -75,13 +122,17 @@ def check_for_lost_data(core: Core) -> None:
     lacks: bool = can_be_replaced and core.backend.lacks_data()
     if lacks != core.is_silent:
         core.is_silent = lacks
-        core.asked_ms = 0
+        core.takeover = TakeoverRequest()
         core.state_check_due = True
         if lacks:
             core.log(LOG_WARNING, b"My replicas may have more data than I: one of them should take over.")
     claimant = replacement.successor(core) if lacks else None
     if claimant is not None and claimant.link is not None and core.lacks_claim(claimant):
         gossip.send_heartbeat(core, claimant.link, PONG)
-    retry_timeout_ms: i64 = core.state.settings.manual_failover_ms + MARGIN_MS
-    if lacks and (core.asked_ms == 0 or core.now_ms - core.asked_ms > retry_timeout_ms) and ask(core, True):
-        core.asked_ms = core.now_ms
+    if not lacks or not may_ask(core):
+        return
+    waited_ms: i64 = core.now_ms - core.takeover.sent_ms
+    if core.takeover.sent_ms == 0 or waited_ms > core.state.settings.manual_failover_ms + MARGIN_MS:
+        ask(core, True)
+    elif waited_ms >= REQUEST_MS:
+        resign(core)

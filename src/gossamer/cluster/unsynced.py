@@ -2,7 +2,8 @@
 
 Owns `State.unsynced`, which nodes.conf keeps. A replica lists itself, and a primary lists its replicas. Such a node has
 the keys and the replication offset of its former shard. So it requests no votes by itself, and a restarted primary
-does not take that offset for writes that it has lost.
+does not take that offset for writes that it has lost. A restarted primary also lists the replicas that reported too
+late to replace its data.
 """
 
 from __future__ import annotations

@@ -46,8 +46,10 @@ def on_request(core: Core, message: Message, sender: Node) -> None:
     core.held_votes.append(vote)
     primary.voted_ms = core.now_ms
     primary.voted_for = sender.node_id
-    if sender.link is not None:
-        core.send(sender.link, vote.message)
+    # Just after a restart, only the candidate may have connected. Redis would not ask again for a minute.
+    link = sender.link if sender.link is not None and sender.link.is_open else sender.inbound
+    if link is not None:
+        core.send(link, vote.message)
 
 
 def refusal_of(core: Core, message: Message, sender: Node) -> bytes:
@@ -65,7 +67,10 @@ def refusal_of(core: Core, message: Message, sender: Node) -> bytes:
         return b"it is a master node"
     if primary is None:
         return b"I don't know its master"
-    if not primary.is_failed() and message.message_flags & FORCE_ACK == 0:
+    has_resigned: bool = (
+        primary is state.myself and core.is_silent and core.takeover.replica_id == sender.node_id
+    )
+    if not primary.is_failed() and not has_resigned and message.message_flags & FORCE_ACK == 0:
         # A replica that merely cannot reach its primary must not replace it: the primary still accepts
         # writes, which would be lost (scenario a_minority_suspects_a_primary).
         return b"its master is up"

@@ -60,7 +60,8 @@ class KeyspaceState:
         # Gives a library's vector room without copying it; see Heap.reserve() in server/process/heap.py.
         self.reserve_vector: Callable[[int, int, int, int], None] | None = None
         self.dirty: i64 = 0  # changes since the last save
-        self.forgotten_changes: i64 = 0  # taken out of `dirty` so far; keeps version() from repeating
+        self.forgotten_changes: i64 = 0  # taken out of `dirty` so far
+        self.forgotten_times: i64 = 0  # keeps version() from repeating after a load
         self.scratch: BytesWriter = BytesWriter()  # for short strings; valid within one call
         self.hits: i64 = 0
         self.misses: i64 = 0
@@ -110,14 +111,19 @@ class KeyspaceState:
     def forget_changes(self, changes: i64) -> None:
         """Take changes out of `dirty`: they were saved, or the data set was replaced."""
         self.dirty -= changes
-        self.forgotten_changes += changes + 1
+        self.forgotten_changes += changes
+        self.forgotten_times += 1
+
+    def total_changes(self) -> i64:
+        """The changes that commands have made since the start. Expiry and eviction do not count."""
+        return self.dirty + self.forgotten_changes
 
     def version(self, keys: i64) -> tuple[i64, i64, i64]:
         """A cache key for statistics computed over `keys` keys: it changes whenever the data set does.
 
         It also changes every second, since a load or a slot import in progress counts no changes.
         """
-        changes: i64 = self.dirty + self.forgotten_changes + self.expired_fields
+        changes: i64 = self.total_changes() + self.forgotten_times + self.expired_fields
         return changes, keys, self.now_ms // 1000
 
     def apply_policy(self) -> None:

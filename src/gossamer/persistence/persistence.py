@@ -88,6 +88,7 @@ class Persistence:
         self.rewrites_at_start = False  # whether startup waits for an AOF rewrite that is due
         self.start_deadline_us: i64 = 0  # deadline for that wait
         self.replacing = False  # a replica's data set is being replaced and must not be saved
+        self.has_replayed_writes: bool = False  # from an AOF, at startup
         self.loaded_aux: dict[bytes, bytes] = {}  # aux fields of the snapshot loaded at startup
         # Replication position and membership in the AOF of a server with `durability quorum` (aof_batches.py).
         self.loaded_position: dict[bytes, bytes] = {}
@@ -254,6 +255,7 @@ class Persistence:
             return -1
         self.snapshots.record_loaded(loading.report)
         self.loaded_aux = loading.history_aux()
+        self.has_replayed_writes = loading.commands > 0
         if loading.batches.cloned_at:
             self.loaded_aux[CLONE_FIELD] = loading.batches.cloned_at
         self.loaded_position = loading.batches.fields()
@@ -282,6 +284,10 @@ class Persistence:
             self.aof.lacks_history = True
         self.end_loading()
         return -1
+
+    def is_configured(self) -> bool:
+        """Whether this server keeps its files up to date, by an AOF or by save points."""
+        return self.config.settings.appendonly or len(self.config.save_points()) > 0
 
     def step_bytes(self) -> int:
         """Bytes to load between event loop iterations."""

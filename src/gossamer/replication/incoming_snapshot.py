@@ -441,9 +441,14 @@ class IncomingSnapshot(LinkBackend):
         return True
 
     def remove_sync_file(self) -> None:
-        """`rdb-del-sync-files`: a server without persistence leaves no data on the disk."""
+        """Remove the received file from a server without persistence, which would never update it.
+
+        Where a restarted primary yields to a replica with more data, the file would bring old keys back. Elsewhere,
+        `rdb-del-sync-files` decides.
+        """
         settings = self.config.settings
-        if settings.rdb_del_sync_files and not settings.appendonly and not self.config.save_points():
+        may_outrank_primary: bool = settings.safe_start_guard or self.engine.backends.cluster is not None
+        if (settings.rdb_del_sync_files or may_outrank_primary) and not self.persistence.is_configured():
             snapshots = self.persistence.snapshots
             snapshots.remove_temporary(snapshots.file_name())
 

@@ -183,6 +183,9 @@ class OutgoingSnapshots(TransferBackend):
         work.readers = readers_of(replicas)
         work.now_s = self.engine.loop_state.unix_us() // 1_000_000
         work.aux = self.find_history()
+        if self.engine.backends.cluster is not None and not self.persistence.is_configured():
+            # Redis and Valkey keep the file. After a restart, they must not offer it as data that this node has lost.
+            work.aux = [field for field in work.aux if field[0] != b"repl-offset"]
         work.aux += self.find_moves()
         work.aux += self.replicas.protection.snapshot_fields()
         return work

@@ -206,6 +206,10 @@ class Replicas(ReplicationBackend):
                 return
             replica.keys = replica.reported_keys
         refusal = self.safe_start.refusal(replica, replication_id, offset)
+        if refusal and self.safe_start.resumes_candidate(replica, offset):
+            client.reply.simple(b"CONTINUE " + replication_id)
+            client.close_soon()
+            return
         if refusal:
             client.reply.error(refusal)
             return

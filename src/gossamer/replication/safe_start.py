@@ -1,15 +1,12 @@
-"""The primary's side of `safe-start-guard`: a primary that starts with less data must not overwrite its replicas.
+"""Keeps a primary that restarts with less data from overwriting its replicas.
 
-In cluster mode the guard also applies, without the wait, to the replicas that a node had when it stopped.
-A server is "guarded" if it has `safe-start-guard` on. Its "copy" is a summary of its data set: key count and
-replication history (base/copies.py). The primary is in one of four states:
+Owns the evidence: what the replicas report, and the time that they have. It turns that into the events of
+start_states.py. A cluster node always protects the replicas that it had when it stopped; `safe-start-guard` protects
+any replica, in any topology. A server is "guarded" if it has that directive on. Its "copy" is a summary of its data
+set: key count and replication history (base/copies.py).
 
-    waiting   after the start: no writes and no syncs, while the replicas report what they hold
-    outdated  a replica has more, and nothing was written here: outside a cluster, PING fails too, for the Sentinels
-    conflict  a replica has more, but writes were acknowledged here: both keep their data until an operator decides
-    serving   otherwise
-
-Invariant: a primary that has been written to since its start never becomes outdated.
+Invariant: a primary that has served a client's write since its start never becomes outdated. A replica that then
+reports more data is overwritten, as in Redis. A guarded primary refuses it instead, which INFO shows as a conflict.
 """
 
 from __future__ import annotations
@@ -29,14 +26,32 @@ from gossamer.engine.server_flags import SERVER_GUARDED, SERVER_LOADING, SERVER_
 from gossamer.replication.history import REASSIGNED, History, decode, encode, sync_refusal
 from gossamer.replication.position import OFFSET_MAX, is_replication_id
 from gossamer.replication.replica import Replica
+from gossamer.replication.start_states import (
+    CLUSTER_START,
+    CONFIRMED,
+    DECISION,
+    DELAYS_SYNCS,
+    DELAYS_WRITES,
+    GUARDED_START,
+    KEEPS_CLUSTER_DOWN,
+    KEEPS_SLOTS,
+    REFUSES_WRITES,
+    REPLICA_AHEAD,
+    REPLICA_GONE,
+    REPORT_MISSING,
+    STATES,
+    STEPS_DOWN,
+    WAIT_OVER,
+    WRITTEN,
+)
 from gossamer.replication.stream import ReplicationStream
 
 # A refused replica that is silent this long is gone; replicas retry once a second.
 ASKS_WITHIN_US: Final = 10_000_000
 # How long the guard lasts after the start of a cluster node, or of a server that Sentinels monitor.
 CLUSTER_GUARD_US: Final = 60_000_000
-# After one replica has resumed, the others have this long. They retry every second.
-OTHER_REPLICAS_US: Final = 2_000_000
+# How long a running replica needs to report. It retries every second.
+REPORT_US: Final = 2_000_000
 REPLICAS_MAX: Final = 1024  # most replicas remembered
 LATER: Final = b"NOMASTERLINK Safe start: this server has less than you may have, and waits for a decision"
 OUTDATED: Final = b"NOMASTERLINK Safe start: another replica has more than this server"
@@ -55,19 +70,67 @@ class SafeStart:
         self.disconnect_replicas: Callable[[], None] = disconnect_replicas
         self.log: EventLog = engine.backends.log
         self.history: History = History(engine, stream)
-        self.decided: bool = False  # ended by a role change or by an operator
+        self.state: str = "serving"
         self.has_resumed: bool = False  # a replica has confirmed that this data set continues its history
         self.started_empty: bool = False
-        self.waiting: bool = False
-        self.holding: bool = False  # in the outdated state
         self.reported: set[bytes] = set()  # the replicas that have reported during the wait
         self.refused: dict[bytes, str] = {}  # endpoint -> replication ID of each replica that has more data
         self.expected: frozenset[bytes] = frozenset()  # endpoints of a cluster node's former replicas
         self.asked: dict[bytes, i64] = {}  # by endpoint: the PSYNC offset of each replica that has more
-        self.since_us: i64 = engine.loop_state.now_us
+        self.overruled: frozenset[bytes] = frozenset()  # those that have missed the guard, for nodes.conf
+        self.candidate: bytes = b""  # the replica that gets an empty partial resync; see resumes_candidate()
+        self.candidate_has_resumed: bool = False
+        self.since_us: i64 = engine.loop_state.now_us  # when the data was loaded
+        self.deadline_us: i64 = 0  # for the reports of `expected`
         self.asked_us: i64 = 0  # when a refused replica last retried
+        self.changes_at_entry: i64 = 0  # the keyspace's count of changes when this state began
 
-    # -- the wait -----------------------------------------------------------------------------------------
+    # -- the state ----------------------------------------------------------------------------------------
+
+    def restricts(self, restriction: i64) -> bool:
+        return STATES[self.state].restrictions & restriction != 0
+
+    def is_decided(self) -> bool:
+        return self.state == "decided"
+
+    def handle(self, event: str) -> bool:
+        """Follow the table, and apply the new state's restrictions. Returns whether the state has changed."""
+        name = STATES[self.state].transitions.get(event, "")
+        if not name:
+            return False
+        engine = self.engine
+        self.state = name
+        self.candidate = b""
+        self.changes_at_entry = engine.state.total_changes()
+        engine.server_flags.set(SERVER_GUARDED, self.restricts(REFUSES_WRITES))
+        # After a failed PING, Redis and Valkey send no PSYNC, so a cluster node would take such a replica for gone.
+        engine.server_flags.set(
+            SERVER_OUTDATED, self.restricts(STEPS_DOWN) and engine.backends.cluster is None
+        )
+        if self.restricts(DELAYS_WRITES):
+            engine.pausing.hold_writes(BY_SAFE_START)
+        else:
+            engine.pausing.release_writes(BY_SAFE_START)
+        return True
+
+    def advance(self) -> None:
+        """Raise the events that time and clients' writes cause."""
+        if not self.restricts(KEEPS_SLOTS):
+            return
+        now_us: i64 = self.engine.loop_state.now_us
+        if self.restricts(DELAYS_SYNCS):
+            self.advance_delay()
+        is_gone: bool = not self.asked or now_us - self.asked_us > ASKS_WITHIN_US
+        if is_gone and self.engine.backends.cluster is not None and self.handle(REPLICA_GONE):
+            self.log.notice("Safe start: the replica that may have more is gone; going on without it.")
+        if not self.expected or now_us > self.deadline_us:
+            self.handle(CONFIRMED)
+        elif self.engine.state.total_changes() != self.changes_at_entry:
+            self.handle(WRITTEN)
+        if not self.restricts(KEEPS_SLOTS) and not self.engine.config.settings.safe_start_guard:
+            self.overruled = self.expected
+
+    # -- the wait of safe-start-guard ---------------------------------------------------------------------
 
     def begin(self, fields: dict[bytes, bytes]) -> None:
         """Restore the history from the loaded file's auxiliary fields. A primary then waits for its replicas."""
@@ -75,17 +138,11 @@ class SafeStart:
         self.started_empty = self.engine.keyspace.size() == 0 and self.history.held().offset == 0
         if not self.engine.is_replica:
             self.since_us = self.engine.clock.now_us()
-            self.waiting = True
-            self.engine.pausing.hold_writes(BY_SAFE_START)
+            self.handle(GUARDED_START)
             self.advance()
 
-    def advance(self) -> None:
+    def advance_delay(self) -> None:
         """End the wait when it is over. Writes are delayed for `safe-start-delay`, and refused after that."""
-        if self.holding and self.engine.backends.cluster is not None:
-            # This may end the outdated state. The cluster calls it too, but not on a quorum node without slots.
-            self.holds_for_cluster()
-        if not self.waiting:
-            return
         settings = self.engine.config.settings
         waited_us: i64 = max(0, self.engine.loop_state.now_us - self.since_us)
         have_all: bool = 0 < settings.safe_start_replicas <= len(self.reported)
@@ -93,13 +150,12 @@ class SafeStart:
             return
         if have_all or not self.expects_replicas(waited_us):
             self.log.notice(f"Safe start: accepting writes; {len(self.reported)} replicas have reported.")
-            self.enter(False, False)
-        elif not self.engine.server_flags.bits & SERVER_GUARDED:
+            self.handle(WAIT_OVER)
+        elif self.handle(REPORT_MISSING):
             self.log.warning(
                 "Safe start: this server started empty, and refuses writes until its replicas have reported. "
                 "REPLICAOF NO ONE ends the wait."
             )
-            self.enter(True, False)
 
     def expects_replicas(self, waited_us: i64) -> bool:
         """Whether a server that started empty must keep waiting for its replicas.
@@ -114,14 +170,6 @@ class SafeStart:
             return False
         clients = self.engine.clients.values()
         return len(self.expected) > 0 or any([client.name.startswith(b"sentinel-") for client in clients])
-
-    def enter(self, waiting: bool, holding: bool) -> None:
-        self.waiting = waiting
-        self.holding = holding
-        self.engine.server_flags.set(SERVER_GUARDED, waiting or holding)
-        # After a failed PING, Redis and Valkey send no PSYNC, so a cluster node would take such a replica for gone.
-        self.engine.server_flags.set(SERVER_OUTDATED, holding and self.engine.backends.cluster is None)
-        self.engine.pausing.release_writes(BY_SAFE_START)
 
     # -- replicas -----------------------------------------------------------------------------------------
 
@@ -142,7 +190,7 @@ class SafeStart:
 
         This applies only before the primary's first write, which sets `history.unchanged` to None.
         """
-        if self.decided or self.history.unchanged is None or copy.keys == 0:
+        if self.is_decided() or self.history.unchanged is None or copy.keys == 0:
             return ""
         if relation(self.history.offered(), copy) != UNRELATED or not self.is_outranked_by(copy):
             return ""
@@ -161,16 +209,16 @@ class SafeStart:
         if not self.engine.config.settings.safe_start_guard:
             if self.refuses_for_cluster(replica.endpoint(), replication_id, offset):
                 return LATER
-            if not self.holding:
+            if not self.restricts(STEPS_DOWN):
                 return b""
             return LATER if offset > self.stream.offset() + 1 else OUTDATED
         if replica.copy is None and replica.is_server:
             self.assess_unguarded(replica, replication_id, offset)
         if replica.is_server and replica.endpoint() in self.refused:
             return LATER
-        if self.holding:
+        if self.restricts(STEPS_DOWN):
             return OUTDATED
-        if self.waiting and (replica.is_server or self.engine.keyspace.size() == 0):
+        if self.restricts(DELAYS_SYNCS) and (replica.is_server or self.engine.keyspace.size() == 0):
             return WAITING
         self.history.is_shared = True
         self.stop_expecting(replica.endpoint())
@@ -178,7 +226,7 @@ class SafeStart:
 
     def needs_key_count(self, replica: Replica, offset: i64) -> bool:
         """Whether to ask an unguarded replica that offers no history for its key count."""
-        if not self.engine.config.settings.safe_start_guard or self.engine.is_replica or self.decided:
+        if not self.engine.config.settings.safe_start_guard or self.engine.is_replica or self.is_decided():
             return False
         if self.has_resumed and self.history.unchanged is None and replica.endpoint() not in self.refused:
             return False
@@ -189,12 +237,12 @@ class SafeStart:
         has_followed: bool = is_replication_id(replication_id) and 1 < offset <= OFFSET_MAX
         copy = Copy(0, replication_id.decode(), offset - 1) if has_followed else Copy(max(replica.keys, 0))
         reason = "" if has_followed else sync_refusal(self.history.offered(), copy, False)
-        if has_followed and not self.decided:
+        if has_followed and not self.is_decided():
             offered = self.history.offered()
             reason = objection(offered, copy)
             if relation(offered, copy) == UNRELATED and (not self.has_resumed or self.is_refused(copy)):
                 reason = "it has another replication history"
-        elif not reason and self.started_empty and not self.decided:
+        elif not reason and self.started_empty and not self.is_decided():
             reason = self.unknown_count_objection(replica)
         self.assess(replica, copy, reason)
 
@@ -213,9 +261,9 @@ class SafeStart:
             return f"{unknown}: it has not replied to INFO in time, and is asked again"
         if not replica.is_unreachable:
             return ""
-        if self.waiting and self.engine.config.settings.safe_start_replicas > 0:
+        if self.restricts(DELAYS_SYNCS) and self.engine.config.settings.safe_start_replicas > 0:
             return f"{unknown}: its client port cannot be reached"
-        if not self.holding:
+        if not self.restricts(STEPS_DOWN):
             self.log.warning(
                 f"Safe start: the client port of replica {replica.label()} cannot be reached, so it is assumed to be "
                 "empty. Set safe-start-replicas to protect such replicas."
@@ -232,7 +280,7 @@ class SafeStart:
             self.refused.pop(endpoint, "")
             if copy.offset > 0 and relation(self.history.offered(), copy) == CONTINUES:
                 self.has_resumed = True
-            if self.waiting and replica.is_server and len(self.reported) < REPLICAS_MAX:
+            if self.restricts(DELAYS_SYNCS) and replica.is_server and len(self.reported) < REPLICAS_MAX:
                 self.reported.add(endpoint)
                 self.advance()
             return
@@ -250,15 +298,14 @@ class SafeStart:
             return  # a replica of another shard, whose primary once had this address
         if own.offset > 0 and relation(own, copy) != BEHIND:
             self.history.add_rival(copy.replication_id)  # so that a failover keeps this server's writes too
-        if not self.decided and self.history.unchanged is not None and self.is_outranked_by(copy):
+        if not self.is_decided() and self.history.unchanged is not None and self.is_outranked_by(copy):
             self.yield_to_replica(endpoint, copy.offset + 1)
 
     def yield_to_replica(self, endpoint: bytes, offset: i64) -> None:
         self.asked_us = self.engine.loop_state.now_us
         if endpoint in self.expected or len(self.asked) < REPLICAS_MAX:
             self.asked[endpoint] = offset
-        if not self.holding:
-            self.enter(False, True)
+        if self.handle(REPLICA_AHEAD):
             self.disconnect_replicas()  # otherwise their offsets would keep growing
             until = (
                 "this server is made a replica, or REPLICAOF NO ONE says that its data set is the right one"
@@ -273,27 +320,60 @@ class SafeStart:
 
     # -- cluster mode -------------------------------------------------------------------------------------
 
-    def guards_cluster_node(self) -> bool:
-        """Whether this node would still yield to a former replica that has more data."""
-        is_late: bool = not self.holding and self.engine.loop_state.now_us - self.since_us > CLUSTER_GUARD_US
-        return len(self.expected) > 0 and not self.decided and not is_late
+    def expect(self, endpoints: frozenset[bytes]) -> None:
+        """A cluster node has loaded its data, and one of these former replicas may have more."""
+        self.expected = endpoints
+        self.since_us = self.engine.clock.now_us()
+        self.deadline_us = self.since_us + CLUSTER_GUARD_US
+        self.handle(CLUSTER_START)
+        self.advance()
+
+    def keeps_cluster_down(self, running: dict[bytes, i64]) -> bool:
+        """Whether a node that could serve now must wait, since the first write would cost a replica its data.
+
+        `running` has the replicas that answer on the bus, with their offsets there. One that has restarted shows 0.
+        """
+        self.advance()
+        if not self.restricts(KEEPS_CLUSTER_DOWN):
+            return False
+        offsets = [offset for endpoint, offset in running.items() if endpoint in self.expected]
+        if offsets:
+            if self.engine.loop_state.now_us - self.since_us < REPORT_US:
+                return True
+            has_loaded_nothing: bool = self.stream.second_offset <= 0 and self.engine.keyspace.size() == 0
+            if has_loaded_nothing or max(offsets) > self.stream.offset():
+                if self.handle(REPORT_MISSING):
+                    self.log.warning(f"Safe start: {STATES[self.state].reason}.")
+                return True
+        self.handle(WAIT_OVER)
+        return False
 
     def stop_expecting(self, endpoint: bytes) -> None:
         self.expected = frozenset([each for each in self.expected if each != endpoint])
 
     def refuses_for_cluster(self, endpoint: bytes, replication_id: bytes, offset: i64) -> bool:
         """Without `safe-start-guard`: whether a former replica has another history, or is ahead of this node."""
-        if not self.guards_cluster_node() or endpoint not in self.expected:
-            return False  # writes accepted here in the meantime take precedence
-        if replication_id == b"?" or offset <= 1:
-            self.stop_expecting(endpoint)  # it has never replicated
+        self.advance()
+        if not self.restricts(KEEPS_SLOTS) or endpoint not in self.expected:
             return False
-        stream = self.stream
-        if stream.shares_history(replication_id, offset) and offset <= stream.offset() + 1:
-            self.stop_expecting(endpoint)  # it may have restarted from a snapshot that is just as old
+        if self.is_ahead(replication_id, offset):
+            self.yield_to_replica(endpoint, offset)
+            return True
+        self.stop_expecting(endpoint)
+        self.asked.pop(endpoint, 0)  # it may have restarted since it was ahead
+        if self.can_resume(replication_id, offset):
+            # It may have restarted from a snapshot that is just as old, so the others still get time to report.
             self.has_resumed = True
-            until_us: i64 = self.engine.loop_state.now_us + OTHER_REPLICAS_US
-            self.since_us = min(self.since_us, until_us - CLUSTER_GUARD_US)
+            self.deadline_us = min(self.deadline_us, self.engine.loop_state.now_us + REPORT_US)
+        return False
+
+    def can_resume(self, replication_id: bytes, offset: i64) -> bool:
+        return 1 < offset <= self.stream.offset() + 1 and self.stream.shares_history(replication_id, offset)
+
+    def is_ahead(self, replication_id: bytes, offset: i64) -> bool:
+        """Whether the arguments of a former replica's PSYNC show writes that this node has lost."""
+        stream = self.stream
+        if replication_id == b"?" or offset <= 1 or self.can_resume(replication_id, offset):
             return False
         history = replication_id.decode("latin-1")
         if history in stream.past.ancestors and history not in stream.past.restarts:
@@ -302,17 +382,19 @@ class SafeStart:
         is_comparable: bool = self.engine.config.settings.repl_diskless_load == b"disabled"
         if is_comparable and offset <= stream.second_offset:
             return False  # it has missed the failover that promoted this node
-        if self.has_resumed and not self.holding and replication_id != stream.second_id:
-            return False  # nothing shows that its history is the later one
-        self.yield_to_replica(endpoint, offset)
-        return True
+        # Once another replica has resumed, nothing shows that an unrelated history is the later one.
+        return not self.has_resumed or self.restricts(STEPS_DOWN) or replication_id == stream.second_id
 
-    def holds_for_cluster(self) -> bool:
-        """Whether a replica with more data is available to take over. One that has stopped retrying does not count."""
-        if self.holding and self.engine.loop_state.now_us - self.asked_us > ASKS_WITHIN_US:
-            self.enter(False, False)
-            self.log.notice("Safe start: the replica that may have more is gone; going on without it.")
-        return self.holding
+    def resumes_candidate(self, replica: Replica, offset: i64) -> bool:
+        """Whether to accept this refused PSYNC once, and close the link before a byte of the stream is sent.
+
+        A replica holds no election unless it has been connected to its primary recently. This one has just proved
+        that it misses nothing.
+        """
+        if self.candidate_has_resumed or replica.endpoint() != self.candidate or offset <= 1:
+            return False
+        self.candidate_has_resumed = True
+        return True
 
     # -- ending the guard ---------------------------------------------------------------------------------
 
@@ -330,13 +412,13 @@ class SafeStart:
 
     def decide(self) -> None:
         """End the guard, because this server's data set is confirmed or the server has become a replica."""
-        self.decided = True
         self.refused = {}
-        self.enter(False, False)
+        self.handle(DECISION)
 
     def add_info_fields(self, info_fields: InfoFields) -> None:
-        if self.holding or (self.engine.config.settings.safe_start_guard and not self.engine.is_replica):
-            state = b"conflict" if self.refused else b"serving"
-            info_fields[b"safe_start_state"] = (
-                b"outdated" if self.holding else b"waiting" if self.waiting else state
-            )
+        state = STATES[self.state]
+        if state.reason:
+            info_fields[b"safe_start_state"] = state.shown_as
+            info_fields[b"safe_start_reason"] = state.reason.encode()
+        elif self.engine.config.settings.safe_start_guard and not self.engine.is_replica:
+            info_fields[b"safe_start_state"] = b"conflict" if self.refused else state.shown_as

@@ -300,6 +300,7 @@ SECTIONS: Final = {
         slave_read_only -
         replica_announced -
         safe_start_state -
+        safe_start_reason -
         gossamer_write_protection -
         gossamer_write_protection_unsaved -
         gossamer_role_mark -

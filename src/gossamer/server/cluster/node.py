@@ -16,11 +16,10 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.errors import ConfigError
-from gossamer.cluster import former_shard, left_keys, replacement, stepping_down, unsynced
+from gossamer.cluster import former_shard, left_keys, stepping_down, unsynced
 from gossamer.cluster.interfaces import ClusterBackend
 from gossamer.cluster.machine import TICK_MS, TICKS_A_SECOND, Cluster
-from gossamer.cluster.migration.record import RELEASED
-from gossamer.cluster.nodes import Link, Node, State, is_suspect, new_myself
+from gossamer.cluster.nodes import Link, Node, State, new_myself
 from gossamer.cluster.nodes_file import file_text, open_slots_text, read_open_slots
 from gossamer.cluster.routing import Router
 from gossamer.cluster.wire import NO_DEFINITIONS, Message
@@ -43,6 +42,7 @@ from gossamer.server.cluster.bus import Bus, BusConnection
 from gossamer.server.cluster.durability import ServerShardGroup
 from gossamer.server.cluster.file import NodesFile
 from gossamer.server.cluster.node_request import NodeRequest
+from gossamer.server.cluster.restart import Restart, endpoint_of
 from gossamer.server.cluster.settings import CONFIG_NAMES, apply_settings, bus_port
 from gossamer.server.cluster.shard_network import SystemShardNetwork
 from gossamer.server.cluster.slot_export import FLUSHING, SystemExportLinks
@@ -151,27 +151,28 @@ class SystemClusterBackend(ClusterBackend):
         NodeRequest(node.loop, node.config, argv, self.on_refused).begin(replica)
 
     def on_refused(self, reason: str) -> None:
-        self.node.log.warning(f"The replica cannot be asked to take over: {reason}")
+        self.node.log.warning(f"The replica cannot be asked to take over: {reason}. Trying the cluster bus.")
+        self.node.machine.core.takeover.has_failed = True
+
+    def resume_candidate(self, replica: Node) -> None:
+        safe_start = self.node.replication.replicas.safe_start
+        safe_start.candidate = endpoint_of(replica)
+        safe_start.candidate_has_resumed = False
+
+    def has_candidate_resumed(self) -> bool:
+        return self.node.replication.replicas.safe_start.candidate_has_resumed
 
     def is_loading(self) -> bool:
         return not self.node.is_loaded
 
     def lacks_data(self) -> bool:
-        node = self.node
-        if not node.is_loaded:
-            return len(self.node.state.myself.replicas) > 0
-        return node.replication.replicas.safe_start.holds_for_cluster()
+        return self.node.restart.lacks_data()
+
+    def awaits_replicas(self) -> bool:
+        return self.node.restart.awaits_replicas()
 
     def confirm_data(self) -> bool:
-        if self.lacks_data():
-            return False
-        replicas = self.node.replication.replicas
-        if replicas.safe_start.guards_cluster_node():
-            servers = [each for each in replicas.attached() if each.is_server]
-            if len(self.node.shard_peers()) > len(servers):  # counted, since their addresses may have changed
-                return False
-        replicas.safe_start.expected = frozenset()
-        return True
+        return self.node.restart.confirm_data()
 
     def has_shard_data(self, node: Node) -> bool:
         link = self.node.replication
@@ -271,11 +272,6 @@ class SystemClusterBackend(ClusterBackend):
         return self.node.loop.host.new_identity()
 
 
-def endpoint_of(node: Node) -> bytes:
-    """A node's address in the form that replication uses."""
-    return b"%b:%d" % (node.ip, node.port)
-
-
 def has_keys(engine: Engine) -> bool:
     return any([database.size() > 0 for database in engine.keyspace.databases])
 
@@ -309,6 +305,7 @@ class ClusterNode:
         myself = self.state.myself
         self.saved_address = (myself.ip, int(myself.port), int(myself.bus_port))
         self.machine = Cluster(self.state, SystemClusterBackend(self), log)
+        self.restart = Restart(self.machine.core, quorum.replicas, quorum.persistence)
         self.router = Router(self.machine.core, engine)
         self.group = ServerShardGroup(quorum, self.router, loop)
         self.machine.core.group = self.group
@@ -427,25 +424,10 @@ class ClusterNode:
         self.router.slot_jobs.hide()
         if not self.group.exists():
             self.check_data()
+        self.restart.on_loaded()
         myself = self.state.myself
-        is_complete: bool = self.config.settings.appendonly and has_keys(self.engine)
-        undecided = [each for each in self.state.handovers.values() if each.stage != RELEASED]
-        is_moving = bool(self.state.importing) or any([each.is_source for each in undecided])
-        if (myself.votes() or (is_moving and replacement.applies(self.machine.core))) and not is_complete:
-            holders = [node for node in self.shard_peers() if node.node_id not in self.state.unsynced]
-            self.replication.replicas.safe_start.expected = frozenset([endpoint_of(node) for node in holders])
         if myself.is_replica() and myself.node_id in self.state.unsynced:
             self.machine.backend.forget_history()
-
-    def shard_peers(self) -> list[Node]:
-        """This primary's replicas. Just after a planned failover, the former roles may still be listed."""
-        myself = self.state.myself
-        peers = list(myself.replicas)
-        for node in self.state.order:
-            if node is not myself and node.shard_id == myself.shard_id != b"" and node.slot_count == 0:
-                if node.primary is not myself and not is_suspect(node):
-                    peers.append(node)
-        return peers
 
     def keep_arriving(self, slots: list[int]) -> None:
         """Record the slots being imported in a file next to nodes.conf. Raises OSError."""
@@ -506,6 +488,7 @@ class ClusterNode:
         self.bus.deliver()  # otherwise replies received during a script would be missed
         self.machine.run_periodic_steps(self.now_ms())
         self.machine.decide(self.now_ms())
+        self.restart.record_overruled()
         self.group.tick()
         self.router.slot_jobs.tick()
         if self.shards is not None:
