@@ -28,6 +28,7 @@ from support.released_files import (
 from support.servers import ServerProcess, free_port, wait_until
 from support.tools.data_path import do, fails, succeeds
 from support.tools.live_copies import copying
+from support.tools.manager import run_json
 from support.tools.standby_pairs import Run, done, status, wait_until_healthy
 
 RELEASES = [Path(__file__).parent / "data/released" / version for version in ("0.5.0", "0.6.0", "0.7.0")]
@@ -97,11 +98,13 @@ def test_each_encrypted_backup_opens_with_its_key(released, name, keys):
     backups = sorted(path.parent for path in store.glob("*/manifest.json"))
     for backup, key, elements in zip(backups, keys, ([b"0"], [b"0", b"1"]), strict=True):
         option = ["--key-file", store.parent / f"{key}.hex"]
-        succeeds("backup", "verify", backup, *option)
+        _, listed, _ = run_json("backup list", [store, *option])
+        assert [each["has_other_key"] for each in listed] == [each != key for each in keys]
         with gossamer.Server() as server:
-            succeeds("restore", backup, server, *option)
+            succeeds("restore", store if backup == backups[-1] else backup, server, *option)
             assert run(server, "LRANGE backups 0 -1") == elements
             assert run(server, "FT.SEARCH index @f:{v}") == [1, b"hash", [b"f", b"v"]]
+    succeeds("backup", "verify", store, *option)
 
 
 @since_0_7_0

@@ -225,6 +225,8 @@ def write_encrypted_stores(directory):
             for number, key in enumerate(keys):
                 run(server, f"RPUSH backups {number}")
                 words = tool("backup", f"127.0.0.1:{server.port}", directory / store)
+                if key != keys[0] and gossamer.__version__ != "0.7.0":  # which accepted any key
+                    words.append("--new-key")
                 subprocess.run([*words, "--key-file", directory / f"{key}.hex"], check=True)
 
 
