@@ -6,6 +6,8 @@
 import socket
 import struct
 import threading
+import tomllib
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -141,3 +143,8 @@ def test_extra_ops_asks_a_name_server():
         threading.Thread(target=answer, daemon=True).start()
         lookup = Lookup("nodes.test.:7000", f"127.0.0.1:{listener.getsockname()[1]}")
         assert [str(address) for address in lookup.addresses()] == ["127.0.0.2:7000"]
+
+
+def test_every_python_gets_all_required_libraries():
+    project = tomllib.loads((Path(__file__).parents[1] / "pyproject.toml").read_text("utf-8"))["project"]
+    assert [each for each in project["dependencies"] if "python_version" in each] == []

@@ -35,7 +35,7 @@ PLUGIN += ["--noconftest", "-c", os.devnull, "--rootdir", "."]  # our own config
 
 ENVIRONMENTS = {  # Python, packages, arguments of pytest
     "oldest": ("3.11", "redis==4.6.* pytest==7.* pytest-forked pytest-socket", KIT),
-    "newest": ("3.14", "redis valkey hiredis pytest pytest-socket freezegun gevent", KIT),
+    "newest": ("3.15", "redis valkey hiredis pytest pytest-socket freezegun gevent", KIT),
     "lua-5.1": ("3.11", "redis pytest", SCRIPTS),
     "redis-5": ("3.11", "redis==5.* hiredis pytest==8.*", CLIENTS),
     "redis-6": ("3.11", "redis==6.* valkey==6.0.* pytest", CLIENTS),

@@ -24,8 +24,8 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.14"
-      - run: make setup .venv/.stamps/test-tools PYTHON=python3.14
+          python-version: "3.15"
+      - run: make setup .venv/.stamps/test-tools PYTHON=python3.15
       - run: .venv/bin/python tests/campaigns/platforms/tour.py
       - run: make test-all MODE=compiled JOBS=3 ARGS="-q -m 'not peers'"
 
@@ -40,7 +40,7 @@ jobs:
       - uses: actions/checkout@v6
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.14"
+          python-version: "3.15"
       - run: python -m pip install ".[ops,testing]" "pytest>=8.2" hypothesis
       - run: python tests/campaigns/platforms/tour.py
       - run: python -m pytest -q @tests/campaigns/platforms/windows-tests.txt

@@ -6,7 +6,7 @@ from support.servers import PACKAGE_ROOT
 
 MODULES = {
     "ops": "prompt_toolkit zstandard msgpack obstore textual cryptography dns",
-    "search": "msgspec re2 numpy shapely Stemmer",
+    "search": "msgspec re2 numpy shapely Stemmer snowballstemmer",
     "hnsw": "faiss",
     "phonetic": "doublemetaphone",
     "testing": "redis",

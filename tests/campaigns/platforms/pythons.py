@@ -8,8 +8,9 @@ from typing import Final
 from campaigns.platforms import steps
 from campaigns.platforms.steps import ROOT, call, report
 
-VERSIONS: Final = ("3.11", "3.12", "3.13", "3.14")
+VERSIONS: Final = ("3.11", "3.12", "3.13", "3.14", "3.15")
 # google-re2 and zstandard have no free-threaded wheels, so the extras that name them are left out.
+FREE_THREADED_VERSION: Final = "3.14"  # the newest for which these packages have wheels
 FREE_THREADED_PACKAGES: Final = ("redis", "pytest", "hypothesis", "msgspec", "numpy", "PyStemmer")
 
 
@@ -28,7 +29,9 @@ def expect(text: str, output: str) -> None:
 
 
 def try_free_threaded(work: Path) -> None:
-    python, output = install(work, f"python-freethreading={VERSIONS[-1]}", str(ROOT), *FREE_THREADED_PACKAGES)
+    python, output = install(
+        work, f"python-freethreading={FREE_THREADED_VERSION}", str(ROOT), *FREE_THREADED_PACKAGES
+    )
     expect("this Python is free-threaded", output)
     expect(
         "a free-threaded Python cannot run the compiled modules", call(python, "-m", "gossamer", "--version")

@@ -1,10 +1,16 @@
-"""Snowball stemmers, from PyStemmer."""
+"""Snowball stemmers, from PyStemmer, or from the slower snowballstemmer where PyStemmer has no wheel."""
 
 from typing import Any
 
+from gossamer.base.extras import HAS_PYSTEMMER_WHEEL
 from gossamer.base.free_threading import import_with_lock
 
-Stemmer = import_with_lock("Stemmer")
+try:
+    _library, _is_native = import_with_lock("Stemmer"), True
+except ImportError:
+    if HAS_PYSTEMMER_WHEEL:
+        raise
+    _library, _is_native = import_with_lock("snowballstemmer"), False
 
 _MAX_WORD_BYTES = 256
 # Since Snowball 3, `dutch` names a different algorithm from the one that Redis Stack uses.
@@ -17,7 +23,11 @@ def stem(word: bytes, language: bytes) -> bytes:
         return word
     stemmer = _stemmers.get(language)
     if stemmer is None:
-        stemmer = _stemmers[language] = Stemmer.Stemmer(_ALGORITHMS.get(language, language.decode()), 0)
+        algorithm = _ALGORITHMS.get(language, language.decode())
+        if _is_native:
+            stemmer = _stemmers[language] = _library.Stemmer(algorithm, 0)
+        else:  # it is not thread-safe, so the servers of one process cannot share it
+            stemmer = _library.stemmer(algorithm)
     try:
         result: str = stemmer.stemWord(word.decode())
     except UnicodeDecodeError:
