@@ -315,9 +315,13 @@ class Archiver:
                     continue
                 proof = DIFFERING_KEYS  # it has loaded an older snapshot
             backup.store.put(restart_marker(backup.manifest.name, index, end.backup.name), proof.encode())
-            event = "is another server than before. If it lacks" if is_other else "has restarted. If it lost"
+            event = (
+                "is another server than before. If it lacks writes"
+                if is_other
+                else "has restarted. If it lost writes"
+            )
             self.print_line(
-                f"note: {backup.shards[index].primary.address} {event} writes, the archive of "
+                f"note: {backup.shards[index].primary.address} {event}, the archive of "
                 f"{end.backup.name} has them; `restore --to latest` compares the two"
             )
 

@@ -34,7 +34,7 @@ class ServerInfo(Protocol):
         """The connection, with no reply pending."""
 
 
-def is_forbidden(connection: Connection, *words: Word) -> bool:
+def lacks_right(connection: Connection, *words: Word) -> bool:
     """Whether our ACL user is known to lack the right to a request. Unlike an attempt, asking leaves ACL LOG alone."""
     user = connection.access.user
     if user in ("", "default"):

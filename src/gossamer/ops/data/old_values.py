@@ -13,6 +13,7 @@ from functools import cached_property
 from typing import Final
 
 from gossamer.ops.common.client import Refused, Reply
+from gossamer.ops.common.inquiries import lacks_right
 from gossamer.ops.common.reports import Info
 from gossamer.ops.data.conflicts import HUGE_BYTES, both_or_neither_expire, holds_huge, value_on_disk
 from gossamer.ops.data.dataset import DataError, KeyTally, PrintLine, label, loss_lines
@@ -39,6 +40,8 @@ Changes = Mapping[bytes, Entry | None]  # the new value of each key; None delete
 
 
 def allows_transactions(link: RouterLink) -> bool:
+    if lacks_right(link.open(), "MULTI"):
+        return False
     if link.open().call_each([["MULTI"], ["EXEC"]]) == [OK, []]:
         return True
     link.close()  # it may be within the transaction

@@ -19,7 +19,7 @@ from typing import Final
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Unreachable
-from gossamer.ops.common.inquiries import is_forbidden
+from gossamer.ops.common.inquiries import lacks_right
 from gossamer.ops.common.refusals import is_denial
 
 MARK_BYTES: Final = 40
@@ -56,7 +56,7 @@ def are_options_denied(connection: Connection) -> bool:
     server = connection.call_each([["INFO", "server"]])[0]
     if not isinstance(server, bytes) or b"gossamer_version:" in server:
         return False
-    return is_forbidden(connection, "REPLCONF", "capa", "eof")
+    return lacks_right(connection, "REPLCONF", "capa", "eof")
 
 
 def send_options(connection: Connection, continues: bool) -> bool:

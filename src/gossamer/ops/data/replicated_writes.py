@@ -12,7 +12,7 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable, unless_denied
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Shard
-from gossamer.ops.common.inquiries import ServerInfo, info_of, is_forbidden
+from gossamer.ops.common.inquiries import ServerInfo, info_of, lacks_right
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.router import SystemRouter
@@ -80,7 +80,7 @@ def request_acknowledgements(primary: ServerInfo, check: FailoverCheck, count: i
     connection = primary.open()
     address = connection.address
     if address not in check.allows_wait:
-        check.allows_wait[address] = not is_forbidden(connection, "WAIT", count, timeout_ms)
+        check.allows_wait[address] = not lacks_right(connection, "WAIT", count, timeout_ms)
     if check.allows_wait[address]:
         try:
             primary.call("WAIT", count, timeout_ms)
