@@ -13,6 +13,13 @@ SPARE_MAX_BYTES: Final = 4 << 20  # limits the pages that shrinking returns at o
 
 def resize_rows(array: Any, rows: int) -> None:
     """Resize an array in place. New rows have undefined content, and no view of the array may exist."""
+    try:
+        resize_without_filling(array, rows)
+    except ValueError:  # numpy 2.6 resizes only writable arrays, and fills their new rows
+        array.resize((rows, *array.shape[1:]), refcheck=False)
+
+
+def resize_without_filling(array: Any, rows: int) -> None:
     old_bytes, old_rows, row_shape = array.nbytes, len(array), array.shape[1:]
     array.flags.writeable = (
         False  # or numpy would fill the new rows with zeros, which touches all their pages
