@@ -211,8 +211,10 @@ class Fixer:
                 yield source, owner, slots
 
     def report_restarts(self) -> None:
+        self.job.record_restarts()
+        baseline = self.interrupted.baseline if self.interrupted.baseline.shards else self.job.baseline
         outdated = {slot for _, _, slots in self.outdated_copies() for slot in slots}
-        self.mover.report_damage(*restarts(self.view, set(self.view.open_slots()) - outdated))
+        self.mover.report_risks(restarts(self.view, set(self.view.open_slots()) - outdated, baseline))
         if not self.mover.has_damage:
             self.job.handle_old_snapshots()
 
@@ -236,9 +238,8 @@ class Fixer:
             for slot in slots & self.interrupted.slots():
                 if is_uncounted or sum(found.get(slot, 0) for found in counts) >= baseline.keys.get(slot, 0):
                     whole.add(slot)
-        self.mover.report_damage(
-            *source_failovers(self.view, slots), *target_failovers(self.view, slots - whole)
-        )
+        self.mover.report_damage(*source_failovers(self.view, slots))
+        self.mover.report_risks(target_failovers(self.view, slots - whole, baseline))
 
     def replace_lost_targets(self) -> None:
         """A move's target that had no slot yet is replaced by no election, although its replicas have moved keys."""

@@ -14,10 +14,11 @@ from functools import partial
 
 from gossamer.ops.cluster.key_mover import RETRY_FOR_S, RETRY_S, KeyMover, is_transient
 from gossamer.ops.cluster.move_checks import may_have_deleted, product_of
-from gossamer.ops.cluster.moved_keys import Baseline, baseline_from_journal, position_of, report_losses
+from gossamer.ops.cluster.moved_keys import Baseline, baseline_from_journal, losses, position_of, run_id_of
+from gossamer.ops.cluster.old_snapshots import has_old_history, has_old_keys
 from gossamer.ops.cluster.open_slot_risks import (
     inherits_open_slots,
-    restart_text,
+    restart_risk,
     restarts,
     source_failover_text,
     source_failovers,
@@ -78,8 +79,10 @@ class MoveJob:
         self.content, self.moves, self.baseline = {}, list(moves), Baseline()
         ends = {node_id for move in moves for node_id in (move.source, move.target)}
         with resumable():
-            for risks in (restarts, source_failovers, target_failovers):
-                self.mover.report_damage(*risks(self.view, self.view.open_slots()))
+            opened = self.view.open_slots()
+            self.mover.report_risks(restarts(self.view, opened, self.baseline))
+            self.mover.report_damage(*source_failovers(self.view, opened))
+            self.mover.report_risks(target_failovers(self.view, opened, self.baseline))
             counts = [
                 (member, member.counts([move.slot for move in moves if move.source == member.node_id]))
                 for member in self.view.primaries()
@@ -199,6 +202,20 @@ class MoveJob:
 
     # -- restarts -------------------------------------------------------------------------------------------
 
+    def record_restarts(self) -> None:
+        """Weigh the evidence about each restarted primary. Call this before more keys move."""
+        view, baseline, slots = self.view, self.baseline, self.slots()
+        for member in filter(baseline.has_reloaded, view.primaries()):
+            run_id = run_id_of(member)
+            is_old, exposed = baseline.restarts.get(run_id) or (
+                has_old_keys(view, member, baseline, slots),
+                sorted(member.slots().union(member.me.importing) & slots),
+            )
+            is_old = is_old or has_old_history(view, member, baseline)
+            baseline.restarts[run_id] = is_old, exposed
+            if not self.session.options.dry_run:
+                self.write()
+
     def drop_copies(self, holder: Member, owner: Member, slots: Iterable[int]) -> None:
         keys = KeyMover(self.session, self.mover.migration, holder, owner)
         for slot in sorted(set(slots) - holder.slots()):
@@ -261,7 +278,8 @@ class MoveJob:
         for source in self.view.primaries():
             served = slots.intersection(source.me.migrating)
             if served and self.baseline.has_reverted(self.view, source):
-                self.mover.report_damage(restart_text(source, served))
+                is_old, _ = self.baseline.restart_of(source)
+                self.mover.report_risks([restart_risk(source, served, is_old)])
 
     # -- runs -----------------------------------------------------------------------------------------------
 
@@ -299,6 +317,7 @@ class MoveJob:
             untouched = {move.slot for move in left}.difference(view.open_slots())
             begun = [move for move in self.moves if move.slot not in untouched]
             mover.is_resuming = self.is_by_key
+            self.record_restarts()
             self.handle_old_snapshots()
             self.report_replaced_sources()
             mover.report_damage(*source_failovers(view, self.slots()))
@@ -321,14 +340,33 @@ class MoveJob:
                 mover.settle(self.baseline.shards)
             if left := self.remaining():
                 raise Stop(f"\n[ERR] A failover has undone the move of slot {left[0].slot}{RESUME}")
-            mover.has_damage |= report_losses(self.session, self.view, self.baseline, moved, self.is_by_key)
+            self.record_restarts()
+            if risks := list(losses(self.view, self.baseline, moved, self.is_by_key)):
+                self.session.print_error("")  # ends a line of progress marks
+                mover.report_risks(risks)
             if mover.has_damage:
                 self.baseline.keys.clear()
                 self.write()  # without a journal, a retry would move further slots
                 raise Stop(
-                    "\n[ERR] All keys have moved, but some may be missing or outdated (see above). The source's "
-                    "snapshot may have missing keys until its next save, so copy that file now. Then run the same "
-                    "command again, which moves no further slot."
+                    "\n[ERR] All keys have moved, but some may be missing or outdated (see above)."
+                    f"{self.restore_advice()}\nFinally, run the same command again, which moves no further slot."
                 )
-            mover.save_senders(self.baseline.shards)
+            if mover.incomplete_slots:
+                self.session.print_error(
+                    "*** The source is not saved, in case the target has crashed. If it has not, run BGSAVE on the "
+                    f"source, and restore nothing.{self.restore_advice()}"
+                )
+            else:
+                mover.save_senders(self.baseline.shards)
         self.journal.end()
+
+    def restore_advice(self) -> str:
+        """A restore of the whole snapshot would bring back the deleted keys of all slots."""
+        if not (slots := self.mover.incomplete_slots):
+            return ""
+        return (
+            "\nThe source's snapshot may have missing keys until its next save, so copy it to source.rdb now. These "
+            "commands add its keys of the affected slots, including any that clients have deleted since it was saved:\n"
+            f"    gossamer rdb split source.rdb slots.rdb --slots {ranges_text(slots)}\n"
+            f"    gossamer restore slots.rdb {self.view.members[0]} --keys '*' --ttl keep"
+        )

@@ -6,10 +6,10 @@ source has it with an old value. So both are saved after the move. For a crash b
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 from gossamer.ops.cluster.move_checks import write_calls
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
@@ -21,6 +21,8 @@ from gossamer.ops.common.session import Session
 
 # What a move itself sends, and common commands that cannot add a key.
 ADDS_NO_KEYS: Final = frozenset(("cluster", "del", "function", "info", "migrate", "restore-asking", "unlink"))
+HANDOVER_REQUESTS: Final = "cluster_stats_messages_mfstart_sent"
+IF_CLEAN: Final = "After a clean shutdown, nothing is lost."
 
 
 @dataclass
@@ -34,6 +36,12 @@ class Baseline:
     writes: dict[str, int | None] = field(default_factory=dict)  # by node ID: calls that may add keys
     positions: dict[str, tuple[str, int]] = field(default_factory=dict)  # by primary, after the last move
     elections: dict[str, int] = field(default_factory=dict)  # by node ID: its requests for votes
+    first_positions: dict[str, tuple[str, int]] = field(default_factory=dict)  # by primary
+    sizes: dict[str, int] = field(default_factory=dict)  # by primary: all its keys
+    removed: dict[str, int] = field(default_factory=dict)  # by node ID: expired and evicted keys
+    handovers: dict[str, int] = field(default_factory=dict)  # by node ID: its requests for a planned failover
+    # By the run ID of a restarted primary, as first seen: whether it evidently has an old snapshot, and its slots.
+    restarts: dict[str, tuple[bool, list[int]]] = field(default_factory=dict)
 
     def add_shard(self, view: ClusterView, primary: Member, moving: Collection[int]) -> None:
         if any(primary.node_id in shard for shard in self.shards.values()):
@@ -41,9 +49,14 @@ class Baseline:
         self.shards[primary.node_id] = view.shard_of(primary.node_id)
         if kept := primary.slots().difference(moving):
             self.kept_slots[primary.node_id] = max(kept)
+        self.sizes[primary.node_id] = sum(primary.databases().values())
+        if position := position_of(primary):
+            self.first_positions[primary.node_id] = position
         for member in [primary, *view.replicas_of(primary.node_id)]:
             self.run_ids[member.node_id] = run_id_of(member)
             self.writes[member.node_id] = write_calls(member, ADDS_NO_KEYS)
+            self.handovers[member.node_id] = member.message_count(HANDOVER_REQUESTS)
+            self.removed[member.node_id] = removed_by_server(member)
             self.has_sought_votes(member)
 
     def has_sought_votes(self, member: Member) -> bool:
@@ -65,9 +78,44 @@ class Baseline:
         """Whether the node has restarted without an AOF."""
         return member.node_id in self.run_ids and not self.is_same_process(member) and not has_aof(member)
 
+    def has_continued(self, view: ClusterView, primary: Member) -> bool:
+        """Whether the shard's first primary has restarted with exactly the data of a replica that kept running.
+
+        After a partial resynchronization, both have left the old history at the same offset, whichever is primary now.
+        """
+        first_id = self.first_primary(primary.node_id)
+        shard = [primary, *view.replicas_of(primary.node_id)]
+        first = next((each for each in shard if each.node_id == first_id), None)
+        if first is None or self.is_same_process(first):
+            return False
+        history, offset = end = end_of_previous_history(first)
+        first_history, first_offset = self.first_positions.get(first_id, (history, 0))
+        return (
+            bool(history)
+            and history == first_history
+            and offset > first_offset
+            and end_of_previous_history(primary) == end
+            and any(self.is_same_process(each) and end_of_previous_history(each) == end for each in shard)
+        )
+
+    def has_asked_for_handover(self, primary: Member) -> bool:
+        """Whether it has succeeded the first primary after asking for a planned failover, as at that one's shutdown.
+
+        Such a failover loses nothing. But a primary that has restarted cannot confirm that it took part.
+        """
+        history, _ = self.first_positions.get(self.first_primary(primary.node_id), (None, 0))
+        return (
+            self.is_same_process(primary)
+            and primary.message_count(HANDOVER_REQUESTS) > self.handovers.get(primary.node_id, 0)
+            and history in (None, end_of_previous_history(primary)[0])
+        )
+
+    def restart_of(self, primary: Member) -> tuple[bool, list[int]]:
+        return self.restarts.get(run_id_of(primary), (False, []))
+
     def has_reverted(self, view: ClusterView, primary: Member) -> bool:
-        """Whether its shard has gone back to a snapshot. Gossamer would have yielded to a replica with more data."""
-        if not self.has_reloaded(primary):
+        """Whether its shard may be back at an old snapshot. Gossamer would have yielded to a better replica."""
+        if not self.has_reloaded(primary) or self.has_continued(view, primary):
             return False
         shard = self.shards.get(self.first_primary(primary.node_id), self.run_ids)
         former = [each for each in view.replicas_of(primary.node_id) if each.node_id in shard]
@@ -102,6 +150,19 @@ def run_id_of(member: Member) -> str:
     return member.info("server").run_id or ""
 
 
+def removed_by_server(member: Member) -> int:
+    info = member.info("default")
+    return sum(
+        info.number(name) or 0 for name in ("expired_keys", "evicted_keys", "rdb_last_load_keys_expired")
+    )
+
+
+def end_of_previous_history(member: Member) -> tuple[str | None, int]:
+    """The replication ID from before its restart or its shard's failover, and the offset after that history's last."""
+    status = status_of(member, "replication")
+    return status.promoted_from, status.info.number("second_repl_offset") or 0
+
+
 def position_of(primary: Member) -> tuple[str, int] | None:
     """Its replication ID and offset. Without a backlog, writes do not advance the offset."""
     status = status_of(primary, "replication")
@@ -117,6 +178,10 @@ def has_reached(member: Member, history: str, offset: int) -> bool:
     return status.promoted_from == history and (status.info.number("second_repl_offset") or 0) > offset
 
 
+def positions_in(content: Any) -> dict[str, tuple[str, int]]:
+    return {key: (str(name), int(at)) for key, (name, at) in dict(content).items()}
+
+
 def baseline_from_journal(content: object) -> Baseline:
     """Empty if the journal has none, or a damaged one."""
     if isinstance(content, dict):
@@ -127,49 +192,70 @@ def baseline_from_journal(content: object) -> Baseline:
                 {primary: list(ids) for primary, ids in dict(content.get("shards", ())).items()},
                 {primary: int(slot) for primary, slot in dict(content.get("kept_slots", ())).items()},
                 dict(content.get("writes", ())),
-                {key: (str(name), int(at)) for key, (name, at) in dict(content.get("positions", ())).items()},
+                positions_in(content.get("positions", ())),
                 dict(content.get("elections", ())),
+                positions_in(content.get("first_positions", ())),
+                dict(content.get("sizes", ())),
+                dict(content.get("removed", ())),
+                dict(content.get("handovers", ())),
+                {
+                    key: (bool(is_old), list(slots))
+                    for key, (is_old, slots) in dict(content.get("restarts", ())).items()
+                },
             )
     return Baseline()
 
 
-def report_losses(
-    session: Session, view: ClusterView, baseline: Baseline, moved: Collection[int], is_by_key: bool
-) -> bool:
-    """After these slots have moved, print how many keys a restarted or replaced target lacks.
+class Risk(NamedTuple):
+    """An event that may have damaged keys. Only evidence makes the job fail."""
 
-    Returns True if the event can lose moved keys, and nothing shows that it has not. Such events are a return to a
-    snapshot, and a failure during a key-by-key move. Key counts show it only if no client has added keys.
+    text: str
+    slots: Collection[int]  # those that may lack keys which the source's snapshot has
+    has_evidence: bool = True
+
+
+def losses(view: ClusterView, baseline: Baseline, moved: Collection[int], is_by_key: bool) -> Iterator[Risk]:
+    """After these slots have moved: how many keys a restarted or replaced target lacks.
+
+    Moved keys are lost by a return to an old snapshot, and by a failover during a key-by-key move. Key counts rule
+    that out only if no client has added keys.
     """
-    has_lost = False
     for target in view.primaries():
         slots = sorted(target.slots().intersection(moved, baseline.keys))
         if not slots or baseline.has_moved_keys(view, target):
             continue
+        is_old, exposed = baseline.restart_of(target)
+        if not is_old and baseline.has_continued(view, target):
+            continue
+        is_first = target.node_id in (baseline.shards or baseline.run_ids)
+        if is_first and exposed:
+            slots = sorted(set(slots).intersection(exposed))  # the others have moved since its restart
         found = target.counts(slots)
         missing = {slot: count for slot in slots if (count := baseline.keys[slot] - found.get(slot, 0)) > 0}
-        is_first = target.node_id in (baseline.shards or baseline.run_ids)
         is_durable = has_aof(target) if is_first else bool(status_of(target).quorum.state)
         has_reverted = baseline.has_reverted(view, target)
-        is_loss = has_reverted or (is_by_key and not is_durable)
-        event = "restarted" if is_first else "replaced the target"
+        can_lose = is_old or has_reverted or (is_by_key and not is_durable)
+        hidden = set(slots).difference(missing) if can_lose and baseline.may_have_new_keys(view) else set()
+        results = []
         if missing:
-            result = (
+            results.append(
                 f"{ranges_text(missing)} have {number_of(sum(missing.values()), 'key')} fewer than before it. "
                 "Unless they expired or clients deleted them, they are lost."
             )
-        elif is_loss and baseline.may_have_new_keys(view):
-            result = (
-                f"{ranges_text(slots)} may have lost keys. Clients have written since, so counts cannot tell."
+        if hidden:
+            results.append(
+                f"{ranges_text(hidden)} may have lost keys. Clients have written since, so counts cannot tell."
             )
-        else:
+        if not results:
             continue
-        if has_reverted:
-            result += " Its other slots have also lost all writes since its snapshot."
-        label = "[ERR]" if is_loss else "***"
-        session.print_error(f"\n{label} {target} has {event} during the move, and slots {result}")
-        has_lost = has_lost or is_loss
-    return has_lost
+        event = "restarted" if is_first else "replaced the target"
+        text = f"{target} has {event} during the move, and slots {' Slots '.join(results)}"
+        has_evidence = is_old or not (is_first or baseline.has_asked_for_handover(target))
+        if is_old and has_reverted:
+            text += " Its other slots have also lost all writes since its snapshot."
+        elif not has_evidence:
+            text += f" {IF_CLEAN}"
+        yield Risk(text, hidden.union(missing) if can_lose else (), can_lose and has_evidence)
 
 
 def save_each(session: Session, members: Iterable[Member], risk: str, timeout_s: float) -> bool:

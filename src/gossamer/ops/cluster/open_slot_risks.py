@@ -1,6 +1,7 @@
 """Finds the restarts and failovers that may have damaged open slots, from the nodes' state alone.
 
-The journal of the move may be on another machine, or gone with a pod. Each function yields one message for each event.
+The journal of the move may be on another machine, or gone with a pod.
+Each function yields one `Risk` or message for each event.
 """
 
 from __future__ import annotations
@@ -8,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 
 from gossamer.ops.cluster.move_checks import product_of, write_calls
-from gossamer.ops.cluster.moved_keys import ADDS_NO_KEYS
+from gossamer.ops.cluster.moved_keys import ADDS_NO_KEYS, HANDOVER_REQUESTS, IF_CLEAN, Baseline, Risk
+from gossamer.ops.cluster.old_snapshots import has_old_history, has_old_keys
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.saving import has_aof
@@ -30,7 +32,7 @@ def may_lack_writes(view: ClusterView, primary: Member) -> bool:
     status = status_of(primary)
     if not status.promoted_from or status.quorum.state:
         return False
-    return not primary.message_count("cluster_stats_messages_mfstart_sent") or not any(
+    return not primary.message_count(HANDOVER_REQUESTS) or not any(
         status_of(replica, "replication").promoted_from == status.promoted_from
         and replica.message_count("cluster_stats_messages_mfstart_received")
         for replica in view.replicas_of(primary.node_id)
@@ -44,20 +46,25 @@ def by_peer(opened: Mapping[int, str], slots: Collection[int]) -> dict[str, list
     return groups
 
 
-def restarts(view: ClusterView, slots: Collection[int]) -> Iterator[str]:
+def restarts(view: ClusterView, slots: Collection[int], baseline: Baseline) -> Iterator[Risk]:
     """A process that has run no SETSLOT has its open slots from its files. So call this before sending one."""
     for member in view.primaries() if slots else ():
         taken = member.slots().intersection(view.slots_moving_to(member.node_id))
         opened = taken.union(member.me.migrating, member.me.importing).intersection(slots)
         if opened and has_missed_opening(member) and not has_aof(member):
-            yield restart_text(member, opened)
+            is_old = has_old_keys(view, member, baseline, opened) or has_old_history(view, member, baseline)
+            if is_old or not baseline.has_continued(view, member):
+                arrived = member.slots().intersection(baseline.keys) if member.me.importing else ()
+                yield restart_risk(member, opened.union(arrived), is_old)
 
 
-def restart_text(member: Member, slots: Collection[int]) -> str:
-    return (
-        f"{member} has restarted from a snapshot while slots {ranges_text(slots)} were moving. They may have lost "
-        "keys or have old values, and deleted keys may be back."
+def restart_risk(member: Member, slots: Collection[int], has_evidence: bool) -> Risk:
+    text = (
+        f"{member} has restarted from a snapshot while slots {ranges_text(slots)} were moving. "
+        f"{'They' if has_evidence else f'{IF_CLEAN} Otherwise they'} may have lost keys or have old values, and "
+        "deleted keys may be back."
     )
+    return Risk(text, set(slots).difference(member.me.migrating), has_evidence)
 
 
 def source_failovers(view: ClusterView, slots: Collection[int]) -> Iterator[str]:
@@ -80,7 +87,7 @@ def source_failover_text(successor: Member, slots: Collection[int]) -> str:
     )
 
 
-def target_failovers(view: ClusterView, slots: Collection[int]) -> Iterator[str]:
+def target_failovers(view: ClusterView, slots: Collection[int], baseline: Baseline) -> Iterator[Risk]:
     """MIGRATE deletes a key at the source before the target's replicas have it."""
     for source in view.primaries():
         for target_id, moving in by_peer(source.me.migrating, slots).items():
@@ -92,10 +99,20 @@ def target_failovers(view: ClusterView, slots: Collection[int]) -> Iterator[str]
                 continue
             is_expected = heir.node_id == target_id and heir.slots().union(heir.me.importing) >= set(moving)
             if not is_expected or may_have_inherited(view, heir):
-                yield (
+                text = (
                     f"{heir} has replaced the target during the move, and slots {ranges_text(moving)} may have lost "
                     "keys that had not reached it."
                 )
+                is_planned = seems_planned(heir, baseline)
+                yield Risk(f"{text} {IF_CLEAN}" if is_planned else text, moving, not is_planned)
+
+
+def seems_planned(heir: Member, baseline: Baseline) -> bool:
+    """Without a journal, its request may be that of an earlier failover, so it must never have heard of a failure."""
+    if heir.node_id in baseline.run_ids:
+        return baseline.has_asked_for_handover(heir)
+    failures = (f"cluster_stats_messages_fail_{way}" for way in ("sent", "received"))
+    return bool(heir.message_count(HANDOVER_REQUESTS)) and not any(map(heir.message_count, failures))
 
 
 def inherits_open_slots(replica: Member) -> bool:

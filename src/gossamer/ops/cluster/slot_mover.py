@@ -41,7 +41,7 @@ from gossamer.ops.cluster.move_checks import (
     may_have_deleted,
     product_of,
 )
-from gossamer.ops.cluster.moved_keys import has_reached, position_of, save_each
+from gossamer.ops.cluster.moved_keys import Risk, has_reached, position_of, save_each
 from gossamer.ops.cluster.plan import RESUME, MigrationOptions, Move
 from gossamer.ops.cluster.replaced_targets import reason_to_stay_open
 from gossamer.ops.cluster.search_warnings import warn_before_moves
@@ -92,6 +92,7 @@ class Mover:
         self.are_receivers_saved = False
         self.is_resuming = False  # a key-by-key move, whose slots failovers may have closed on both sides
         self.has_damage = False  # it has reported that keys may be wrong
+        self.incomplete_slots: set[int] = set()  # it has reported that these may lack moved keys
         self.before_key_moves: Callable[[], None] = lambda: None
 
     def move(self, moves: Sequence[Move]) -> None:
@@ -203,6 +204,14 @@ class Mover:
         for text in texts:
             self.session.print_error(f"[ERR] {text}")
             self.has_damage = True
+
+    def report_risks(self, risks: Iterable[Risk]) -> None:
+        for risk in risks:
+            self.incomplete_slots.update(risk.slots)
+            if risk.has_evidence:
+                self.report_damage(risk.text)
+            else:
+                self.session.print_error(f"*** {risk.text}")
 
     def report_hidden(self, counts: Mapping[int, int], owner: Member) -> None:
         """For keys on a node to which their owner sent no client, as after a failover of a move's source."""

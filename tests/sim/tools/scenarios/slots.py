@@ -8,7 +8,6 @@ from gossamer.cluster.core import Core
 from gossamer.ops.cluster import move_job, slot_mover
 from gossamer.ops.cluster.fix import Fixer
 from gossamer.ops.cluster.move_job import MoveJob
-from gossamer.ops.cluster.moved_keys import Baseline
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.monitor.symptoms.recovery import Planner
 from gossamer.server.cluster.node import ClusterNode, SystemClusterBackend
@@ -291,8 +290,8 @@ MUTANTS = [
         "lost",
     ),
     Mutant(
-        "slots-drained-source-counts-as-a-copy",
-        edit(Baseline, "has_reverted", " if each.node_id in shard", ""),
+        "slots-old-snapshot-of-the-target-only-warns",
+        returning(MoveJob, "record_restarts", None),
         Case(
             "rebalance-drain",
             ("crash:c0@c0 logs Slot handover finished as confirmed#1", "crash:c1@request#1"),
@@ -346,13 +345,13 @@ MUTANTS = [
         "slots-replaced-source-keeps-its-keys",
         # The run after that report would change the order of gossip.
         returning(replacement, "applies", False) + returning(move_job, "source_failovers", ()),
-        Case("reshard-keys", ("kill:a0@a0 MIGRATE#1",), seed=3),  # the order of gossip decides
+        Case("reshard-keys", ("kill:a0@a0 MIGRATE#1",), seed=7),  # the order of gossip decides
         "unhealthy",
         is_in_server=True,
     ),
     Mutant(
         "slots-loss-is-not-reported",
-        returning(move_job, "report_losses", False),
+        returning(move_job, "losses", ()),
         Case("reshard-no-replicas", ("crash:b0@b0 CLUSTER SETSLOT NODE#1",)),
         "lost",
     ),

@@ -1,0 +1,120 @@
+"""Looks for evidence that a primary without an AOF has restarted from an outdated snapshot during a move.
+
+A clean shutdown saves every key, but the new process does not tell how the old one ended. So a restart alone is no
+evidence, and neither are a few missing keys, which clients may have deleted.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection
+from typing import Final
+
+from gossamer.ops.cluster.move_checks import may_have_deleted
+from gossamer.ops.cluster.moved_keys import Baseline, end_of_previous_history, removed_by_server
+from gossamer.ops.cluster.view import ClusterView, Member
+
+COMPARED_KEYS: Final = 100_000  # of a slot; listing more would block the nodes
+TAIL_KEYS: Final = 20  # clients may well have deleted all of fewer keys
+LEFT_SHARE: Final = 0.25
+STEADY_SHARE: Final = (
+    0.9  # a key count is assumed to have stayed above this share of the lower of two readings
+)
+
+
+def loaded_keys(member: Member) -> int | None:
+    """The keys in the snapshot that it started from. Redis 6 does not tell."""
+    info = member.info("persistence")
+    count = info.number("rdb_last_load_keys_loaded")
+    return None if count is None else count + (info.number("rdb_last_load_keys_expired") or 0)
+
+
+def has_refused_replicas(view: ClusterView, primary: Member, baseline: Baseline) -> bool:
+    """Whether the replicas that outlived its restart had another state. Redis 6 refuses them after any restart."""
+    uptime_s = primary.info("server").number("uptime_in_seconds") or 0
+    survivors = [
+        each
+        for each in view.replicas_of(primary.node_id)
+        if baseline.is_same_process(each)
+        or (each.info("server").number("uptime_in_seconds") or 0) > uptime_s + 1
+    ]
+    if not survivors or loaded_keys(primary) is None:
+        return False
+    stats = primary.info("stats")
+    return bool(stats.number("sync_partial_err")) and not stats.number("sync_partial_ok")
+
+
+def predates_move(primary: Member, baseline: Baseline) -> bool:
+    """Whether its snapshot has a replication offset from before the first key moved."""
+    history, offset = baseline.first_positions.get(baseline.first_primary(primary.node_id), ("", 0))
+    loaded_history, end = end_of_previous_history(primary)
+    return loaded_history == history and end <= offset
+
+
+def has_moved_keys_again(view: ClusterView, source: Member, slots: Collection[int]) -> bool:
+    """Whether it has keys that its target has too, or keys of a slot that it has given away."""
+    for other in view.primaries():
+        if other is source:
+            continue
+        closed = other.slots().intersection(slots).difference(other.me.migrating)
+        if source.counts(sorted(closed)):
+            return True
+        for slot in source.counts(sorted(other.counts(sorted(source.me.migrating)))):
+            if not set(other.keys_in_slot(slot, COMPARED_KEYS)).isdisjoint(
+                source.keys_in_slot(slot, COMPARED_KEYS)
+            ):
+                return True
+    return False
+
+
+def lacks_whole_slots(view: ClusterView, primary: Member, baseline: Baseline) -> bool:
+    """Whether nearly all keys are gone of its share of the slots, or of those that moved last. Slots move in order."""
+    slots = sorted(primary.slots().union(primary.me.importing).intersection(baseline.keys))
+    found = primary.counts(slots)
+    involved = [each for each in view.primaries() if each.node_id in baseline.run_ids]
+    peers = [each for each in involved if each is not primary]
+    elsewhere = sum((Counter(peer.counts(slots)) for peer in peers), Counter[int]())
+    opened = set(slots).intersection([*primary.me.importing, *primary.me.migrating])
+    if 2 * elsewhere.total() > sum(baseline.keys[slot] for slot in opened) and any(
+        map(may_have_deleted, peers)
+    ):
+        slots = [slot for slot in slots if slot not in opened]  # what the peer lacks may never have left it
+    removed = sum(
+        max(
+            0,
+            removed_by_server(each) - baseline.removed.get(each.node_id, 0) * baseline.is_same_process(each),
+        )
+        for each in involved
+    )
+    loaded = loaded_keys(primary)
+    if loaded is not None:  # unlike `found`, it does not include keys that clients have written again
+        others = sum(primary.databases().values()) - sum(found.values())
+        loaded = max(0, loaded - int(STEADY_SHARE * min(others, baseline.sizes.get(primary.node_id, 0))))
+    expected, held = -removed, 0
+    for slot in reversed(slots):
+        expected += baseline.keys[slot] - elsewhere[slot]
+        held += found.get(slot, 0)
+        left = held if loaded is None else min(held, loaded)
+        if (expected >= TAIL_KEYS or slot == slots[0]) and left < LEFT_SHARE * expected:
+            return True
+    return False
+
+
+def has_old_keys(view: ClusterView, primary: Member, baseline: Baseline, slots: Collection[int]) -> bool:
+    """The evidence in the keys. It is gone once the move continues."""
+    if baseline.has_continued(view, primary):
+        return False
+    if has_moved_keys_again(view, primary, slots):
+        return True
+    if primary.node_id in baseline.run_ids:
+        return lacks_whole_slots(view, primary, baseline)
+    sources = filter(None, map(view.find, set(primary.me.importing.values())))
+    return loaded_keys(primary) == 0 and (
+        bool(primary.me.migrating)
+        or any((each.info("commandstats").calls() or {}).get("migrate") for each in sources)
+    )
+
+
+def has_old_history(view: ClusterView, primary: Member, baseline: Baseline) -> bool:
+    """The evidence in replication. It may appear only when a replica has reconnected."""
+    return predates_move(primary, baseline) or has_refused_replicas(view, primary, baseline)
