@@ -92,6 +92,7 @@ class TakeoverRequest:
         self.is_forced: bool = is_forced
         self.sent_ms: i64 = sent_ms  # 0: there is none
         self.has_failed: bool = False  # the command was refused, and has yet to be repeated on the bus
+        self.electable_ms: i64 = 0  # since when the voters for the next request have been connected
         self.prepares_election: bool = False
         self.has_announced_failure: bool = False
 

@@ -402,6 +402,7 @@ class Cluster:
                 core.unsaved = True
         sender.offset = message.offset
         sender.offset_ms = core.now_ms
+        sender.reports_ok = message.state == 0
         if message.primary == self.state.myself.node_id:
             sender.listed_slots = message.slots
         manual_failover.read_offset(core, message, sender)

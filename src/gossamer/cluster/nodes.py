@@ -144,6 +144,7 @@ class Node:
         self.definitions: bytes = b""  # the digest of its search definitions, from its last packet
         self.supports_extensions: bool = False
         self.supports_handover: bool = False
+        self.reports_ok: bool = False  # the cluster_state in its last packet
         self.is_in_group: bool = False  # whether it is in a quorum group, as of its last packet
         self.has_lost_leader: bool = False  # as of its last packet (lost_leader.py)
         self.groups: list[bytes] = []  # the group IDs in its last EXT_QUORUM_GROUP

@@ -26,6 +26,8 @@ from gossamer.cluster.wire import FORCE_ACK, MFSTART, NO_FAILOVER, NO_SLOTS, PON
 
 MARGIN_MS: Final = 500  # added to the manual failover timeout before asking again
 REQUEST_MS: Final = 500  # the time for the first two steps
+TURN_MS: Final = 4500  # the longest wait for the next election of another shard
+RECONNECT_MS: Final = 1700  # until Redis or Valkey has a link to a voter that has just started
 
 
 def successor(core: Core, with_data: bool) -> Node | None:
@@ -101,17 +103,38 @@ def resign(core: Core) -> None:
         failure.announce_failure(core, core.state.myself)
 
 
-def may_ask(core: Core) -> bool:
-    """Whether the best replica is known, and could win. Redis repeats a lost election only after four node timeouts."""
-    state = core.state
-    if core.now_ms - core.started_ms < failure.WRITABLE_DELAY_MS and not core.group.exists():
-        for replica in state.myself.replicas:
-            if replica.offset == 0 and core.backend.offset_asked_by(replica) == 0:
-                return False
-    if state.settings.has_voters or not state.myself.votes():
+def knows_best_replica(core: Core) -> bool:
+    """Whether all replicas have shown their offsets, or the usual delay after a start is over."""
+    if core.now_ms - core.started_ms >= failure.WRITABLE_DELAY_MS or core.group.exists():
         return True
-    reachable = [node for node in state.order if node.votes() and node.link is not None and node.link.is_open]
-    return i64(len(reachable)) + 1 >= failure.majority(core)
+    return all(
+        [each.offset > 0 or core.backend.offset_asked_by(each) > 0 for each in core.state.myself.replicas]
+    )
+
+
+def can_be_elected(core: Core, replica: Node) -> bool:
+    """Whether to begin the replica's election now.
+
+    Redis and Valkey repeat a lost election only after four node timeouts. So the voters must be connected, and
+    primaries that have restarted together take turns in the order of their IDs, which avoids split votes.
+    """
+    state, request = core.state, core.takeover
+    if replica.supports_handover or not state.myself.votes():
+        return True
+    voters = [node for node in state.order if node.votes() and node.link is not None and node.link.is_open]
+    if i64(len(voters)) + 1 < failure.majority(core) or replica.inbound is None:
+        return False
+    if request.electable_ms == 0:
+        request.electable_ms = core.now_ms
+    starting = [node for node in voters if not node.reports_ok]
+    if starting and core.now_ms - request.electable_ms < RECONNECT_MS:
+        return False
+    earlier: i64 = len([node for node in starting if node.node_id < state.myself.node_id])
+    progress_ms: i64 = request.electable_ms
+    for node in state.order:
+        if not node.votes():  # its replica has won
+            progress_ms = max(progress_ms, node.voted_ms)
+    return earlier == 0 or core.now_ms - progress_ms > TURN_MS + earlier * REQUEST_MS
 
 
 def check_for_lost_data(core: Core) -> None:
@@ -129,10 +152,12 @@ def check_for_lost_data(core: Core) -> None:
     claimant = replacement.successor(core) if lacks else None
     if claimant is not None and claimant.link is not None and core.lacks_claim(claimant):
         gossip.send_heartbeat(core, claimant.link, PONG)
-    if not lacks or not may_ask(core):
+    if not lacks or not knows_best_replica(core):
         return
     waited_ms: i64 = core.now_ms - core.takeover.sent_ms
     if core.takeover.sent_ms == 0 or waited_ms > core.state.settings.manual_failover_ms + MARGIN_MS:
-        ask(core, True)
+        replica = successor(core, True)
+        if replica is not None and can_be_elected(core, replica):
+            ask(core, True)
     elif waited_ms >= REQUEST_MS:
         resign(core)

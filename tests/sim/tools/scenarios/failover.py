@@ -6,7 +6,7 @@ from copy import copy
 from gossamer.ops.admin import failover, named_servers
 from gossamer.ops.topology import successor
 from gossamer.ops.topology.sentinel_promotion import SentinelPromotion
-from gossamer.server.cluster.node import ClusterNode
+from gossamer.server.cluster.restart import Restart
 from sim.simulation import edit
 from sim.tools.faults import Fault, is_request
 from sim.tools.histories import Case
@@ -394,7 +394,7 @@ MUTANTS = [
     ),
     Mutant(
         "failover in a cluster: the new primary restarts and overwrites its shard",
-        edit(ClusterNode, "shard_peers", "node is not myself", "False"),
+        edit(Restart, "shard_peers", "node is not myself", "False"),
         Case("failover-cluster", ("crash:a2@a2 logs Replica asks for synchronization#1",)),
         "stale",
         is_in_server=True,

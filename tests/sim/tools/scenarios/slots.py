@@ -10,7 +10,9 @@ from gossamer.ops.cluster.fix import Fixer
 from gossamer.ops.cluster.move_job import MoveJob
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.monitor.symptoms.recovery import Planner
-from gossamer.server.cluster.node import ClusterNode, SystemClusterBackend
+from gossamer.replication.safe_start import SafeStart
+from gossamer.server.cluster.node import SystemClusterBackend
+from gossamer.server.cluster.restart import Restart
 from sim.simulation import edit
 from sim.tools.cluster_scenario import ClusterScenario
 from sim.tools.histories import Case
@@ -301,7 +303,7 @@ MUTANTS = [
     ),
     Mutant(
         "slots-drained-source-starts-unguarded",
-        edit(ClusterNode, "data_loaded", "each.is_source for", "False for"),
+        edit(Restart, "on_loaded", "each.is_source for", "False for"),
         Case(
             "rebalance-drain",
             ("kill:c0@c0 logs Slot handover electing claimed#1", "crash:a0@iteration#900"),
@@ -326,14 +328,15 @@ MUTANTS = [
     ),
     Mutant(
         "slots-importing-primary-starts-unguarded",
-        edit(ClusterNode, "data_loaded", "bool(self.state.importing) or ", ""),
+        edit(Restart, "on_loaded", "bool(state.importing) or ", ""),
         Case("rebalance-grow-keys", ("crash:c0@c0 CLUSTER SETSLOT NODE#1",)),
         "lost",
         is_in_server=True,
     ),
     Mutant(
         "slots-successor-yields-to-the-failed-primary",
-        edit(ClusterNode, "shard_peers", " and not is_suspect(node)", "")
+        edit(Restart, "shard_peers", " and not is_suspect(node)", "")
+        + edit(SafeStart, "advance", "self.handle(WRITTEN)", "pass")
         + returning(SystemClusterBackend, "confirm_data", True)
         # The run after a report would delay the primary's return.
         + returning(Mover, "report_damage", None),
