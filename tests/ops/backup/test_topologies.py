@@ -162,7 +162,7 @@ def test_a_queue_that_drains_before_the_primary_crashes_only_warns(operator):
     system.hold("job", 5)
     system.settle()
     system.shards[0].pop(0).crash()
-    operator.back_up(system)
+    operator.back_up(system, status=3)  # stale, but not emptied
     operator.check_healthy(system)
 
 
