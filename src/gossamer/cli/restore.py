@@ -91,7 +91,7 @@ def shown_target(word: str, target: Target | str) -> str:
 
 def connection_words(arguments: Arguments) -> tuple[str, ...]:
     """The connection options of this run, except for passwords."""
-    words = [
+    words: list[str] = [
         name for name in ("--tls", "--verify-hostname", "--insecure", "--askpass") if name in arguments.given
     ]
     for name in SHOWN_OPTIONS.split():

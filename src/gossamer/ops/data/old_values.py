@@ -170,7 +170,7 @@ class OldValues:
         return not same_value(old, new, self.router.now_ms(old.key))
 
     def loses_ttl(self, old: Entry, new: Entry) -> bool:
-        shortened_ms = old.expire_at_ms - new.expire_at_ms
+        shortened_ms = int(old.expire_at_ms - new.expire_at_ms)
         change_ms = shortened_ms if self.renews_ttls else abs(shortened_ms)
         return change_ms > CLOCK_TOLERANCE_MS or not both_or_neither_expire(old, new)
 
@@ -261,7 +261,11 @@ class OldValues:
         old = self.reader.entry_of((self.db_index, key), payload, expiry, base_ms)
         if old is None or not self.is_lost(old):
             return
-        if not known or known[0] != hash(old.value) or abs(known[1] - old.expire_at_ms) > CLOCK_TOLERANCE_MS:
+        if (
+            not known
+            or known[0] != hash(old.value)
+            or abs(known[1] - int(old.expire_at_ms)) > CLOCK_TOLERANCE_MS
+        ):
             self.late[key] = old
             if is_series(old) and not linked_keys(old):
                 self.tally.notes.add(WITHOUT_RULES, label(self.db_index, key))
