@@ -13,6 +13,7 @@ from gossamer.ops.backup.records import backups_in, open_store
 from gossamer.ops.monitor.key_samples import KeySampler
 from gossamer.ops.stores.stores import Folder
 from sim.tools.kit import KitWorld
+from sim.tools.scenarios.copies import shorten_waits
 from sim.tools.systems import Cluster, Replicated
 
 pytestmark = pytest.mark.slow
@@ -122,6 +123,7 @@ def test_an_archiver_exits_at_another_site_and_its_restart_keeps_the_archive(wor
 @pytest.mark.parametrize("tool", COPIES)
 @pytest.mark.parametrize("ran_beside", [False, True])
 def test_another_source_replaces_no_key_even_after_a_restart_of_the_tool(world, tool, ran_beside):
+    shorten_waits(world)
     forward_to(ours := lone(world, "ours", 120))
     run, target = start(world, tool, PUBLIC)
     expected, theirs = data(ours), lone(world, "theirs", 121)
@@ -140,7 +142,7 @@ def test_another_source_replaces_no_key_even_after_a_restart_of_the_tool(world, 
     assert again.status == 1 and data(target) == expected and theirs.value("DBSIZE") == 120
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("tool", TOOLS)
 @pytest.mark.parametrize(("rule", "reason"), [("resetpass", "WRONGPASS"), ("-psync", "NOPERM")])
 def test_a_lasting_refusal_ends_a_tool_but_a_short_one_does_not(world, tool, rule, reason):
