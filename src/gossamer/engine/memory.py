@@ -1,8 +1,8 @@
 """Memory accounting for INFO memory, maxmemory and MEMORY STATS.
 
-`used_memory` counts keys and values with their tables, client and cluster bus buffers, the Lua runtimes, and the tables
-of a weighted policy. It excludes the program itself (Python, the compiled code, the command table), which therefore
-counts against no limit.
+`used_memory` counts keys and values with their tables, client and cluster bus buffers, the Lua runtimes, the text
+of scripts and functions, and the tables of a weighted policy. It excludes the program itself (Python, the compiled
+code, the command table), which therefore counts against no limit.
 Resident memory is reported by the OS; INFO shows the program's share of it.
 """
 
@@ -43,6 +43,10 @@ class MemoryAccount:
     def measure_scripts(self) -> None:
         self.scripts_bytes = self.engine.scripts.memory_bytes() + self.engine.functions.memory_bytes()
 
+    def sources_bytes(self) -> i64:
+        """The text of the cached scripts and of the function libraries."""
+        return self.engine.scripts.cached_bytes + self.engine.functions.code_bytes
+
     def free_scripts_garbage(self) -> bool:
         """Collect Lua garbage, to spare keys from eviction; False if the Lua runtimes are too small to matter."""
         if self.scripts_bytes <= SCRIPTS_IDLE_BYTES:
@@ -72,4 +76,4 @@ class MemoryAccount:
         weighted = self.engine.state.weighted
         if weighted is not None:
             buffers += weighted.used_bytes()
-        return buffers + self.scripts_bytes + self.engine.keyspace.used_bytes()
+        return buffers + self.scripts_bytes + self.sources_bytes() + self.engine.keyspace.used_bytes()

@@ -95,6 +95,7 @@ class ProcessInfo:
         startup = int(memory.startup_bytes)
         clients = int(memory.engine.client_memory.used_bytes())
         overhead = startup + clients + int(memory.cluster_links_bytes)
+        overhead += int(memory.scripts_bytes + memory.sources_bytes())
         if memory.engine.state.weighted is not None:
             overhead += int(memory.engine.state.weighted.used_bytes())
         dataset = max(0, used - overhead)

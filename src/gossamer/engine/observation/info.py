@@ -169,7 +169,7 @@ class EngineInfo:
         eval_bytes = scripts.memory_bytes()
         functions_bytes = functions.memory_bytes()
         sources_bytes = int(scripts.cached_bytes)
-        library_bytes = sum([len(code) for code in functions.codes])
+        library_bytes = int(functions.code_bytes)
         info_fields[b"used_memory_lua"] = info_fields[b"used_memory_vm_eval"] = eval_bytes
         info_fields[b"used_memory_lua_human"] = human_bytes(eval_bytes)
         info_fields[b"used_memory_scripts_eval"] = sources_bytes
@@ -187,7 +187,7 @@ class EngineInfo:
         """Add the sections scriptingengines and debug."""
         statistics, scripts, functions = self.engine.statistics, self.engine.scripts, self.engine.functions
         vm_bytes = scripts.memory_bytes() + functions.memory_bytes()
-        overhead = int(scripts.cached_bytes) + sum([len(code) for code in functions.codes])
+        overhead = int(scripts.cached_bytes) + int(functions.code_bytes)
         for name in (b"allocated", b"active", b"resident"):
             info_fields[b"allocator_" + name + b"_lua"] = vm_bytes
         info_fields[b"engines_total_used_memory"] = vm_bytes

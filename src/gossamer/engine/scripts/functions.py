@@ -139,6 +139,7 @@ class Functions:
         self.libraries: dict[bytes, Library] = {}
         self.functions: dict[bytes, Function] = {}  # by lower-case name
         self.codes: list[bytes] = []
+        self.code_bytes: i64 = 0
         self.registrar: LibraryRegistrar = LibraryRegistrar()
         self.sandbox_if_created: LuaSandbox | None = None  # the Lua runtime, once sandbox() has created it
         self.spare_sandbox: LuaSandbox | None = None  # as in Scripts
@@ -211,6 +212,7 @@ class Functions:
         for function in library.functions.values():
             self.functions.setdefault(function.name.lower(), function)
         self.codes.append(library.code)
+        self.code_bytes += len(library.code)
 
     def remove(self, name: bytes) -> None:
         library = self.libraries.pop(name, None)
@@ -219,12 +221,14 @@ class Functions:
         for function in lowered(library):
             del self.functions[function]
         self.codes.remove(library.code)
+        self.code_bytes -= len(library.code)
 
     def clear(self) -> None:
         """Delete all libraries and discard the runtime."""
         self.libraries = {}
         self.functions = {}
         self.codes.clear()
+        self.code_bytes = 0
         if self.sandbox_if_created is not None:
             self.sandbox_if_created.close()
             self.sandbox_if_created = None
@@ -240,6 +244,7 @@ class Functions:
         except CommandError:
             self.libraries, self.functions, self.sandbox_if_created = libraries, functions, sandbox
             self.codes[:] = known
+            self.code_bytes = sum([len(each) for each in known])
             raise
 
     # -- payloads -----------------------------------------------------------------------------------------
