@@ -103,6 +103,25 @@ def test_a_directive_without_effect_is_logged():
         ]
 
 
+@pytest.mark.gossamer(list_compress_depth=1, enable_debug_command="yes")
+def test_list_compression_is_reported_to_have_no_effect(redis_server, redis_client):
+    for depth in (0, 2):
+        redis_client.config_set("list-compress-depth", depth)
+    assert sum("'list-compress-depth' is accepted but" in line for line in redis_server.log) == 2
+    redis_client.rpush("list", *[bytes(1000)] * 100)
+    assert redis_client.debug_object("list")["ql_compressed"] == "0"
+
+
+@pytest.mark.sources
+def test_every_limit_is_read_by_more_than_debug():
+    paths = (path for path in Path(gossamer.__file__).parent.rglob("*.py") if path.parent.name != "debug")
+    read = {
+        name for path in paths for name in re.findall(r"\.(\w+)\b(?!: )", path.read_text(encoding="utf-8"))
+    }
+    for config in map(Config, COMPATS):
+        assert {each.limit for each in config.directives if each.limit} - read == set()
+
+
 @pytest.mark.sources
 def test_every_setting_is_read_and_no_ignored_directive_is():
     package = Path(gossamer.__file__).parent

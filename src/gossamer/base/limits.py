@@ -74,7 +74,6 @@ class Limits:
         self.zset_max_listpack_entries: i64 = 128
         self.zset_max_listpack_value: i64 = 64
         self.list_max_listpack_size: i64 = -2
-        self.list_compress_depth: i64 = 0
         self.list_packed_threshold_bytes: i64 = 0  # set by DEBUG; 0: only the node size applies
         self.stream_node_max_bytes: i64 = 4096
         self.stream_node_max_entries: i64 = 100

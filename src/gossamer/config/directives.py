@@ -518,7 +518,7 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
         integer("list-max-listpack-size", -2, INT_MIN, INT_MAX, 0, "list_max_listpack_size"),
         "list-max-ziplist-size",
     ),
-    integer("list-compress-depth", 0, 0, INT_MAX, 0, "list_compress_depth"),
+    integer("list-compress-depth", 0, 0, INT_MAX),
     integer("set-max-intset-entries", 512, 0, LONG_MAX, 0, "set_max_intset_entries"),
     only(integer("set-max-listpack-entries", 128, 0, LONG_MAX, 0, "set_max_listpack_entries"), "since_72"),
     only(integer("set-max-listpack-value", 64, 0, LONG_MAX, 0, "set_max_listpack_value"), "since_72"),

@@ -15,14 +15,16 @@ READ_BY_NAME = frozenset(
 )
 
 
-def ignored_directives(config: Config) -> list[Directive]:
-    return [
-        directive
-        for directive in config.directives
-        if not directive.limit
+def is_ignored(directive: Directive, config: Config) -> bool:
+    return (
+        not directive.limit
         and directive.name not in READ_BY_NAME
         and not hasattr(config.settings, directive.name.replace("-", "_"))
-    ]
+    )
+
+
+def ignored_directives(config: Config) -> list[Directive]:
+    return [directive for directive in config.directives if is_ignored(directive, config)]
 
 
 def warn_of_ignored(config: Config, log: EventLog) -> None:

@@ -79,7 +79,7 @@ def quicklist_words(value: List, fast: bool) -> str:
             size += int(node.size)
     limits = value.limits
     text = f"ql_nodes:{nodes} ql_avg_node:{int(value.length()) / max(1, nodes):.2f} "
-    text += f"ql_listpack_max:{limits.list_max_listpack_size} ql_compressed:{int(limits.list_compress_depth != 0)}"
+    text += f"ql_listpack_max:{limits.list_max_listpack_size} ql_compressed:0"
     return text if fast else f"{text} ql_uncompressed_size:{size}"
 
 

@@ -1,4 +1,4 @@
-"""`config set`: the data that new settings would drop, now or at the next restart.
+"""`config set`: the data that new settings would drop, now or at the next restart, and settings without effect.
 
 Each gets a warning. One that would evict every key, as a forgotten unit does, also needs --allow-eviction.
 """
@@ -9,6 +9,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.config.config import Config, find_in_any_version
+from gossamer.config.ignored import is_ignored
 from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import unless_denied
 from gossamer.ops.common.replication import status_of
@@ -80,7 +82,7 @@ class Losses:
         self.before = before
         self.wanted = wanted
         self.eviction: Eviction | None = None
-        self.warnings = [*self.of_persistence(), *self.of_guard()]
+        self.warnings = [*self.of_persistence(), *self.of_guard(), *self.of_ignored()]
         if self.changes(LIMIT, POLICY, "repl-backlog-size", *REPLICA_IGNORES):
             self.examine_memory()
 
@@ -110,6 +112,17 @@ class Losses:
                 yield f"{self.server} will replace its keys by its primary's, which it refuses now: {status.refusal}."
             elif status.guard_refuses_replicas:
                 yield f"{self.server} will replace the keys of its replicas, although one may have data that it lacks."
+
+    def of_ignored(self) -> Iterator[str]:
+        for name, value in self.wanted.items():
+            directive = find_in_any_version(name.encode())
+            if directive is None or not is_ignored(directive, Config()):
+                continue
+            compat = self.old("compat")  # only Gossamer has it
+            if compat is not None:
+                default = directive.valkey_default if compat.startswith("valkey") else directive.default
+                if amount(value.lower()) != amount(directive.spell(default).decode().lower()):
+                    yield f"{self.server} accepts {name}, but it has no effect in Gossamer."
 
     def applies_limit(self, settings: Mapping[str, str]) -> bool:
         """Whether the server itself evicts: by default a replica leaves that to its primary."""

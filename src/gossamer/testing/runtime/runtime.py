@@ -23,6 +23,7 @@ from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.errors import CommandError
 from gossamer.config.file import FileError
 from gossamer.config.file import start as read_configuration
+from gossamer.config.ignored import warn_of_ignored
 from gossamer.engine.client import Client
 from gossamer.engine.waits.reasons import HELD, SHARDS
 from gossamer.resp.reply_reader import ErrorReply, ReplyReader
@@ -227,6 +228,7 @@ class DataInstance(Instance):
             error.args = (error.explained().strip(),)
             raise
         self.log.configure(config.choice("loglevel"), config.text("logfile"))
+        warn_of_ignored(config, self.log)
         self.server = Server(config, self.log, runtime.clock, self.host)
         self.server.loop.budgets.lift()
         self.server.engine.keyspace.modules.builds_synchronously = True
