@@ -50,12 +50,21 @@ def test_a_server_sees_the_times_of_the_requests(kind):
 
 
 def test_misses_and_bytes_are_each_compared_with_the_best_peer():
-    figures = {rows.OURS: (40, 110), ("a", "lru"): (50, 200), ("b", "lfu"): (60, 100)}
+    figures = {rows.OURS: (41, 110), ("a", "lru"): (50, 200), ("b", "lfu"): (60, 100)}
     results = {who: Result(who[0], *each, 1000, 1) for who, each in figures.items()}
     measured = [rows.Row("shop", "mixed", 10, 1000, 100, results)]
     assert rows.missed_goals(measured, checks_means=True) == [
         "missed bytes, shop mixed 10%: 1.100 > 1.03",
-        "misses, geometric mean mixed 10%: 0.800 > 0.77",
+        "misses, geometric mean mixed 10%: 0.820 > 0.8",
     ]
-    assert "0.80 (1.10)" in rows.tables(measured)[2]
+    assert "0.82 (1.10)" in rows.tables(measured)[2]
     assert "60%" in ElementTree.fromstring(plot.svg(measured)).itertext()
+
+
+def test_lost_sessions_miss_a_goal_although_the_total_is_better():
+    kinds = {rows.OURS: [10, 7, 0, 0, 3], ("a", "lru"): [50, 0, 0, 0, 0]}
+    results = {who: Result(who[0], sum(each), 1, 1000, 1, each) for who, each in kinds.items()}
+    measured = [rows.Row("mixed cache", "", 0, 1000, 100, results)]
+    assert rows.missed_goals(measured, checks_means=False) == ["misses, mixed cache, session: 7 > 0"]
+    [line] = [line for line in rows.tables(measured) if "session" in line]
+    assert [cell.strip() for cell in line.split("|")[2:-1]] == ["980", "7", "0"]

@@ -12,8 +12,8 @@ from gossamer.keyspace.access_clock import POINTS_MAX, AccessClock
 from gossamer.keyspace.events import KeyspaceListener
 from gossamer.keyspace.eviction import Evictor
 from gossamer.keyspace.keyspace import Keyspace
+from gossamer.keyspace.reuse import AGE_MAX
 from gossamer.keyspace.state import KeyspaceState
-from gossamer.keyspace.weighted import AGE_MAX
 
 DAY_S = 86_400
 SIZE = 1000
@@ -62,7 +62,8 @@ def popular(rng):
 
 WORKLOADS = {
     "popular keys": (lambda rng, n: popular(rng), 0.95),
-    "scans": (lambda rng, n: rng.randrange(350) if n % 3000 < 2000 else -n, 0.9),
+    # The fresh keys of a scan take over a quarter of the memory, so not all of the other 350 can stay.
+    "scans": (lambda rng, n: rng.randrange(350) if n % 3000 < 2000 else -n, 0.95),
     "loop": (lambda rng, n: n % 650, 0.5),
     "changing working set": (lambda rng, n: n // 4000 * 1000 + rng.randrange(330), 1.15),
     "used twice": (lambda rng, n: n // 2 - (0 if n % 2 else rng.randrange(200)), 1.03),

@@ -125,6 +125,7 @@ class Database:
         self.table: PackedTable = PackedTable(ACCESS_BYTES)  # in cluster mode: the last used key's table
         self.by_slot: SlotTables | None = None
         self.next_sample: i64 = 0  # the bucket where eviction sampling resumes
+        self.samples_due: float = 0.0  # under a weighted policy; negative after more than its share
         self.values_bytes: i64 = 0  # total size of the Values in the overflow store
         self.held_streams: i64 = 0
         self.stream_objects: set[Stream] = set()  # only these can affect a snapshot's RDB version
@@ -592,6 +593,8 @@ class Database:
     def delete(self, key: bytes) -> bool:
         """Remove a live key; False if there is none."""
         if not self.find(key):
+            if self.state.weighted is not None:
+                self.state.weighted.forget_evicted(key, self.index)
             return False
         self.discard_found()
         return True

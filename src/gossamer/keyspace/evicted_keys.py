@@ -1,16 +1,17 @@
-"""Remembers the access fields of recently evicted keys, in a set-associative table.
+"""Remembers the access fields and sizes of recently evicted keys, in a set-associative table.
 
-A record is `tag << 24 | access field`, or 0 if it is empty. The tag is 16 bits of the key's hash, so one look-up in
-16,000 finds another key's record. In a full set, a new record replaces an arbitrary one, so that a few get very old.
+A record is `size << 40 | tag << 24 | access field`, or 0 if it is empty. The size is rounded down to an exponent of
+five bits and a mantissa of three. The tag is 16 bits of the key's hash, so one look-up in 16,000 finds another key's
+record. In a full set, a new record replaces an arbitrary one, so that a few get very old.
 """
 
 from typing import Final, final
 
 from mypy_extensions import i64
 
-from gossamer.base.intrinsics import load, prefetch_span, store
+from gossamer.base.intrinsics import double_bits, load, prefetch_span, store
 
-RECORD_BYTES: Final = 5
+RECORD_BYTES: Final = 6
 SET_RECORDS: Final = 4
 SET_BYTES: Final = SET_RECORDS * RECORD_BYTES
 RECORDS_PER_KEY: Final = 3  # for each resident key
@@ -80,13 +81,14 @@ class EvictedKeys:
                     return at
         return -1
 
-    def add(self, identity: i64, field: i64) -> None:
+    def add(self, identity: i64, field: i64, size: i64) -> None:
         start = self.set_of(identity)
         if start >= 0:
             at = self.search(start, 0)
             if at < 0:
                 at = start + ((identity + field) & (SET_RECORDS - 1)) * RECORD_BYTES
-            store(self.records, at, RECORD_BYTES, identity >> 31 << 24 | field)
+            rounded: i64 = min((double_bits(float(size | 1)) >> 49) - 8 * 1023, i64(0xFF))
+            store(self.records, at, RECORD_BYTES, rounded << 40 | identity >> 31 << 24 | field)
 
     def contains(self, identity: i64) -> bool:
         return self.search(self.set_of(identity), identity >> 31) >= 0
@@ -104,3 +106,7 @@ class EvictedKeys:
         """The access field in a slot of the allocated part, or -1."""
         record = load(self.records, slot * RECORD_BYTES, RECORD_BYTES)
         return record & 0xFFFFFF if record else i64(-1)
+
+    def size_in(self, slot: i64) -> i64:
+        rounded = load(self.records, slot * RECORD_BYTES + 5, 1)
+        return ((8 + (rounded & 7)) << (rounded >> 3)) >> 3

@@ -3,6 +3,7 @@
 As in Redis, a few keys sampled from each database compete for a pool of sixteen candidates that persists between
 evictions, which approximates LRU or LFU without keeping keys in order. The hash table's buckets are sampled whole and
 in sequence, so that the next one can be prefetched into the CPU cache; hashing makes their contents random.
+The weighted policies sample databases and slot tables by their size, and keep sampling while all candidates are fresh.
 
 Invariants: every evicted key is reported to the listener (replicas get a DEL); no protected key (BLESS) is evicted.
 """
@@ -14,13 +15,13 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.clock import Clock
 from gossamer.base.intrinsics import (
-    double_bits,
     hash_of,
     lent,
     load,
     prefetch_item,
     prefetch_span,
     same_bytes,
+    truncated,
 )
 from gossamer.base.limits import (
     POLICY_LFU,
@@ -32,7 +33,7 @@ from gossamer.base.limits import (
     POLICY_WEIGHTED,
     Limits,
 )
-from gossamer.datatypes.arena import Arena
+from gossamer.datatypes.arena import HANDLE_BYTES, LOCATION_BYTES, Arena
 from gossamer.datatypes.buckets import (
     DIRECTORY_SLOT_BYTES,
     META_ARENA,
@@ -43,21 +44,25 @@ from gossamer.datatypes.buckets import (
 )
 from gossamer.datatypes.packed_table import NEVER, PackedTable, cursor_to_nth, find_random
 from gossamer.keyspace.access import lfu_decayed
-from gossamer.keyspace.database import Database
+from gossamer.keyspace.database import BUCKET_SHARE_BYTES, Database
 from gossamer.keyspace.events import NOTIFY_EVICTED
 from gossamer.keyspace.evicted_keys import identity_of
 from gossamer.keyspace.free_blocks import sort_free_blocks
 from gossamer.keyspace.keyspace import Keyspace
+from gossamer.keyspace.reuse import AGE_MASK, AGE_MAX
 from gossamer.keyspace.stored_entry import prefetch_values
-from gossamer.keyspace.weighted import AGE_MAX, MEAN_WEIGHT, NEW_AGE, WeightedPolicy
+from gossamer.keyspace.weighted import MEAN_WEIGHT, WeightedPolicy
 
 POOL_SIZE: Final = 16
 WEIGHTED_POOL_MIN: Final = 6
 BATCH: Final = 4  # buckets or victims that are prefetched together
 KEYS_PER_CLOCK_CHECK: Final = 16  # keys evicted between clock checks
 SAMPLES_MAX: Final = 100  # give up after this many samples that found only protected or hidden keys
+LONG_SEARCH_ROUNDS: Final = 16
+SEARCHED_KEYS_MAX: Final = 16384  # sampled in search of a key that is not fresh
+SEARCH_PASSES: Final = 4  # or this many times all keys, since a cluster node's samples are random
 BUCKET_BYTES: Final = 512  # typical size of a bucket, for prefetching
-BUCKET_SURPLUS: Final = 2  # about the keys by which whole buckets enlarge a single sample
+BUCKET_SURPLUS: Final = 3  # about the keys by which whole buckets enlarge a single sample
 BUCKET_HEAD_BYTES: Final = 32
 DRAWN_MIN_BUCKETS: Final = 256
 DRAWN_SLOTS: Final = 16  # few buckets have more entries
@@ -90,6 +95,7 @@ class Evictor:
         self.pool: list[Candidate] = []  # by score, lowest first
         self.spare: Candidate | None = None  # reused, which is faster than a new one
         self.prepared: i64 = 0  # weighted evictions whose samples were taken in advance
+        self.eligible: i64 = 0  # keys in all databases, as last counted
         self.pool_policy: i64 = POLICY_NOEVICTION
         self.next_db: i64 = 0
         self.freed_bytes: i64 = 0
@@ -110,8 +116,8 @@ class Evictor:
         state = self.keyspace.state
         weighted = state.weighted
         if weighted is not None and weighted.is_tick_due():
-            self.measure(weighted)
             weighted.tick(weighted.clock.second, state.has_child)
+            self.measure(weighted)
         if excess <= 0:
             return True
         if state.expiry_paused:
@@ -145,25 +151,47 @@ class Evictor:
         keyspace = self.keyspace
         if policy & POLICY_RANDOM and not keyspace.state.hidden_slots and keyspace.protected_keys() == 0:
             return self.evict_random(policy)
+        weighted = keyspace.state.weighted
         if policy != self.pool_policy:
             self.pool = []
             self.pool_policy = policy
-        weighted = keyspace.state.weighted
-        if weighted is not None and weighted.eviction_tick != weighted.clock.now:
+            if weighted is not None:
+                weighted.forget_horizon()
+        if weighted is None:
+            return self.evict_sampled(policy)
+        if weighted.eviction_tick != weighted.clock.now:
             self.measure(weighted)
             if weighted.begin_evicting():
                 self.pool = []
-        if weighted is None:
-            return self.evict_sampled(policy)
-        if self.pool and weighted.age_of(self.pool[-1].access) > NEW_AGE and self.evict_best(policy):
-            self.prepared -= 1
-        elif self.evict_sampled(policy):
-            self.prepared = 0
-        else:
+        if not self.evict_weighted(weighted, policy):
             return False
+        self.prepared -= 1
         if self.prepared <= 0:
             self.prepare_batch(weighted, policy)
         return True
+
+    def evict_weighted(self, weighted: WeightedPolicy, policy: i64) -> bool:
+        """Evict the best candidate that is not fresh or, if a search finds none, the oldest."""
+        samples: i64 = self.limits.maxmemory_samples + BUCKET_SURPLUS
+        rounds: i64 = 0
+        while True:
+            while self.pool and weighted.is_old_enough(self.pool[-1].access):
+                if self.evict_best(policy):
+                    return True
+            self.prepared = 0
+            rounds += 1
+            if rounds >= LONG_SEARCH_ROUNDS and rounds & (rounds - 1) == 0:
+                self.eligible = 0  # gives each database a full sample: only a small one may have a victim
+            if self.fill_pool(policy, samples) == 0:
+                return False
+            if not self.pool:
+                if rounds >= SAMPLES_MAX:
+                    return False
+            elif rounds * samples >= min(SEARCH_PASSES * self.eligible, i64(SEARCHED_KEYS_MAX)):
+                if weighted.end_search(self.pool[-1].access):
+                    self.pool = []
+                    self.fill_pool(policy, BATCH * samples)
+                    rounds = 0
 
     def prepare_batch(self, weighted: WeightedPolicy, policy: i64) -> None:
         """Take the samples for the next evictions now, so that the cache misses of their victims overlap."""
@@ -257,11 +285,14 @@ class Evictor:
             # The next value is likely to take its cell.
             table.own_arena().prefetch_value(table.found_reference())
         access: i64 = table.at_extra
+        expire_ms: i64 = table.at_expire
         database.discard_found_timed(b"eviction-del")
         freed: i64 = before - database.used_bytes()
         state = self.keyspace.state
         if state.weighted is not None:
-            freed -= state.weighted.record_eviction(key, database.index, access, freed, state.has_child)
+            freed -= state.weighted.record_eviction(
+                key, database.index, access, expire_ms, freed, state.has_child
+            )
         self.freed_bytes += freed
         state.evicted_keys += 1
         state.listener.on_modified(key, database.index)
@@ -289,7 +320,12 @@ class Evictor:
         eligible: i64 = 0
         for database in keyspace.databases:
             eligible += database.eligible_keys(self.limits.maxmemory_policy & POLICY_VOLATILE != 0)
-        weighted.measure(eligible, keyspace.used_bytes() // max(keyspace.size(), i64(1)))
+        self.eligible = eligible
+        used: i64 = keyspace.used_bytes()
+        weighted.measure(eligible, used // max(keyspace.size(), i64(1)))
+        weighted.retention.measure(
+            weighted.clock.now, keyspace.state.now_ms, used, self.limits.maxmemory_bytes
+        )
 
     def on_cron(self, now_ms: i64) -> None:
         state = self.keyspace.state
@@ -328,7 +364,13 @@ class Evictor:
             count: i64 = database.eligible_keys(policy & POLICY_VOLATILE != 0)
             if count > 0:
                 eligible += count
-                self.sample(database, policy, samples)
+                if policy & POLICY_WEIGHTED:
+                    self.sample_share(
+                        database, policy, float(samples * count) / float(max(count, self.eligible))
+                    )
+                else:
+                    self.sample(database, policy, samples)
+        self.eligible = eligible
         return eligible
 
     def worst_score(self) -> i64:
@@ -381,15 +423,27 @@ class Evictor:
 
     # -- sampling -----------------------------------------------------------------------------------------
 
-    def sample(self, database: Database, policy: i64, count: i64) -> None:
-        """Offer the pool at least `count` eligible entries, or all if there are fewer."""
+    def sample_share(self, database: Database, policy: i64, share: float) -> None:
+        """Sample `share` keys on average, although buckets are sampled whole."""
+        database.samples_due += share
+        if database.samples_due >= 1.0:
+            count = truncated(database.samples_due)
+            surplus: i64 = max(-self.sample(database, policy, count), i64(0))
+            database.samples_due -= float(count + surplus)
+
+    def sample(self, database: Database, policy: i64, count: i64) -> i64:
+        """Offer the pool at least `count` eligible entries, or all if there are fewer; returns how many are missing."""
         by_slot = database.by_slot
         if by_slot is None:
-            self.sample_table(database, policy, count)
-            return
+            return self.sample_table(database, policy, count)
         tables = by_slot.all
         n: i64 = len(tables)
-        index: i64 = self.keyspace.state.rng.below(n)
+        rng = self.keyspace.state.rng
+        index: i64 = (
+            by_slot.draw_by_size(policy & POLICY_VOLATILE != 0, rng)
+            if policy & POLICY_WEIGHTED
+            else rng.below(n)
+        )
         tries_left: i64 = n
         while tries_left > 0 and count > 0:
             table = tables[index]
@@ -398,6 +452,7 @@ class Evictor:
                 count = self.sample_table(database, policy, count)
             index = index + 1 if index + 1 < n else i64(0)
             tries_left -= 1
+        return count
 
     def sample_table(self, database: Database, policy: i64, count: i64) -> i64:
         """Offer up to `count` entries of the current table; returns how many are still needed."""
@@ -437,7 +492,7 @@ class Evictor:
         state = self.keyspace.state
         weighted = state.weighted
         volatile: bool = policy & POLICY_VOLATILE != 0
-        keys: float = float(database.eligible_keys(volatile))
+        mean_bytes: i64 = i64(0) if weighted is None else truncated(weighted.mean_bytes)
         worst = self.worst_score()
         skips_sizes: bool = weighted is not None and has_equal_sizes(table, weighted)
         n: i64 = 0
@@ -452,13 +507,14 @@ class Evictor:
                 if policy & POLICY_LRU:
                     score = (state.access_now - (head >> 16)) & 0xFFFFFF
                 elif weighted is not None:
-                    cost = weighted.sampled_cost(head >> 16, keys)
-                    score = double_bits(cost)  # positive doubles have the order of their bits
-                    if skips_sizes and head >> 8 & META_ARENA:
-                        score = double_bits(cost * MEAN_WEIGHT)
-                    elif score > worst:  # a weight can only lower it
+                    usage = weighted.usage_of(head >> 16)
+                    size: i64 = mean_bytes
+                    weight: float = MEAN_WEIGHT
+                    age: i64 = usage & AGE_MASK
+                    if age > weighted.fresh_age and not (skips_sizes and head >> 8 & META_ARENA):
                         size = entry_size(database, index, bucket, slot, end)
-                        score = double_bits(cost * weighted.weight(size))
+                        weight = weighted.weight(size)
+                    score = weighted.sampled_score(usage, size, weight)
                 elif policy & POLICY_LFU:
                     score = 255 - lfu_decayed(head >> 16, state.access_now >> 8, self.limits)
                 elif policy & POLICY_TTL:
@@ -469,6 +525,8 @@ class Evictor:
                     worst = self.worst_score()
             end = entry
             slot += DIRECTORY_SLOT_BYTES
+        if weighted is not None:
+            weighted.horizon.samples += n
         if volatile and n == 0:
             table.earliest[index] = NEVER  # no expiring keys are left here: skip it next time
         return n
@@ -487,8 +545,10 @@ def entry_size(database: Database, index: i64, bucket: bytes, slot: i64, end: i6
         database.table.cursor_to_slot(index, slot, end)
         return database.found_bytes(database.table.found_key())
     if meta & META_ARENA:
-        size += database.table.own_arena().length(reference_before(bucket, end))
-    return size
+        size += (
+            database.table.own_arena().length(reference_before(bucket, end)) + HANDLE_BYTES + LOCATION_BYTES
+        )
+    return size + DIRECTORY_SLOT_BYTES + BUCKET_SHARE_BYTES
 
 
 def eviction_time_limit_us(tenacity: i64) -> i64:

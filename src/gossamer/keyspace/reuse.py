@@ -16,6 +16,7 @@ from gossamer.base.intrinsics import double_bits
 
 AGE_BITS: Final = 21
 AGE_MASK: Final = (1 << AGE_BITS) - 1
+AGE_MAX: Final = 1 << (AGE_BITS - 1)  # greater ages are set back to this before they overflow
 USES_MAX: Final = 8
 AGE_RANGES: Final = 2 * AGE_BITS  # two for each doubling of the age
 CELLS: Final = USES_MAX * AGE_RANGES

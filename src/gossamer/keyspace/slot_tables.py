@@ -17,6 +17,7 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.base.intrinsics import hash_of
+from gossamer.base.rng import Random64
 from gossamer.datatypes.arena import charged_bytes
 from gossamer.datatypes.buckets import META_ARENA, META_KIND, META_OBJECT
 from gossamer.datatypes.packed_table import ACCESS_BYTES, PackedTable, keys_in
@@ -26,6 +27,7 @@ GROUP_BITS: Final = 4
 GROUP_SLOTS: Final = 1 << GROUP_BITS
 GROUP_COUNT: Final = SLOT_COUNT >> GROUP_BITS
 GROUP_KEYS_MAX: Final = 4096
+KEYS_PER_DRAW: Final = 32
 CURSOR_BITS: Final = 10  # low bits of a SCAN cursor: the group
 
 
@@ -47,6 +49,7 @@ class SlotTables:
         self.current_expires: i64 = 0
         self.current_bytes: i64 = 0
         self.next_table: i64 = 0  # index in `all` where the expire sweep resumes
+        self.draws: list[int] = []  # indexes in `all` that draw_by_size() has yet to return
         self.record_sums()
 
     def enter(self, table: PackedTable) -> PackedTable:
@@ -124,6 +127,25 @@ class SlotTables:
         self.count -= old.count
         self.expires -= old.expires_count
         self.bytes -= old.bytes_used
+
+    def draw_by_size(self, with_expire: bool, rng: Random64) -> i64:
+        """The index in `all` of a table, drawn by its recent number of keys (or expiring keys). There must be one."""
+        draws = self.draws
+        if not draws:  # one pass over the tables prepares many draws
+            self.add_changes()
+            keys: i64 = self.expires if with_expire else self.count
+            step: i64 = min(keys, max(keys // i64(len(self.all)), i64(KEYS_PER_DRAW)))
+            left: i64 = rng.below(step)
+            for index in range(i64(len(self.all))):
+                left -= self.all[index].expires_count if with_expire else self.all[index].count
+                while left < 0:
+                    draws.append(index)
+                    left += step
+        at: i64 = rng.below(len(draws))
+        drawn: i64 = draws[at]
+        draws[at] = draws[-1]
+        draws.pop()
+        return drawn % i64(len(self.all))
 
     # -- single slots -------------------------------------------------------------------------------------
 

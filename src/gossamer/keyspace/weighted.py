@@ -3,6 +3,7 @@
 Owns the meaning of the access field under these policies, when their clock (access_clock.py) ticks, and what their
 model (reuse.py) observes. The field is the current tick minus the key's usage, in 24 bits, so it ages without being
 written. Evicted keys (evicted_keys.py) are observed too, or the model would only confirm its own choices.
+The model does not rank fresh keys (retention.py): they go last, in the order of LRU.
 """
 
 from math import exp
@@ -14,11 +15,11 @@ from gossamer.base.intrinsics import double_bits, hash_of
 from gossamer.base.limits import POLICY_VOLATILE, Limits
 from gossamer.keyspace.access_clock import AccessClock
 from gossamer.keyspace.evicted_keys import RECORD_BYTES, EvictedKeys, identity_of
-from gossamer.keyspace.reuse import AGE_BITS, AGE_MASK, MODEL_BYTES, USES_MAX, ReuseModel, cell_of
+from gossamer.keyspace.lru_horizon import CENSUS_BYTES, LruHorizon, bin_of
+from gossamer.keyspace.retention import POINTS_BYTES, Retention
+from gossamer.keyspace.reuse import AGE_BITS, AGE_MASK, AGE_MAX, MODEL_BYTES, USES_MAX, ReuseModel, cell_of
 
 FIELD_MASK: Final = 0xFFFFFF
-AGE_MAX: Final = 1 << (AGE_BITS - 1)  # greater ages are set back to this before they overflow
-NEW_AGE: Final = 1  # a key up to this age is evicted only if the samples have no older one
 KEYS_SHARE: Final = 64  # the clock ticks when 1/64 of the keys were used,
 BYTES_SHARE: Final = 32  # or new keys have taken 1/32 of maxmemory
 FAST_TICKS: Final = 2048  # after this many ticks in which no memory was needed, only seconds count
@@ -41,6 +42,12 @@ class WeightedPolicy:
         self.clock: AccessClock = AccessClock(second)
         self.model: ReuseModel = ReuseModel()
         self.evicted: EvictedKeys = EvictedKeys()
+        self.horizon: LruHorizon = LruHorizon(second)
+        self.retention: Retention = Retention()
+        self.fresh_age: i64 = AGE_MASK  # the greatest age of a fresh key, as of `eviction_tick`
+        self.searched_tick: i64 = (
+            second - AGE_MASK
+        )  # of the oldest key, when a search last found only fresh ones
         self.keys: i64 = 0  # that may be evicted, as of the last measure()
         self.mean_bytes: float = 1.0
         self.is_tick_used: bool = True  # some key may have the current tick
@@ -60,7 +67,7 @@ class WeightedPolicy:
         self.checked_cursor: i64 = 0
 
     def used_bytes(self) -> i64:
-        return MODEL_BYTES + self.evicted.used_bytes
+        return MODEL_BYTES + CENSUS_BYTES + POINTS_BYTES + self.evicted.used_bytes
 
     def measure(self, keys: i64, mean_bytes: i64) -> None:
         self.keys = keys
@@ -137,18 +144,38 @@ class WeightedPolicy:
     def was_evicted(self, key: bytes, db_index: i64) -> bool:
         return self.evicted.contains(identity_of(hash_of(key), db_index))
 
+    def forget_evicted(self, key: bytes, db_index: i64) -> None:
+        """A missing key was deleted, so neither LRU nor more memory would have kept it."""
+        self.evicted.pop(identity_of(hash_of(key), db_index))
+
     # -- evicting -----------------------------------------------------------------------------------------
 
-    def sampled_cost(self, field: i64, database_keys: float) -> float:
-        """Count a sampled key, and return its cost before weight() is applied. The highest is evicted first."""
-        usage = self.usage_of(field)
-        cell = cell_of(usage)
-        self.model.sampled[cell] += database_keys
+    def is_old_enough(self, field: i64) -> bool:
+        """Whether to evict a candidate without a search for an older key: it is not fresh, or nearly the oldest."""
+        age = self.age_of(field)
+        return age > self.fresh_age or 4 * age >= 3 * (self.clock.now - self.searched_tick)
+
+    def end_search(self, oldest_field: i64) -> bool:
+        """A search found only fresh keys, and LRU would hold no older one. Returns whether fewer are fresh now."""
+        before: i64 = self.fresh_age
+        self.searched_tick = self.clock.now - self.age_of(oldest_field)
+        self.horizon.tick = max(self.horizon.tick, self.searched_tick)
+        self.fresh_age = self.retention.fresh_age(self.clock, self.horizon.tick)
+        return self.fresh_age < before
+
+    def sampled_score(self, usage: i64, size: i64, weight: float) -> i64:
+        """Count a sampled key, and return its score. The highest is evicted first."""
         age: i64 = usage & AGE_MASK
-        if age <= NEW_AGE:
-            return float(age) * 1e-30
+        cell = cell_of(usage)
+        index = bin_of(age - (self.clock.now - self.horizon.started_tick))
+        # Compiled, `+=` would change the reference counts of the vectors.
+        self.model.sampled[cell] = self.model.sampled[cell] + 1.0
+        self.horizon.bytes_by_age[index] = self.horizon.bytes_by_age[index] + size
+        if age <= self.fresh_age:
+            return age
         place_in_cell: i64 = double_bits(float(age)) >> 43 & 0xFF
-        return self.model.costs[cell] * (1.0 + float(place_in_cell) * 0.0002)
+        # Positive doubles have the order of their bits, and these exceed every age.
+        return double_bits(self.model.costs[cell] * (1.0 + float(place_in_cell) * 0.0002) * weight)
 
     def weight(self, size: i64) -> float:
         """A factor for a key's size, below 1."""
@@ -157,20 +184,39 @@ class WeightedPolicy:
         return float(size) / (float(size) + HALF_WEIGHT_SIZE * self.mean_bytes)
 
     def record_eviction(
-        self, key: bytes, db_index: i64, field: i64, freed_bytes: i64, has_child: bool
+        self, key: bytes, db_index: i64, field: i64, expire_ms: i64, freed_bytes: i64, has_child: bool
     ) -> i64:
         """Remember an evicted key. Returns how many of the freed bytes that took."""
         self.evictions += 1
         if has_child:
             self.evictions_during_fork += 1
         taken = self.evicted.grow(freed_bytes // 2)
-        self.evicted.add(identity_of(hash_of(key), db_index), field)
+        retention = self.retention
+        retention.evicted_bytes += freed_bytes
+        # Under LRU, a key that expires soon would not go on taking the room of others.
+        expires_soon: bool = expire_ms != 0 and expire_ms < retention.now_ms + retention.lifetime_ms
+        size: i64 = i64(0) if expires_soon else max(freed_bytes, i64(0))
+        self.evicted.add(identity_of(hash_of(key), db_index), field, size)
         return taken
 
+    def forget_horizon(self) -> None:
+        """Other keys may be evicted from now on."""
+        self.horizon = LruHorizon(self.clock.now)
+        self.searched_tick = self.horizon.tick
+        self.fresh_age = AGE_MASK
+
     def begin_evicting(self) -> bool:
-        """Prepare the first eviction of a tick. Returns whether the costs have changed."""
-        self.eviction_tick = self.clock.now
+        """Prepare the first eviction of a tick. Returns whether earlier scores are now invalid."""
+        now: i64 = self.clock.now
+        first_fresh_tick: i64 = self.eviction_tick - self.fresh_age
+        self.eviction_tick = now
         self.evicted.fit(self.keys, self.limits.maxmemory_bytes)
+        self.horizon.update(now, self.keys, self.evicted)
+        self.fresh_age = self.retention.fresh_age(self.clock, self.horizon.tick)
+        return self.update_model() or now - self.fresh_age < first_fresh_tick
+
+    def update_model(self) -> bool:
+        """Compute the costs again, if there were enough evictions."""
         if self.evictions < max(i64(UPDATE_MIN_EVICTIONS), self.keys // UPDATES_PER_TURNOVER):
             return False
         self.sample_evicted_keys()

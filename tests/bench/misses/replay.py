@@ -18,7 +18,7 @@ from statistics import fmean
 
 from bench.generator import compiled
 from bench.machine import BenchmarkServer
-from bench.misses.workloads import SECOND_MS, Request, timed
+from bench.misses.workloads import KIND_KEYS, KINDS, SECOND_MS, Request, timed
 from support.wire import WireClient
 
 BATCH = 16
@@ -41,6 +41,7 @@ class Result:
     # Means over the second half of the replay:
     used_bytes: float  # beyond the empty server's
     keys: float
+    misses_by_kind: Sequence[int] = ()  # over the whole replay
 
 
 class Application:
@@ -56,6 +57,7 @@ class Application:
         self.starts_ns = (wall_ns + to_full_minute_ns, monotonic_ns + to_full_minute_ns)
         self.waiting: list[Request] = []
         self.misses = self.missed_bytes = 0
+        self.misses_by_kind = [0] * len(KINDS)
 
     def run(self, requests: Sequence[Request]) -> None:
         for time_ms, batch in batches(requests):
@@ -77,6 +79,7 @@ class Application:
             else:
                 missed.add(request.key)
                 self.misses += 1
+                self.misses_by_kind[request.key // KIND_KEYS] += 1
                 self.missed_bytes += request.size
                 self.waiting.append(Request(*request[:-1], is_write=True))
 
@@ -149,4 +152,11 @@ def measure(
         if start + step > len(requests) // 2:
             keys.append(client.call("DBSIZE").plain())
             used_bytes.append(int(client.info("memory")["used_memory"]) - empty_bytes)
-    return Result(server, application.misses, application.missed_bytes, fmean(used_bytes), fmean(keys))
+    return Result(
+        server,
+        application.misses,
+        application.missed_bytes,
+        fmean(used_bytes),
+        fmean(keys),
+        application.misses_by_kind,
+    )

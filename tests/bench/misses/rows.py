@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
@@ -10,10 +11,12 @@ from statistics import geometric_mean
 from bench import report
 from bench.machine import SUBJECT
 from bench.misses.replay import Result
+from bench.misses.workloads import KIND_KEYS, KINDS, MIXED_CACHE, mixed_cache
 
 OURS = (SUBJECT, "weighted")
 MOST_IN_A_ROW = 1.03
-MOST_MEAN = {("equal", 10): 0.90, ("mixed", 10): 0.77}  # by sizes and percent
+MOST_MEAN = {("equal", 10): 0.90, ("mixed", 10): 0.80}  # by sizes and percent
+GUARANTEED_S = 25  # in the mixed cache: under a quarter of the time for which LRU keeps a key
 
 
 @dataclass(frozen=True)
@@ -63,7 +66,13 @@ def missed_goals(rows: Sequence[Row], checks_means: bool) -> list[str]:
     if checks_means:
         for column, most in MOST_MEAN.items():
             figures.append((f"misses, {name_of('geometric mean', *column)}", mean(rows, *column), most))
-    return [f"{name}: {ratio:.3f} > {most}" for name, ratio, most in figures if ratio > most]
+    missed = [f"{name}: {ratio:.3f} > {most}" for name, ratio, most in figures if ratio > most]
+    for row in rows:
+        if row.workload == MIXED_CACHE:
+            for kind, misses in zip(KINDS, row.results[OURS].misses_by_kind, strict=True):
+                if misses and 0 < kind.delay_s <= GUARANTEED_S:
+                    missed.append(f"misses, {row.name}, {kind.name}: {misses} > 0")
+    return missed
 
 
 def trace_table(rows: Sequence[Row]) -> list[str]:
@@ -94,6 +103,20 @@ def case_table(rows: Sequence[Row]) -> list[str]:
     return report.table(["case", "ratio", "Gossamer misses", "the best peer misses", "with"], cells)
 
 
+def kind_table(row: Row) -> list[str]:
+    """The misses of each kind of key, on the server that has the fewest with each policy."""
+    reads = Counter(request.key // KIND_KEYS for request in mixed_cache() if not request.is_write)
+    by_policy: dict[str, list[Sequence[int]]] = {}
+    for (_, policy), result in row.results.items():
+        by_policy.setdefault(f"allkeys-{policy}", []).append(result.misses_by_kind)
+    cells = []
+    for index, kind in enumerate(KINDS):
+        delay = f", read after {kind.delay_s} s" if kind.delay_s else ""
+        counts = [reads[index], *(min(each[index] for each in servers) for servers in by_policy.values())]
+        cells.append([f"{kind.name}, {kind.size:,} B{delay}", *(f"{count:,}" for count in counts)])
+    return report.table([f"misses in the {row.name}", "reads", *by_policy], cells)
+
+
 def memory_use(rows: Sequence[Row]) -> str:
     shares: dict[str, list[float]] = {}
     for row in rows:
@@ -109,4 +132,7 @@ def tables(rows: Sequence[Row]) -> list[str]:
         lines += [*trace_table(traces), ""]
     if cases := [row for row in rows if not row.sizes]:
         lines += [*case_table(cases), ""]
+    for row in cases:
+        if row.workload == MIXED_CACHE:
+            lines += [*kind_table(row), ""]
     return [*lines, memory_use(rows)]

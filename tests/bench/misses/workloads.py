@@ -19,6 +19,8 @@ ROOM_BYTES = 4_000_000
 RESIDENT = 1900
 KEYS = 20_000
 REQUESTS = 120_000
+KIND_KEYS = 10_000_000  # a key divided by this is its index in KINDS
+MIXED_CACHE = "mixed cache"
 
 
 class Request(NamedTuple):
@@ -29,6 +31,24 @@ class Request(NamedTuple):
     size: int
     ttl_s: int = 0
     is_write: bool = False
+
+
+class Kind(NamedTuple):
+    """Keys of the mixed cache. All but the cached values are written once, and read once after a delay."""
+
+    name: str
+    size: int
+    every_ms: int = 0
+    delay_s: int = 0
+
+
+KINDS = (
+    Kind("cached value", 200),
+    Kind("session", 1000, 1000, 20),
+    Kind("batch of jobs", 10_000, 6000, 3),
+    Kind("lock", 36, 1000, 20),
+    Kind("report", 1000, 2000, 70),
+)
 
 
 def timed(keys: Sequence[int], duration_ms: int = DURATION_MS, size: int = EQUAL_BYTES) -> list[Request]:
@@ -144,6 +164,19 @@ def read_back() -> list[Request]:
     return with_mixed_sizes(requests)
 
 
+def mixed_cache() -> list[Request]:
+    """Each of KINDS, in a cache where LRU keeps an unused key for about two minutes."""
+    duration_ms = 1000 * SECOND_MS
+    requests = timed(zipf(2 * REQUESTS, 10 * KEYS), duration_ms, KINDS[0].size)
+    for index, kind in enumerate(KINDS[1:], 1):
+        delay_ms = kind.delay_s * SECOND_MS
+        for time_ms in range(0, duration_ms - delay_ms, kind.every_ms):
+            key = index * KIND_KEYS + time_ms
+            requests.append(Request(time_ms, key, kind.size, is_write=True))
+            requests.append(Request(time_ms + delay_ms, key, kind.size))
+    return sorted(requests)
+
+
 GENERATED_TRACES: dict[str, Callable[[], list[int]]] = {
     "zipf": zipf,
     "repeats": with_repeats,
@@ -165,4 +198,5 @@ CASES: dict[str, Callable[[], list[Request]]] = {
     "turnover within a second": fast_turnover,
     "weeks of idle time": idle_weeks,
     "written, then read once": read_back,
+    MIXED_CACHE: mixed_cache,
 }
