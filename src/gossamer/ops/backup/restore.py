@@ -272,20 +272,23 @@ class ServerRestore:
                 Preview(self.parts, self.router, options, self.progress, self.print_line)
             ) as preview:
                 preview.check()
-                if options.removed_directory == NOWHERE:
-                    if surplus := preview.plan.log.count:
-                        self.warn_of_deletion(number_of(surplus, "key"))
-                elif options.dry_run and preview.compares and preview.lost_count():
+                if surplus := preview.plan.log.count:
+                    self.warn_of_deletion(number_of(surplus, "key"))
+                if (
+                    options.removed_directory != NOWHERE
+                    and options.dry_run
+                    and preview.compares
+                    and preview.lost_count()
+                ):
                     self.print_line(f"note: {number_of(preview.lost_count(), 'old value')} would be saved")
         else:
             self.check_contents(reads_all=info_snapshot.key_count(options.into_db) > 0)
-            if options.is_exact and has_keys and options.removed_directory == NOWHERE:
+            if options.is_exact and has_keys:
                 self.warn_of_deletion("the selected keys")
 
     def warn_of_deletion(self, keys: str) -> None:
-        self.print_line(
-            f"warning: --exact deletes {keys} of {self.target} that the source lacks, and keeps no copy"
-        )
+        unsaved = ", and keeps no copy" * (self.options.removed_directory == NOWHERE)
+        self.print_line(f"warning: --exact deletes {keys} of {self.target} that the source lacks{unsaved}")
         sys.stdout.flush()  # or a pipe would get it after the deletion
 
     def check_contents(self, reads_all: bool) -> None:
