@@ -95,6 +95,8 @@ class MoveJob:
         total: Counter[int] = Counter()
         for member, found in counts:
             total.update(found)
+            for slot in found.keys() - member.slots() - self.baseline.keys.keys():
+                self.baseline.arrived[slot] = found[slot]
             self.baseline.add_shard(self.view, member, slots)
         self.baseline.keys = {**total, **self.baseline.keys}
         self.write()

@@ -38,6 +38,7 @@ class Baseline:
     elections: dict[str, int] = field(default_factory=dict)  # by node ID: its requests for votes
     first_positions: dict[str, tuple[str, int]] = field(default_factory=dict)  # by primary
     sizes: dict[str, int] = field(default_factory=dict)  # by primary: all its keys
+    arrived: dict[int, int] = field(default_factory=dict)  # by slot: those of `keys` that had left its owner
     removed: dict[str, int] = field(default_factory=dict)  # by node ID: expired and evicted keys
     handovers: dict[str, int] = field(default_factory=dict)  # by node ID: its requests for a planned failover
     # By the run ID of a restarted primary, as first seen: whether it evidently has an old snapshot, and its slots.
@@ -196,6 +197,7 @@ def baseline_from_journal(content: object) -> Baseline:
                 dict(content.get("elections", ())),
                 positions_in(content.get("first_positions", ())),
                 dict(content.get("sizes", ())),
+                {int(slot): int(count) for slot, count in dict(content.get("arrived", ())).items()},
                 dict(content.get("removed", ())),
                 dict(content.get("handovers", ())),
                 {

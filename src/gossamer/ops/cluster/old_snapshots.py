@@ -90,11 +90,14 @@ def lacks_whole_slots(view: ClusterView, primary: Member, baseline: Baseline) ->
     if loaded is not None:  # unlike `found`, it does not include keys that clients have written again
         others = sum(primary.databases().values()) - sum(found.values())
         loaded = max(0, loaded - int(STEADY_SHARE * min(others, baseline.sizes.get(primary.node_id, 0))))
-    expected, held = -removed, 0
+    expected, held, earlier = -removed, 0, 0
     for slot in reversed(slots):
-        expected += baseline.keys[slot] - elsewhere[slot]
+        # What an earlier job has moved may be in an old snapshot too.
+        arrived = 0 if slot in primary.me.migrating else baseline.arrived.get(slot, 0)
+        earlier += arrived
+        expected += baseline.keys[slot] - elsewhere[slot] - arrived
         held += found.get(slot, 0)
-        left = held if loaded is None else min(held, loaded)
+        left = max(0, (held if loaded is None else min(held, loaded)) - earlier)
         if (expected >= TAIL_KEYS or slot == slots[0]) and left < LEFT_SHARE * expected:
             return True
     return False
