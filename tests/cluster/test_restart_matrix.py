@@ -5,6 +5,7 @@ Redis serves whatever a restarted primary has in its own files, after 2 s. Gossa
 
 import pytest
 
+from sim.tools import histories
 from sim.tools.kit import KitWorld
 from sim.tools.peers import PeerServer, PeerWorld
 from sim.tools.systems import Cluster, keys_in
@@ -193,8 +194,7 @@ def test_a_shutdown_hands_over_without_the_right_to_cluster_failover():
         assert served(cluster) == [NEW] * 3
 
 
-@pytest.mark.parametrize("by_tool", [False, True])
-def test_a_manual_failover_waits_for_the_replica_that_has_more(by_tool):
+def test_a_manual_failover_waits_for_the_replica_that_has_more():
     with KitWorld() as world:
         cluster = cluster_with_history(world, "snapshots", replicas=2)
         primary, outdated, best = cluster.shards[0]
@@ -202,12 +202,32 @@ def test_a_manual_failover_waits_for_the_replica_that_has_more(by_tool):
         crash(primary, outdated)
         world.later(1.5, lambda: best.freeze(False))
         world.sleep(0.3)
-        if by_tool:
-            world.run(f"failover {primary} --to {outdated} --yes")
-        else:
-            outdated.value("CLUSTER", "FAILOVER")
+        outdated.value("CLUSTER", "FAILOVER")
         world.sleep(6)
         check_all_nodes(cluster, NEW)
+
+
+def test_the_failover_tool_does_not_pass_on_the_data_of_an_outdated_primary():
+    histories.check(
+        "failover-cluster", "crash:a0@a2 CLUSTER FAILOVER#1", "crash:a2@iteration#10", seed=910039
+    )
+
+
+def test_no_replica_migrates_to_a_shard_that_has_just_failed_over():
+    with KitWorld() as world:
+        cluster = cluster_with_history(world, "none", replicas=2)
+        observer, (old, new, other) = cluster.shards[1][1], cluster.shards[0]
+        other.freeze()
+        world.after_iteration.append(
+            lambda server, lines: any("Reconfiguring" in line for line in lines) and old.freeze()
+        )
+        new.value("CLUSTER", "FAILOVER")
+        world.sleep(8)  # the heartbeats with their new roles can take this long
+        assert observer.value("CLUSTER", "REPLICAS", new.id) == []
+        world.after_iteration.clear()
+        old.freeze(False)
+        other.freeze(False)
+        assert not cluster.settle()
 
 
 def test_a_manual_failover_goes_ahead_once_the_data_is_confirmed():

@@ -36,6 +36,7 @@ from gossamer.ops.cluster.takeover import (
     lacks_voters,
     read_candidate,
     refuse_diverged,
+    refuse_outdated,
     rejected_writes,
     take_over_without_votes,
 )
@@ -319,11 +320,8 @@ def successor_of(
 def refuse_guarded(primary: Replica, successor: Replica) -> None:
     """Raise Stop if `safe-start-guard` keeps the successor from catching up."""
     ours, theirs = status_of(successor), status_of(primary)
-    if theirs.guard == "outdated" and isinstance(successor, Member):
-        raise Stop(
-            f"[ERR] {primary} has restarted with less data than a replica, and cannot hand over. "
-            f"`gossamer doctor {primary}` names the replica to promote."
-        )
+    if isinstance(successor, Member):
+        refuse_outdated(primary)
     if ours.refusal or (not ours.is_linked and theirs.guard in ("outdated", "conflict")):
         raise Stop(
             f"[ERR] {primary} cannot hand over: safe-start-guard keeps it from replacing the data of {successor}. "

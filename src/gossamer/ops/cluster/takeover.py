@@ -17,7 +17,7 @@ from gossamer.ops.cluster.tied_epochs import raise_epoch, tied_primaries
 from gossamer.ops.cluster.view import ClusterView, Member, serving
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.common.client import Refused, text_of
+from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.inquiries import ServerInfo
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
@@ -72,6 +72,14 @@ def refuse_rejecting(replica: Member) -> None:
 def refuse_diverged(replica: ServerInfo) -> None:
     if damage := damage_of(status_of(replica)):
         raise Stop(f"[ERR] {replica} {damage}")
+
+
+def refuse_outdated(primary: ServerInfo) -> None:
+    if status_of(primary).guard == "outdated":
+        raise Stop(
+            f"[ERR] {primary} has restarted with less data than a replica, and cannot hand over. "
+            f"`gossamer doctor {primary}` names the replica to promote."
+        )
 
 
 # -- before an attempt --------------------------------------------------------------------------------------
@@ -201,6 +209,9 @@ class Takeover:
             has_started = not self.successor.is_primary and self.ask()
             if wait_for(self.is_done, min(MANUAL_FAILOVER_S if has_started else ASK_AGAIN_S, left_s)):
                 return
+            if not self.is_forced:
+                with suppress(Unreachable, Refused):  # the failure is then reported below
+                    refuse_outdated(self.member)
             if has_started and left_s < MANUAL_FAILOVER_S and not self.successor.is_primary:
                 raise self.failure("see its log. Its last attempt may still run for up to 5 s.")
             left_s -= runtime.monotonic() - started_s

@@ -335,9 +335,14 @@ class ClusterFailover(PlannedFailover):
         if self.world.is_simulated and len(self.injector.crashed) > 1 and not self.injector.down:
             if self.system.settle():
                 for words in self.advice_in(self.world.run(f"doctor {self.marked}")):
-                    if words[0] == "failover":
-                        self.world.run([*words, "--yes"])
+                    self.world.run(words)
                 super().recover()
+
+    def advice_in(self, run):
+        """From the doctor, the operator takes the promotion in its plan, and leaves the risks for another day."""
+        if run.words[0] != "doctor":
+            return super().advice_in(run)
+        return [[*line.split(), "--yes"] for line in re.findall(r"gossamer (failover [^`\n]+)", run.text)[:1]]
 
     def problem_of(self, cluster):
         """Only the first shard has keys and replicas; the others are there to vote."""
