@@ -120,8 +120,26 @@ def test_an_archiver_exits_at_another_site_and_its_restart_keeps_the_archive(wor
     assert len(backups_in(open_store("store"))) == 2
 
 
-@pytest.mark.parametrize("tool", COPIES)
-@pytest.mark.parametrize("ran_beside", [False, True])
+@pytest.mark.parametrize("is_restart", [True, False], ids=["a queue restarts", "a new server looks the same"])
+def test_a_live_copy_saves_its_keys_and_continues_if_all_names_have_changed(world, is_restart):
+    forward_to(source := lone(world, "job", 120))
+    run, target = start(world, "restore --follow", PUBLIC)
+    before = data(source)
+    source.call("SHUTDOWN", timeout_s=30)
+    source.kill()
+    new = world.add("new")
+    if is_restart:
+        shutil.copytree(source.directory, new.directory, dirs_exist_ok=True)
+    new.configure(**SETTINGS).start()
+    new.call_each([["DEL", *before], *(["SET", f"next:{number}", 1] for number in range(120))])
+    forward_to(new)
+    world.sleep(5)
+    assert data(target) == data(new) and stopped(run) == 0
+    [saved], other = world.directory.rglob("replaced.rdb"), lone(world, "other", 0)
+    assert world.run(f"restore {saved} {other}").status == 0 and data(other) == before
+
+
+@pytest.mark.parametrize(("tool", "ran_beside"), [("standby run", False), *((each, True) for each in COPIES)])
 def test_another_source_replaces_no_key_even_after_a_restart_of_the_tool(world, tool, ran_beside):
     shorten_waits(world)
     forward_to(ours := lone(world, "ours", 120))

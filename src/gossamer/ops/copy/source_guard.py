@@ -104,14 +104,7 @@ def endangered(comparison: Comparison, slots: set[int]) -> Iterator[tuple[Name, 
             yield name, what
 
 
-def count_new_keys(comparison: Comparison, slots: set[int]) -> int:
-    """The source's keys in these slots that the target lacks."""
-    return sum(what == MISSING and key_slot(key) in slots for (_, key), what in comparison.differing_keys())
-
-
 class SourceGuard:
-    recognizes_source = False  # by a record among its keys
-
     def __init__(self, job: CopyJob) -> None:
         self.job = job
         self.reading, self.writing = job.reading, job.writing
@@ -186,10 +179,6 @@ class SourceGuard:
                 raise self.refusal(f"{address} has lost data, and is almost empty: {keys}")
             if has_restarted and copied.is_exact and is_proven(proof_of_loss(info), missing > 0):
                 raise self.refusal(f"{address} has lost data in a restart: {keys}")
-            if has_restarted and missing >= EMPTIED_MIN_KEYS and not self.recognizes_source:
-                kept = max(left - count_new_keys(comparison, slots), 0)
-                if is_almost_empty(missing + kept, kept):
-                    raise self.refusal(f"{address} has lost data, or is another server: {keys}")
             if copied.is_refused:
                 raise self.refusal(f"{address} has lost data earlier: {keys}")
             self.refuse_unrecognized(changed)

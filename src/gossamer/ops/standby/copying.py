@@ -63,8 +63,6 @@ class Ended(Exception):
 class StandbyGuard(SourceGuard):
     """Also takes a shard without its record for one that has come back empty, however few keys it had."""
 
-    recognizes_source = True
-
     def __init__(self, job: CopyJob, pair: Pair, stamps: Stamps) -> None:
         super().__init__(job)
         self.pair, self.stamps = pair, stamps
