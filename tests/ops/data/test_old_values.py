@@ -189,6 +189,20 @@ def test_an_unwritable_directory_only_causes_a_warning(
         succeeds("compare", before, target)
 
 
+@pytest.mark.parametrize("option", ["--replace", "--exact"])
+def test_a_restore_finishes_without_even_a_temporary_directory(pair, tmp_path, monkeypatch, option):
+    for server, value in zip(pair, ("new", "old"), strict=True):
+        server.client().mset({f"k{number}": value for number in range(600)})
+    pair[0].client().set("k1", bytes(range(256)))
+    monkeypatch.setattr("gossamer.ops.data.old_values.HUGE_BYTES", 200)
+    (file := tmp_path / "file").touch()
+    with monkeypatch.context() as patch:
+        patch.setenv("XDG_STATE_HOME", str(file))
+        patch.setattr("tempfile.tempdir", str(file))
+        assert "without being saved" in succeeds("restore", *pair, option)
+    assert content(pair[1]) == content(pair[0])
+
+
 def test_conflicts_without_a_file_are_overwritten_by_name(pair, tmp_path):
     pair[1].client().mset({"k1": "mine", "k2": "mine"})
     words = "restore", *pair, "--save-removed", "none", "--db", 0

@@ -6,7 +6,6 @@ the target's value of that key is in memory.
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import groupby
@@ -15,6 +14,7 @@ from typing import Final
 from gossamer.ops.data.dataset import temporary_file_error
 from gossamer.ops.data.digest import digest_of, same_value
 from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.partitions import temporary_file
 from gossamer.ops.data.router import Router
 from gossamer.rdb.transfer.entries import Entry
 from gossamer.resp.pipelines import key_requests
@@ -80,7 +80,7 @@ def holds_huge(reader: KeyReader, entry: Entry) -> bool:
 @contextmanager
 def value_on_disk(entry: Entry) -> Iterator[None]:
     try:
-        with tempfile.TemporaryFile() as file:
+        with temporary_file() as file:
             size = file.write(entry.value)
             file.seek(0)
             entry.value = b""

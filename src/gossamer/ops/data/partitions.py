@@ -5,14 +5,17 @@ It is for passes over all keys, and takes whole batches. Keys that must be looke
 
 from __future__ import annotations
 
+import io
 import marshal
 import tempfile
 from array import array
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from functools import cache
 from typing import IO, Final
 
+from gossamer.ops.common.console import print_error
 from gossamer.ops.data.dataset import DataError, Name, temporary_file_error
 from gossamer.rdb.analysis.key_fingerprints import KeyFingerprints
 from gossamer.rdb.transfer.entries import Entry
@@ -25,6 +28,20 @@ CHUNK_KEYS: Final = 500  # the least that a KeyLog writes at once, because each 
 Record = tuple[int, list[bytes], list[int]]  # a database, keys in it, and when each disappears (-1: never)
 
 
+def temporary_file(buffering: int = -1) -> IO[bytes]:
+    """A file that is deleted when it is closed. It is in memory if none can be created, as in a read-only container."""
+    try:
+        return tempfile.TemporaryFile(buffering=buffering)
+    except OSError as error:
+        warn_once(error.strerror)
+        return io.BytesIO()
+
+
+@cache
+def warn_once(reason: str | None) -> None:
+    print_error(f"warning: temporary data is kept in memory (TMPDIR sets a directory for it): {reason}")
+
+
 class Partitions:
     """Numbered sequences of chunks in one temporary file. The first write creates it, and `close` deletes it."""
 
@@ -35,7 +52,7 @@ class Partitions:
 
     def write(self, partition: int, chunk: bytes) -> None:
         try:
-            self.file = self.file or tempfile.TemporaryFile(buffering=0)
+            self.file = self.file or temporary_file(buffering=0)
             rest = memoryview(chunk)
             while rest:
                 rest = rest[self.file.write(rest) :]
@@ -51,6 +68,8 @@ class Partitions:
 
     def read_chunk(self, offset: int, size: int) -> bytes:
         assert self.file is not None
+        if isinstance(self.file, io.BytesIO):
+            return bytes(self.file.getbuffer()[offset : offset + size])
         try:
             chunk = read_at(self.file.fileno(), size, offset)
         except OSError as error:
