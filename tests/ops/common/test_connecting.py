@@ -3,12 +3,16 @@
 import shutil
 import socket
 import ssl
+import sys
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
 from gossamer.cli.main import main
+from gossamer.ops.common.channel import Channel
 from gossamer.ops.common.client import Connection, Unreachable
+from gossamer.ops.common.stalls import needs_operator
 from gossamer.ops.common.system_nodes import open_system
 from gossamer.ops.common.targets import Access, Address, Tls, parse_target
 from gossamer.ops.common.tls import has_public_ca, tls_context
@@ -67,6 +71,31 @@ def test_the_name_is_checked_unless_the_ca_is_private(tls, monkeypatch):
     assert "not valid for 127.0.0.1" in run_tool(by_address)[2]
     assert run_tool([*by_address, "--sni", "localhost"])[0] == 0
     assert not tls_context(Tls(ca)).verify_flags & ssl.VERIFY_X509_STRICT
+
+
+@pytest.mark.processes
+def test_a_certificate_for_another_name_needs_an_operator(tls):
+    cluster, ca = tls
+    target = parse_target(f"rediss://127.0.0.1:{cluster.tls_ports[0]}?ssl_ca_certs={ca}&sni=other.test")
+    with pytest.raises(Unreachable, match="not valid for") as caught:
+        Connection(target.seeds[0], target.access)
+    assert needs_operator(caught.value)
+
+
+@pytest.mark.processes
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems may discard the alert on a reset")
+def test_a_rejected_client_certificate_is_recognized_if_sending_fails_first(tls):
+    directory = Path(tls[1]).parent
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(directory / "server.crt", directory / "server.key")
+    context.verify_mode = ssl.CERT_REQUIRED
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        handshake = pool.submit(lambda: context.wrap_socket(listener.accept()[0], server_side=True))
+        channel = Channel(Address(*listener.getsockname()), Access(tls=Tls(verifies=False)), 60)
+        assert isinstance(handshake.exception(), ssl.SSLError)
+        with pytest.raises(Unreachable, match="certificate required") as caught:
+            channel.send_bytes(b"*1\r\n$4\r\nPING\r\n" * 10_000)
+    assert needs_operator(caught.value)
 
 
 @pytest.mark.parametrize("answer", [None, b"", b"-ERR unknown command\r\n"])

@@ -44,6 +44,10 @@ class Unreachable(Exception):
         self.reason = reason
 
 
+class WrongCertificateName(OSError):
+    """The server's certificate is valid for none of its names."""
+
+
 def tls_hint(error: str, uses_tls: bool) -> str:
     """The next step after an error that missing TLS options can cause; otherwise empty."""
     if "certificate verify failed" in error and ("signed certificate" in error or "issuer" in error):
@@ -147,7 +151,7 @@ class Channel:
                 if context.check_hostname:
                     tls.accepted_names[self.address] = name
                 return sock
-        raise OSError(
+        raise WrongCertificateName(
             f"TLS: certificate verify failed: it is not valid for {' or '.join(names)}; --sni sets the name"
         )
 
@@ -179,7 +183,18 @@ class Channel:
         try:
             self.socket.sendall(data)
         except OSError as error:
+            if self.access.tls is not None and not isinstance(error, TimeoutError):
+                self.raise_tls_alert()
             raise self.lost(reason_of(error)) from None
+
+    def raise_tls_alert(self) -> None:
+        """In TLS 1.3, a server rejects a client's certificate after the handshake, and only a read shows that."""
+        try:
+            self.socket.settimeout(0)
+            self.socket.recv(1)
+        except OSError as error:
+            if "ALERT" in (getattr(error, "reason", None) or ""):
+                raise self.lost(reason_of(error)) from None
 
     def receive_bytes(self, limit: int = READ_BYTES) -> bytes:
         """The next raw bytes, for data that is not a reply (a snapshot, the replication stream)."""

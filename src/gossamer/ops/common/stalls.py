@@ -10,6 +10,7 @@ from typing import Final
 
 from gossamer.base.errors import CorruptError
 from gossamer.ops.common import runtime
+from gossamer.ops.common.channel import WrongCertificateName
 from gossamer.ops.common.client import LoginRefused, Refused, Unreachable
 from gossamer.ops.common.errors import DataError, NeedsOperator
 from gossamer.ops.common.refusals import is_access_error
@@ -37,6 +38,8 @@ def needs_operator(error: BaseException | None) -> bool:
 
 def is_certificate_error(error: BaseException | None) -> bool:
     """Whether either side has rejected the other's certificate, by OpenSSL's code in `ssl.SSLError.reason`."""
+    if isinstance(error, WrongCertificateName):
+        return True
     code = getattr(error, "reason", None) if isinstance(error, OSError) else None
     return isinstance(code, str) and ("CERTIFICATE" in code or code.endswith("UNKNOWN_CA"))
 
