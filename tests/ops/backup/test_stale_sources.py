@@ -1,5 +1,6 @@
 """The data of a disconnected replica or a stopped standby never counts as a fresh backup."""
 
+import re
 from contextlib import ExitStack
 
 import pytest
@@ -85,6 +86,14 @@ def test_the_survivor_of_a_dead_primary_is_saved_but_replaces_nothing(chain, tar
     do(replica, "REPLICAOF NO ONE")
     succeeds("backup", replica, store, "--keep", "last=2", *KEEP[2:])
     assert first in names(store) and fresh_since(store) != since
+
+
+def test_the_advised_user_can_save_the_survivor(chain, target, tmp_path):
+    chain[0].crash()
+    chain[1].wait_for_info(master_link_status="down")
+    [advice] = re.findall("`gossamer acl (.*?)`", fails("backup", login(chain[1], "backup"), tmp_path))
+    succeeds("backup", login(chain[1], *advice.split()), tmp_path)
+    assert restored(tmp_path, target) == user_data(chain[1])
 
 
 def test_a_replica_that_missed_a_flush_is_saved_itself(chain, target, tmp_path):

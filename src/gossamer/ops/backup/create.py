@@ -302,7 +302,14 @@ class Backup:
             except READ_FAILURES as error:
                 with suppress(Unreachable, Refused):
                     self.source.layout.check_unchanged()  # if the layout changed, report that instead
-                raise BackupError(f"no backup: {error}") from error
+                text = f"no backup: {error}"
+                if (
+                    self.source.scans
+                    and isinstance(error, Refused)
+                    and error.error.message.startswith(b"NOPERM ")
+                ):
+                    text += ". `gossamer acl backup --scan` prints the permissions that it needs"
+                raise BackupError(text) from error
             self.add(record)
         self.source.layout.check_unchanged()
 
