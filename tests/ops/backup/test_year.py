@@ -2,6 +2,7 @@
 
 import random
 import re
+import shutil
 from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
 
@@ -165,6 +166,27 @@ def test_new_keys_do_not_hide_an_accident(site, capfd, name, count):
     site.day += 5
     assert site.night(keep) == 0 and site.restored(pinned) == wanted
     assert site.night(keep) == 0 and len(names(site.store)) == 1
+
+
+@pytest.mark.parametrize("kind", ["redis-server", "valkey-server"])
+def test_a_restart_with_an_aof_causes_a_warning_only_if_the_file_was_lost(
+    site, capfd, kind, tmp_path_factory
+):
+    directory = tmp_path_factory.mktemp("data")
+    options = [*AT_ONCE, "--dir", str(directory), "--appendonly", "yes"]
+    site.server = site.stack.enter_context(ServerProcess(kind, options))
+    site.hold("user", 20)
+    site.night()
+    for is_lost in (False, True):
+        site.server.crash()
+        if is_lost:
+            shutil.rmtree(directory / "appendonlydir")
+        site.server.start()
+        site.server.wait_for_info(loading=0)
+        site.hold("other", 50)
+        assert site.night(["--keep", "last=1"]) == 0 and site.is_healthy()
+        assert ("warning" in "".join(capfd.readouterr())) == is_lost
+    assert len(names(site.store)) == 3
 
 
 @pytest.mark.parametrize("count", [60, 400])

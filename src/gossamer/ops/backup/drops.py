@@ -23,6 +23,7 @@ from gossamer.base.copies import has_collapsed
 from gossamer.ops.backup.archive import window_of
 from gossamer.ops.backup.evidence import (
     ALL_SLOTS,
+    AOF_RESTART,
     FLUSH,
     UNKNOWN,
     Causes,
@@ -75,7 +76,7 @@ class Drop:
     before: int  # the key count, while under a tenth of it is left; then 0
     at_ms: int  # when it was noticed
     text: str
-    is_routine: bool  # expiry explains it, or it is tiny
+    is_routine: bool  # expiry explains it, it is tiny, or nothing suggests a loss
     is_emptied: bool  # by a flush or a restart, and the keys have not come back
 
     def db_index(self) -> int:
@@ -330,8 +331,10 @@ def drops_inside(end: State, after: Census) -> Iterator[Drop]:
 def hidden_drops(snapshot: State, count: int, after: Census, cause: str) -> Iterator[Drop]:
     """The drop that new keys may hide after a flush or an empty restart, unless another warns of `snapshot`."""
     if cause and count and all(drop.backup != snapshot.backup.name for drop in after.warned_drops()):
-        text = f"keys may be missing after {cause}: {TOTAL} had {count}, and now has {after.keys[TOTAL]}"
-        yield Drop(snapshot.backup.name, False, REFILLED, 0, after.at_ms, text, False, False)
+        is_routine = cause == AOF_RESTART
+        subject = "key count" if is_routine else "keys may be missing"
+        text = f"{subject} after {cause}: {TOTAL} had {count}, and now has {after.keys[TOTAL]}"
+        yield Drop(snapshot.backup.name, False, REFILLED, 0, after.at_ms, text, is_routine, False)
 
 
 def with_hidden_keys(drop: Drop, count: int, after: Census, cause: str) -> Drop:

@@ -23,6 +23,7 @@ from gossamer.ops.topology.identity import was_replica
 
 FLUSH: Final = "a flush"
 RESTART: Final = "a restart"
+AOF_RESTART: Final = "a restart from an AOF"
 UNKNOWN: Final = "what may have been a flush"  # no command statistics, or a backup without a census
 ALL_SLOTS: Final = (1 << SLOTS) - 1
 
@@ -139,11 +140,21 @@ def causes_since(
     return causes
 
 
+def has_loaded_aof(info: Info) -> bool:
+    """Redis and Valkey report no base size for an AOF that they created at their start. Gossamer does."""
+    return (
+        bool(info.number("aof_base_size"))
+        and info.number("aof_rewrites") == 0
+        and "gossamer_version" not in info
+    )
+
+
 def emptying_cause(
     state: State, known: dict[str, int], elapsed_ms: int, reports: Sequence[ShardReport]
 ) -> str:
     """FLUSH, or RESTART if such a shard reports no loaded keys; empty if neither applies to any shard.
 
+    AOF_RESTART if those shards have loaded an AOF: only the keys of its base file count as loaded.
     A shard without slots does not count: flushing it is a usual step of its removal.
     """
     causes = causes_since(state, known, elapsed_ms, reports)
@@ -151,8 +162,10 @@ def emptying_cause(
     if FLUSH in causes and any(was_flushed(each, known, elapsed_ms) for each in serving):
         return FLUSH
     restarted = (each for each in serving if slots_held(each.shard, state) & causes.get(RESTART, 0))
-    has_loaded = all(each.foremost().number("rdb_last_load_keys_loaded") for each in restarted)
-    return "" if has_loaded else RESTART
+    infos = [each.foremost() for each in restarted if not each.foremost().number("rdb_last_load_keys_loaded")]
+    if not infos:
+        return ""
+    return AOF_RESTART if all(map(has_loaded_aof, infos)) else RESTART
 
 
 def cause_in(causes: Causes, slots: int) -> str:
