@@ -71,6 +71,8 @@ EXEMPT = {
     "ops/common/targets.py": "the password command",
     "ops/common/tls.py": "a temporary file for OpenSSL",
     "ops/common/tunnel.py": "ssh as a transport",
+    "ops/data/growing_snapshot.py": "appends to a file that WholeFile has created",
+    "ops/data/saved_keys.py": "merges and removes its own files, which WholeFile has created",
     "ops/files/aof_flushes.py": "cuts a temporary copy",
     "ops/stores/sftp.py": "ssh as a transport",
     "ops/shell/terminal.py": "the history",
