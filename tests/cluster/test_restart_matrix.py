@@ -254,10 +254,37 @@ def test_a_late_replica_does_not_undo_writes_that_the_primary_has_served(restart
         crash(primary)
         assert world.until(lambda: primary.call("SET", price, "latest") == b"OK", 3)
         if restarts_again:
-            world.sleep(0.3)
             primary.value("SAVE")
             crash(primary)
         replica.freeze(False)
+        world.sleep(3)
+        assert cluster.wait_until_ok().call("GET", price) == b"latest"
+
+
+@pytest.mark.parametrize("deletion", [["FLUSHALL"], ["DEL", *keys_of(0)]], ids=["flush", "delete"])
+def test_a_late_replica_does_not_undo_a_deletion_that_found_no_key(deletion):
+    with KitWorld() as world:
+        cluster = cluster_with_history(world, "none")
+        primary, replica = cluster.shards[0]
+        replica.freeze()
+        crash(primary)
+        world.sleep(3)
+        primary.value(*deletion)
+        replica.freeze(False)
+        world.sleep(3)
+        assert served(cluster.wait_until_ok())[0] == EMPTY
+
+
+def test_a_replica_that_was_absent_for_longer_than_the_backlog_ttl_does_not_win():
+    with KitWorld() as world:
+        cluster = cluster_with_history(world, "snapshots", repl_backlog_ttl=2)
+        primary, replica = cluster.shards[0]
+        price, _ = keys_of(0)
+        replica.kill()
+        world.sleep(5)
+        primary.value("SET", price, "latest")
+        primary.restart()
+        replica.start()
         world.sleep(3)
         assert cluster.wait_until_ok().call("GET", price) == b"latest"
 
@@ -290,7 +317,7 @@ def test_a_primary_waits_for_a_running_replica_with_more_data_and_says_why(persi
         world.sleep(6)
         assert primary.call("SET", keys_of(0)[0], "early").code() == b"CLUSTERDOWN"
         assert primary.info()["safe_start_reason"] in primary.log()
-        assert "[guarded]" in world.run(f"doctor {primary}").text
+        assert primary.info()["safe_start_reason"] in world.run(f"doctor {primary}").text
         replica.value("CONFIG", "SET", "masterauth", "secret")
         check_all_nodes(cluster, NEW)
 

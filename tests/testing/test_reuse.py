@@ -60,7 +60,7 @@ OF_THE_PROCESS = re.compile(
 )
 # Attributes that no command shows: caches, cursors that are set before use, and times.
 UNOBSERVABLE = re.compile(
-    r"\.(known_marks|collected|recent|recent_names|spelled|spare_sandbox|spare_parser|forgotten_changes|last_command|was_requested"
+    r"\.(known_marks|collected|recent|recent_names|spelled|spare_sandbox|spare_parser|forgotten_(changes|times)|last_command|was_requested"
     r"|at_\w+|new_extra|sweep_earliest|expire_sample|info_fields|poller|endpoints|next_port|hidden_slots"
     r"|descriptors\.limit"  # the system's limit
     r"|\w*budget\.(iteration|free_steps|left_us|charged_before_us)|budgets\.(iteration|(began|idle_since|charged|other)_us)"

@@ -19,6 +19,7 @@ from mypy_extensions import i64
 from gossamer.base.copies import BEHIND, CONTINUES, UNRELATED, Copy, objection, relation
 from gossamer.base.errors import CommandError
 from gossamer.base.event_log import EventLog
+from gossamer.commands.table import WRITE
 from gossamer.engine.clients.pausing import BY_SAFE_START
 from gossamer.engine.engine import Engine
 from gossamer.engine.observation.info_values import InfoFields
@@ -58,6 +59,15 @@ OUTDATED: Final = b"NOMASTERLINK Safe start: another replica has more than this 
 WAITING: Final = b"NOMASTERLINK Safe start: this server waits for its replicas to report what they hold"
 
 
+def count_writes(engine: Engine) -> i64:
+    """A number that grows with clients' writes. A DEL that finds no key counts, since a replica may have that key."""
+    count: i64 = engine.state.total_changes()
+    for command in engine.commands.requested():
+        if command.flags & WRITE:
+            count += command.calls - command.failed_calls
+    return count
+
+
 @final
 class SafeStart:
     """One primary's safe-start state."""
@@ -83,7 +93,7 @@ class SafeStart:
         self.since_us: i64 = engine.loop_state.now_us  # when the data was loaded
         self.deadline_us: i64 = 0  # for the reports of `expected`
         self.asked_us: i64 = 0  # when a refused replica last retried
-        self.changes_at_entry: i64 = 0  # the keyspace's count of changes when this state began
+        self.changes_at_entry: i64 = 0  # count_writes() when it began to serve
 
     # -- the state ----------------------------------------------------------------------------------------
 
@@ -101,7 +111,7 @@ class SafeStart:
         engine = self.engine
         self.state = name
         self.candidate = b""
-        self.changes_at_entry = engine.state.total_changes()
+        self.changes_at_entry = count_writes(engine) if name == "unconfirmed" else i64(0)
         engine.server_flags.set(SERVER_GUARDED, self.restricts(REFUSES_WRITES))
         # After a failed PING, Redis and Valkey send no PSYNC, so a cluster node would take such a replica for gone.
         engine.server_flags.set(
@@ -125,7 +135,7 @@ class SafeStart:
             self.log.notice("Safe start: the replica that may have more is gone; going on without it.")
         if not self.expected or now_us > self.deadline_us:
             self.handle(CONFIRMED)
-        elif self.engine.state.total_changes() != self.changes_at_entry:
+        elif self.state == "unconfirmed" and count_writes(self.engine) != self.changes_at_entry:
             self.handle(WRITTEN)
         if not self.restricts(KEEPS_SLOTS) and not self.engine.config.settings.safe_start_guard:
             self.overruled = self.expected

@@ -151,7 +151,7 @@ def test_a_replica_that_synchronized_during_a_migration_keeps_no_slot_open(side)
         replica = cluster.nodes[cluster.nodes.index(primary) + 3]
         slot = open_slot(source, target, "d:1")
         replica.kill()
-        Path(replica.directory, "dump.rdb").unlink()
+        assert not Path(replica.directory, "dump.rdb").exists()
         replica.restart()
         cluster.clock.shift(10)
         assert b"sync_full:2" in primary.execute("INFO", "stats")

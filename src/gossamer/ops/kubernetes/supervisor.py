@@ -129,7 +129,7 @@ class Supervisor:
         try:
             if not self.start():
                 log(f"stopped before the server could start: {self.status.unready}")
-                return 1
+                return 0
         except ReleaseError as error:
             log(str(error))
             return 1

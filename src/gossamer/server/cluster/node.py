@@ -488,7 +488,6 @@ class ClusterNode:
         self.bus.deliver()  # otherwise replies received during a script would be missed
         self.machine.run_periodic_steps(self.now_ms())
         self.machine.decide(self.now_ms())
-        self.restart.record_overruled()
         self.group.tick()
         self.router.slot_jobs.tick()
         if self.shards is not None:
@@ -535,6 +534,7 @@ class ClusterNode:
 
     def save_and_send(self) -> None:
         self.decide()
+        self.restart.record_overruled()
         if len(self.state.unsynced) > 0:
             unsynced.update(self.machine.core)
         self.machine.core.save_if_due()

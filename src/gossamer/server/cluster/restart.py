@@ -91,6 +91,7 @@ class Restart:
 
     def record_overruled(self) -> None:
         """Note in nodes.conf which replicas were too late, so that their data does not win after another restart."""
+        self.safe_start.advance()  # before the reply to the first write leaves
         if self.safe_start.overruled:
             for node in self.core.state.myself.replicas:
                 if endpoint_of(node) in self.safe_start.overruled:

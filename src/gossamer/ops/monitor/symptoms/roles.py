@@ -379,7 +379,10 @@ def guarded(system: SystemWindow) -> Iterator[Alert]:
             text = "The primary accepts no writes until its replicas have reported"
         else:
             continue
+        why = f"safe-start-guard is in the state {state}."
+        if state == "waiting" and (reason := node.fields.get("safe_start_reason")):
+            why = f"The server reports: {reason}."
         yield Alert(
-            severity, "guarded", node.address, text, f"safe-start-guard is in the state {state}.",
+            severity, "guarded", node.address, text, why,
             explains=("GUARDED", "NOREPLICAS", "LOADING"), leads_to=("cluster-down", "guarded", "sync-refused"),
         )  # fmt: skip
