@@ -518,9 +518,7 @@ class Replicas(ReplicationBackend):
         self.start_transfers()
         self.refuse_or_allow_writes()
         ttl_us: i64 = bounded(config.settings.repl_backlog_ttl * 1_000_000)
-        # Without a position in its snapshot, a primary would yield to a long absent replica after a restart.
-        keeps_position: bool = config.settings.safe_start_guard or self.engine.backends.cluster is not None
-        idle: bool = not attached and not self.engine.is_replica and not keeps_position
+        idle: bool = not attached and not self.engine.is_replica and not config.settings.safe_start_guard
         if idle and not self.quorum.is_on() and self.stream.backlog is not None and ttl_us > 0:
             if self.engine.loop_state.now_us - self.without_replicas_since_us > ttl_us:
                 self.close_stream()

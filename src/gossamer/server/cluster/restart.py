@@ -30,6 +30,7 @@ class Restart:
         self.replicas: Replicas = replicas
         self.persistence: Persistence = persistence
         self.safe_start: SafeStart = replicas.safe_start
+        self.had_backlog: bool = False
 
     def on_loaded(self) -> None:
         """Begin the guard, unless this node is responsible for no keys, or its AOF has recorded its writes."""
@@ -90,10 +91,16 @@ class Restart:
         return True
 
     def record_overruled(self) -> None:
-        """Note in nodes.conf which replicas were too late, so that their data does not win after another restart."""
+        """Note in nodes.conf which replicas' data must not win after another restart.
+
+        They have reported too late, or were absent for `repl-backlog-ttl`, after which snapshots have no position.
+        """
         self.safe_start.advance()  # before the reply to the first write leaves
-        if self.safe_start.overruled:
+        has_backlog: bool = self.replicas.stream.backlog is not None
+        has_lost_position: bool = self.had_backlog and not has_backlog
+        self.had_backlog = has_backlog
+        if has_lost_position or self.safe_start.overruled:
             for node in self.core.state.myself.replicas:
-                if endpoint_of(node) in self.safe_start.overruled:
+                if has_lost_position or endpoint_of(node) in self.safe_start.overruled:
                     unsynced.record(self.core, node)
             self.safe_start.overruled = frozenset()
