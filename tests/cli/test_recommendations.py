@@ -42,6 +42,7 @@ def replicated(stage, replicas):
 
 
 @scenario(
+    "acl backup --scan",
     "acl doctor",
     "acl doctor --standby",
     "acl keys delete",
