@@ -52,6 +52,7 @@ OURS = {
     "group-name",
     "group-election-timeout",
     "group-busy-timeout",
+    "repl-backlog-disk-size",
     "safe-start-delay",
     "safe-start-guard",
     "safe-start-replicas",

@@ -56,6 +56,25 @@ class InputFile:
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
+class ScratchFile:
+    """A file without a name, which the system frees when it is closed or the process ends. For one thread."""
+
+    def write_at(self, position: i64, data: bytes) -> None:
+        """Write all of it."""
+        raise NotImplementedError
+
+    def read_at(self, position: i64, size: i64) -> bytes:
+        """Fewer than `size` bytes only at the end of the file."""
+        raise NotImplementedError
+
+    def truncate(self, size: i64) -> None:
+        raise NotImplementedError
+
+    def close(self) -> None:
+        raise NotImplementedError
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
 class Disk:
     """The working directory."""
 
@@ -66,6 +85,14 @@ class Disk:
     def create_private(self, name: str) -> OutputFile:
         """Like `create`, for a file that only its owner may read."""
         return self.create(name)
+
+    def create_scratch(self, prefix: str) -> ScratchFile:
+        """`prefix` begins the name that the file has for a moment, and that tools such as lsof show."""
+        raise NotImplementedError
+
+    def free_bytes(self) -> int | None:
+        """The space available to this process; None if the file system does not report it."""
+        return None
 
     def append(self, name: str) -> OutputFile:
         """Open a file for appending, creating it if necessary."""

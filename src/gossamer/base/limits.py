@@ -9,7 +9,10 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import REDIS_72, Compat
 
-RETAINED_MAX_BYTES: Final = 64 << 20  # of the replication stream, which a group keeps for an absent member
+# The default of `client-output-buffer-limit replica`. A group keeps the soft limit in memory for an absent member too.
+REPLICA_HARD_BYTES: Final = 256 << 20
+REPLICA_SOFT_BYTES: Final = 64 << 20
+REPLICA_SOFT_S: Final = 60
 
 # maxmemory-policy bits: which keys are eligible, and how they are chosen.
 POLICY_VOLATILE: Final = 1 << 0  # only keys with an expire time

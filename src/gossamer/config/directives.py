@@ -17,6 +17,9 @@ from gossamer.base.limits import (
     POLICIES,
     POLICY_NOEVICTION,
     POLICY_WEIGHTED,
+    REPLICA_HARD_BYTES,
+    REPLICA_SOFT_BYTES,
+    REPLICA_SOFT_S,
     SANITIZE_NOBODY,
     SEARCH_DEFAULTS,
     SEARCH_SCORERS,
@@ -39,6 +42,7 @@ from gossamer.config.checks import (
 )
 from gossamer.config.group import check_group_name, check_members
 from gossamer.config.kinds import (
+    AUTO,
     DENY_LOADING,
     HIDDEN,
     IMMUTABLE,
@@ -61,6 +65,7 @@ from gossamer.config.kinds import (
     EventClasses,
     Fixed,
     Memory,
+    MemoryOrAuto,
     MemoryOrPercent,
     MultipleOfEight,
     Number,
@@ -379,6 +384,7 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     integer("repl-timeout", 60, 1, INT_MAX),
     yes_no("repl-disable-tcp-nodelay", False),
     valkey(clamped(memory("repl-backlog-size", MB, 1), 16 * KB, LONG_MAX), 10 * MB),
+    MemoryOrAuto("repl-backlog-disk-size", AUTO, 0, LONG_MAX),
     integer("repl-backlog-ttl", 3600, 0, LONG_MAX),
     also(integer("replica-priority", 100, 0, INT_MAX), "slave-priority"),
     yes_no("replica-announced", True),
@@ -536,7 +542,9 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     # Limits of requests and replies, and the cron.
     memory("client-query-buffer-limit", GB, MB, LONG_MAX, "client_query_buffer_limit_bytes"),
     BufferLimits(
-        "client-output-buffer-limit", (0, 0, 0, 256 * MB, 64 * MB, 60, 32 * MB, 8 * MB, 60), MULTIPLE
+        "client-output-buffer-limit",
+        (0, 0, 0, REPLICA_HARD_BYTES, REPLICA_SOFT_BYTES, REPLICA_SOFT_S, 32 * MB, 8 * MB, 60),
+        MULTIPLE,
     ),
     memory("proto-max-bulk-len", 512 * MB, MB, LONG_MAX, "proto_max_bulk_len_bytes"),
     clamped(integer("hz", 10, 0, INT_MAX), 1, 500),

@@ -26,6 +26,7 @@ MULTIPLE: Final = 16  # takes several words
 VOLATILE: Final = 32  # setting the same value counts as a change: it names a file, whose content may differ
 DENY_LOADING: Final = 64  # CONFIG SET cannot change it during loading
 
+AUTO: Final = -1  # the value of a MemoryOrAuto that the server chooses
 INT_MAX: Final = 2**31 - 1
 INT_MIN: Final = -(2**31)
 UINT_MAX: Final = 2**32 - 1
@@ -218,6 +219,25 @@ class SignedMemory(Memory):
 
     def parse_word(self, word: bytes, compat: Compat) -> object:
         return self.bounded(int(word)) if is_int64(word) else super().parse_word(word, compat)
+
+
+class MemoryOrAuto(Memory):
+    """A size in bytes, or `auto`."""
+
+    def parse_word(self, word: bytes, compat: Compat) -> object:
+        if word.lower() == b"auto":
+            return AUTO
+        try:
+            value = parse_memory(word)
+        except ValueError:
+            raise ConfigError("argument must be a memory value or 'auto'") from None
+        return self.bounded(value)
+
+    def spell(self, value: object) -> bytes:
+        return b"auto" if value == AUTO else super().spell(value)
+
+    def rows(self, value: object, compat: Compat) -> list[bytes]:
+        return [b"auto"] if value == AUTO else super().rows(value, compat)
 
 
 class MemoryOrPercent(Number):

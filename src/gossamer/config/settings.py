@@ -128,6 +128,7 @@ class Settings:
         self.rdb_version: int = 0
         self.rdbchecksum: bool = False
         self.rdbcompression: bool = False
+        self.repl_backlog_disk_size: int = 0
         self.repl_backlog_size: int = 0
         self.repl_backlog_ttl: int = 0
         self.repl_diskless_load: bytes = b""

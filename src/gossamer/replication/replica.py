@@ -70,6 +70,11 @@ class Replica:
         self.awaits_acknowledgement: bool = False  # the stream starts after its first ACK
         self.withheld_seconds: i64 = 0  # how long its snapshot has waited for a quorum commit
         self.soft_limit_since_us: i64 = 0
+        self.seen_input_bytes: i64 = 0  # of its connection, at its last ACK or keepalive
+        self.keepalives: i64 = 0  # the seconds in which it sent one
+        self.keepalive_us: i64 = 0
+        self.checked_progress: i64 = 0  # see lag_limits.py
+        self.stalled_seconds: i64 = 0
 
     def host(self) -> bytes:
         """The address that it announces, or the one that it connects from."""
@@ -81,6 +86,17 @@ class Replica:
 
     def is_online(self) -> bool:
         return self.state == ONLINE
+
+    def needs_stream(self) -> bool:
+        """Whether the backlog must keep the stream from its position on."""
+        return self.state in (WAIT_END, BULK, ONLINE) and not self.rdb_only
+
+    def record_keepalive(self, now_us: i64) -> None:
+        """Notice the newlines that a replica sends instead of ACKs while it loads. They never reach a command."""
+        if self.client.input_total_bytes != self.seen_input_bytes:
+            self.seen_input_bytes = self.client.input_total_bytes
+            self.keepalives += 1
+            self.keepalive_us = now_us
 
     def skips_errors(self) -> bool:
         """Whether it would skip a write that it cannot apply, and keep acknowledging."""

@@ -4,8 +4,8 @@ Owns the states of the replicas (docs/design/replication.md) and the stream. Mus
 processes: TransferBackend makes the snapshots.
 
 Invariants: `by_client` holds every client that receives the stream, and no closed client. A replica in WAIT_END,
-BULK or ONLINE has a `position`, and the backlog holds every byte from there on. The stream is one of the engine's feeds
-(the receivers of executed writes) exactly while it has a backlog.
+BULK or ONLINE has a `position`, and unless it wants only the snapshot, the backlog keeps every byte from there on. The
+stream is one of the engine's feeds (the receivers of executed writes) exactly while it has a backlog.
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from typing import Final, final
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.event_log import EventLog
-from gossamer.base.limits import RETAINED_MAX_BYTES
 from gossamer.commands.table import Command
 from gossamer.config.config import bounded
 from gossamer.engine.client import CLIENT_REPLY_SUPPRESSED, Client
@@ -316,7 +315,8 @@ class Replicas(ReplicationBackend):
         if not self.backend.runs_to_disk():
             return False
         for other in self.by_client.values():
-            if other.state == WAIT_END and other.shares_snapshot_with(replica):
+            has_stream: bool = replica.rdb_only or other.needs_stream()
+            if other.state == WAIT_END and has_stream and other.shares_snapshot_with(replica):
                 self.begin_bulk(replica, other.position)
                 self.log.notice("Waiting for end of BGSAVE for SYNC")
                 return True
@@ -390,6 +390,7 @@ class Replicas(ReplicationBackend):
         replica.acknowledged = max(replica.acknowledged, offset)
         replica.durable = max(replica.durable, durable)
         replica.acknowledged_us = self.engine.loop_state.now_us
+        replica.seen_input_bytes = client.input_total_bytes
         if not replica.has_acknowledged:
             replica.has_acknowledged = True
             self.versions.accept(replica.endpoint())
@@ -489,7 +490,9 @@ class Replicas(ReplicationBackend):
         timeout_us: i64 = config.settings.repl_timeout * 1_000_000
         for replica in attached:
             self.capabilities.probe(replica, self.on_probed)
-            silent = self.engine.loop_state.now_us - replica.acknowledged_us > timeout_us
+            replica.record_keepalive(self.engine.loop_state.now_us)
+            heard_us: i64 = max(replica.acknowledged_us, replica.keepalive_us)
+            silent = self.engine.loop_state.now_us - heard_us > timeout_us
             if replica.state == ONLINE and replica.acknowledges and silent:
                 self.log.notice(f"Disconnecting timedout replica (streaming sync): {replica.label()}")
                 replica.client.transport.close()
@@ -527,11 +530,10 @@ class Replicas(ReplicationBackend):
                 )
 
     def needed(self) -> i64:
-        """The oldest byte of the stream that a replica has yet to be sent."""
-        oldest: i64 = self.stream.offset() + 1
-        oldest = min(oldest, max(self.retained_from, oldest - RETAINED_MAX_BYTES))
+        """The oldest byte of the stream that a replica or an absent member has yet to be sent."""
+        oldest: i64 = min(self.stream.offset() + 1, self.retained_from)
         for replica in self.by_client.values():
-            if replica.state in (WAIT_END, BULK, ONLINE) and replica.position < oldest:
+            if replica.position < oldest and replica.needs_stream():
                 oldest = replica.position
         return oldest
 
@@ -557,9 +559,9 @@ class Replicas(ReplicationBackend):
         info_fields[b"sync_partial_err"] = self.engine.statistics.sync_partial_refused
         if stream.backlog is not None:
             info_fields[b"repl_backlog_active"] = 1
-            info_fields[b"repl_backlog_first_byte_offset"] = stream.backlog.first
+            info_fields[b"repl_backlog_first_byte_offset"] = stream.backlog.oldest()
+            info_fields[b"repl_backlog_histlen"] = stream.offset() - stream.backlog.oldest() + 1
             held: i64 = stream.offset() - stream.backlog.first + 1
-            info_fields[b"repl_backlog_histlen"] = held
             beyond: i64 = held - stream.backlog.size_bytes if attached else 0
             info_fields[b"mem_total_replication_buffers"] = held
             info_fields[b"mem_clients_slaves"] = max(0, beyond)

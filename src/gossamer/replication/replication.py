@@ -13,8 +13,6 @@ from typing import final
 from mypy_extensions import i64
 
 from gossamer.base.event_log import EventLog
-from gossamer.config.config import REPLICA
-from gossamer.engine.clients.listing import closing_text
 from gossamer.engine.engine import Engine
 from gossamer.engine.observation.info_values import (
     INFO_MEMORY,
@@ -26,16 +24,18 @@ from gossamer.engine.observation.info_values import (
 from gossamer.engine.server_flags import SERVER_ASYNC_LOADING, SERVER_LOADING
 from gossamer.persistence.info import add_loading_info_fields
 from gossamer.persistence.persistence import Persistence
+from gossamer.replication.disk_backlog import DiskBacklog
 from gossamer.replication.file_guard import GROUP_FIELD, FileGuard
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
 from gossamer.replication.interfaces import ReplicationEnvironment
+from gossamer.replication.lag_limits import LagLimits
 from gossamer.replication.outgoing_snapshots import ITERATION_BYTES, PIECE_BYTES, OutgoingSnapshots, unsent
 from gossamer.replication.position import PRIMARY_COMPAT_FIELD, position_of, primary_compat_of
 from gossamer.replication.primary_link import CONNECTING, PrimaryLink
 from gossamer.replication.quorum.hooks import EVERYTHING
 from gossamer.replication.quorum.info import add_quorum_info_fields
 from gossamer.replication.quorum.service import QuorumService
-from gossamer.replication.replica import BULK, ONLINE, WAIT_END, Replica
+from gossamer.replication.replica import BULK, ONLINE, Replica
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.role import Role
 
@@ -55,6 +55,8 @@ class Replication:
         self.replicas.capabilities.environment = environment
         self.transfers.replicas = self.replicas
         self.transfers.find_history = self.history_aux
+        self.disk_backlog: DiskBacklog = DiskBacklog(persistence, self.replicas, environment)
+        self.lag_limits: LagLimits = LagLimits(self.transfers, self.disk_backlog)
         self.sync: IncomingSnapshot = IncomingSnapshot(engine, persistence, self.replicas, environment)
         self.link: PrimaryLink = self.sync.link
         self.role: Role = Role(engine, self.replicas, self.link)
@@ -177,15 +179,16 @@ class Replication:
             stream.feed_acknowledgement_request()
         stream.seal()
         self.transfers.pass_on()
+        backlog = stream.backlog
+        if backlog is None:
+            return
         for replica in list(replicas.by_client.values()):
             if replica.state == BULK and not replicas.is_withheld(replica):
                 self.transfers.send_file(replica)
             if replica.state == ONLINE and not replica.awaits_acknowledgement:
                 self.send_stream(replica)
-            self.check_limit(replica)
-        backlog = stream.backlog
-        if backlog is not None:
-            backlog.trim(replicas.needed())
+            self.lag_limits.check(replica, backlog)
+        self.disk_backlog.trim(backlog)
 
     def send_stream(self, replica: Replica) -> None:
         """Send a replica its pending part of the stream, as far as its connection accepts it."""
@@ -210,49 +213,25 @@ class Replication:
                 client.reply.raw(data)
                 replica.position += len(data)
                 gathered += len(data)
+            if gathered == 0:
+                return  # the next bytes are on their way from the disk
             sent += gathered
             client.transport.flush()
-
-    def check_limit(self, replica: Replica) -> None:
-        """Close a replica that is too far behind the stream (client-output-buffer-limit replica)."""
-        backlog = self.replicas.stream.backlog
-        if backlog is None or replica.state not in (WAIT_END, BULK, ONLINE) or replica.client.closed:
-            return
-        # The quorum bounds what is uncommitted, and needs its members to commit a write that exceeds the limit.
-        end: i64 = min(backlog.end, self.quorum.visible_offset()) if replica.quorum_log else backlog.end
-        pending: i64 = end - replica.position + 1
-        if replica.state == ONLINE:
-            pending += unsent(replica.client)
-        hard, soft, seconds = self.engine.config.output_buffer_limit(REPLICA)
-        size = self.engine.config.settings.repl_backlog_size
-        hard = max(hard, size) if hard else 0
-        soft = max(soft, size) if soft else 0
-        if replica.state == WAIT_END and ((hard and pending >= hard // 8) or (soft and pending >= soft // 2)):
-            self.persistence.jobs.hurry()
-        over = hard != 0 and pending >= hard
-        if soft and pending >= soft:
-            if replica.soft_limit_since_us == 0:
-                replica.soft_limit_since_us = self.engine.loop_state.now_us
-            over = over or self.engine.loop_state.now_us - replica.soft_limit_since_us > seconds * 1_000_000
-        else:
-            replica.soft_limit_since_us = 0
-        if over:
-            self.engine.statistics.output_buffer_limit_disconnections += 1
-            reason = "scheduled to be closed ASAP for overcoming of output buffer limits."
-            self.log.warning(closing_text(replica.client, reason))
-            replica.client.transport.close()
 
     # -- other --------------------------------------------------------------------------------------------
 
     def on_cron(self, now_ms: i64) -> None:
         """Reap children, and run both sides' periodic work once a second."""
         self.transfers.reap()
+        self.disk_backlog.on_cron()
         self.role.failover.advance()
         self.replicas.safe_start.advance()
         self.replicas.protection.announce()
         if now_ms // 1000 != self.last_second:
             self.last_second = now_ms // 1000
             self.replicas.each_second()
+            self.disk_backlog.each_second()
+            self.lag_limits.each_second()
             self.replicas.protection.close_refused_writers()
             self.sync.deliver()  # first, or buffered bytes would look like a primary timeout
             if not self.engine.server_flags.bits & SERVER_LOADING or self.link.state >= CONNECTING:
@@ -267,10 +246,12 @@ class Replication:
         self.quorum.close()
         self.sync.close()
         self.transfers.close()
+        self.disk_backlog.close()
 
     def add_info_fields(self, info_fields: InfoFields) -> None:
         """Add the INFO replication fields."""
         self.replicas.add_info_fields(info_fields)
+        self.disk_backlog.add_info_fields(info_fields)
         info_fields[b"master_failover_state"] = self.role.failover.name()
         self.replicas.safe_start.add_info_fields(info_fields)
         self.replicas.protection.add_info_fields(info_fields)

@@ -63,7 +63,10 @@ class ReplicationStream(WriteFeed):
 
     def drop_backlog(self) -> None:
         backlog = self.backlog
-        if backlog is not None and self.free_later is not None and backlog.length() >= HUGE_BYTES:
+        if backlog is None:
+            return
+        backlog.close_file()
+        if self.free_later is not None and backlog.length() >= HUGE_BYTES:
             self.free_later(backlog)
         self.backlog = None
 

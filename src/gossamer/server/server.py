@@ -209,6 +209,7 @@ class Server:
         self.cron.tasks.append(self.evictor.on_cron)
         environment = ServerEnvironment(self.engine, self.loop, log, self.oom_score)
         self.replication: Replication = Replication(self.engine, self.persistence, environment)
+        self.replication.disk_backlog.background = self.host.new_background()
         self.group: GroupSwitch = GroupSwitch(
             self.replication.quorum, environment, self.acceptor, self.listening
         )

@@ -8,13 +8,21 @@ from typing import TYPE_CHECKING, final
 
 from mypy_extensions import i64
 
-from gossamer.base.disk import Disk, InputFile, OutputFile
+from gossamer.base.disk import Disk, InputFile, OutputFile, ScratchFile
 from gossamer.base.processes import (
     Background,
     BackgroundTask,
 )
 from gossamer.server.process.file_lock import FileLock
-from gossamer.system.files import generation, open_file, replace, sync_data, sync_directory
+from gossamer.system.files import (
+    free_bytes,
+    generation,
+    open_file,
+    read_at,
+    replace,
+    sync_data,
+    sync_directory,
+)
 from gossamer.system.large_files import close_file, hold_large_file
 from gossamer.system.signals import run_signal_handlers
 
@@ -73,6 +81,33 @@ class SystemInputFile(InputFile):
 
 
 @final
+class SystemScratchFile(ScratchFile):
+    def __init__(self, prefix: str) -> None:
+        name = f"{prefix}-{os.urandom(8).hex()}"
+        self.descriptor: int = open_file(name, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
+        try:
+            os.unlink(name)
+        except OSError:
+            os.close(self.descriptor)
+            raise
+
+    def write_at(self, position: i64, data: bytes) -> None:
+        os.lseek(self.descriptor, int(position), os.SEEK_SET)
+        written = 0
+        while written < len(data):
+            written += os.write(self.descriptor, memoryview(data)[written:])
+
+    def read_at(self, position: i64, size: i64) -> bytes:
+        return read_at(self.descriptor, int(size), int(position))
+
+    def truncate(self, size: i64) -> None:
+        os.ftruncate(self.descriptor, int(size))
+
+    def close(self) -> None:
+        os.close(self.descriptor)
+
+
+@final
 class SystemDisk(Disk):
     """The working directory of the process."""
 
@@ -104,6 +139,12 @@ class SystemDisk(Disk):
 
     def create_private(self, name: str) -> OutputFile:
         return SystemOutputFile(name, os.O_TRUNC, 0o600)
+
+    def create_scratch(self, prefix: str) -> ScratchFile:
+        return SystemScratchFile(prefix)
+
+    def free_bytes(self) -> int | None:
+        return free_bytes(".")
 
     def append(self, name: str) -> OutputFile:
         return SystemOutputFile(name, os.O_APPEND)

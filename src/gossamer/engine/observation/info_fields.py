@@ -317,6 +317,9 @@ SECTIONS: Final = {
         repl_backlog_size -
         repl_backlog_first_byte_offset 0
         repl_backlog_histlen 0
+        repl_backlog_disk_bytes -
+        repl_backlog_disk_limit -
+        repl_backlog_disk_error -
         quorum_state -
         quorum_problem -
         quorum_id -

@@ -7,7 +7,7 @@ from typing import Final
 
 from gossamer.base.copies import Copy, has_collapsed, objection
 from gossamer.base.info import is_numbered
-from gossamer.base.limits import RETAINED_MAX_BYTES
+from gossamer.base.limits import REPLICA_SOFT_BYTES
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, address_in, mode_in
 from gossamer.ops.common.inquiries import ServerInfo, info_of, with_key_counts
@@ -128,7 +128,12 @@ class ReplicationStatus:
         if (backlog_bytes := self.info.number("repl_backlog_size")) is None:
             return None
         are_members = all(each.quorum.is_self_electing for each in (self, *replicas) if each.has_answered)
-        return max(backlog_bytes, RETAINED_MAX_BYTES if are_members else 0)
+        if not are_members:
+            return backlog_bytes
+        disk_bytes = (
+            self.info.number("repl_backlog_disk_limit") if replicas else 0
+        )  # the disk is kept only for members
+        return max(backlog_bytes, REPLICA_SOFT_BYTES) + (disk_bytes or 0)
 
 
 def stream_status(fields: Info) -> ReplicationStatus:

@@ -32,6 +32,7 @@ from gossamer.replication.group.heartbeat import (
 )
 from gossamer.replication.group.hooks import GroupHooks
 from gossamer.replication.group.identity import IDENTITY_OPTION, WRONG_GROUP
+from gossamer.replication.group.retention import retained_offset
 from gossamer.replication.group.sharing import Sharing
 from gossamer.replication.group.succession import connectable
 from gossamer.replication.primary_link import CONNECTED, HANDSHAKE
@@ -215,7 +216,9 @@ class GroupNode(GroupHooks):
         self.forwarder.tick(self.primary_address())
         self.echoes.reap()
         self.after_decisions()
-        self.retain_backlog()
+        self.quorum.replicas.retained_from = retained_offset(
+            self.elector, self.quorum.replicas.stream.backlog
+        )
         self.update_readiness()
         if self.machine.ticks % PROBLEM_LOG_TICKS == PROBLEM_LOG_TICKS - 1:
             self.log_problem()
@@ -297,19 +300,6 @@ class GroupNode(GroupHooks):
             self.machine.address = own_address(link, b"")
             if link.has_primary() and link.state in (HANDSHAKE, CONNECTED):
                 link.abort_link("this server announces its address in group-members")
-
-    def retain_backlog(self) -> None:
-        """Keep the stream that an absent member will need. Every member does, since any may be the next primary."""
-        replicas = self.quorum.replicas
-        backlog = replicas.stream.backlog
-        mine = self.machine.position()
-        oldest: i64 = NOT_RETAINED
-        for view in self.elector.views.values():
-            theirs = view.position
-            if backlog is not None and not self.elector.is_own(view.address) and theirs.group == mine.group:
-                if backlog.holds(theirs.offset + 1):
-                    oldest = min(oldest, theirs.offset - backlog.size_bytes)  # it may have synced less
-        replicas.retained_from = oldest
 
     def update_readiness(self) -> None:
         """Fail PING once commands have waited for `quorum-timeout`."""

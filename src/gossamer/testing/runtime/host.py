@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, NoReturn, Protocol
 
 from mypy_extensions import i64
 
-from gossamer.base.disk import Disk, InputFile, OutputFile
+from gossamer.base.disk import Disk, InputFile, OutputFile, ScratchFile
 from gossamer.base.errors import ServerEnds
 from gossamer.base.event_log import LOG_VERBOSE
 from gossamer.base.processes import (
@@ -39,6 +39,7 @@ from gossamer.server.config_backend import FileSystemBackend
 from gossamer.server.host import Host
 from gossamer.server.log import Log
 from gossamer.server.storage import SystemDisk
+from gossamer.system.files import free_bytes
 from gossamer.system.inline import InlineProcesses, MemoryPipe
 
 if TYPE_CHECKING:
@@ -96,6 +97,12 @@ class InProcessDisk(Disk):
 
     def create_private(self, name: str) -> OutputFile:
         return InProcessFile(self.directory, self.disk.create_private(self.directory.path_of(name)))
+
+    def create_scratch(self, prefix: str) -> ScratchFile:
+        return self.disk.create_scratch(self.directory.path_of(prefix))
+
+    def free_bytes(self) -> int | None:
+        return free_bytes(self.directory.path)
 
     def append(self, name: str) -> OutputFile:
         return InProcessFile(self.directory, self.disk.append(self.directory.path_of(name)))
