@@ -1,0 +1,154 @@
+"""The jobs of the tools, as docs/guides/ describes them. The source is one server, and each target a new Gossamer."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import shutil
+import signal
+import time
+from typing import ClassVar, Final
+
+from campaigns.size.contents import fill, transactions_in, whole
+from campaigns.size.system import Server, System, kill_with_children
+from support.systems.groups import is_running
+
+KEY: Final = ("--key-file", "backup.key")
+UNHEALTHY: Final = 3
+
+
+class Tools(System):
+    JOBS: ClassVar = {
+        "backup": "",
+        "restore": "backup",
+        "archive": "",
+        "restore-archive": "archive",
+        "live-copy": "",
+        "standby": "",
+        "switchover": "standby",
+    }
+    source_kind = "gossamer"
+    target_arguments: tuple[str, ...] = ()
+
+    def set_up(self) -> None:
+        self.source = self.start_server("source", kind=self.source_kind)
+        fill(self.source, self.data)
+        key = self.files / KEY[1]
+        key.touch(0o600)
+        key.write_text(secrets.token_hex(32))
+
+    def locate(self) -> int:
+        return self.source.port
+
+    def recover(self) -> bool:
+        for tool in self.tools:
+            kill_with_children(tool.process)
+        if is_running(self.source):
+            self.return_to_source()
+        return is_running(self.source)
+
+    def return_to_source(self) -> None:
+        for target in self.servers[1:]:
+            self.discard(target)
+        self.source.call("CLIENT", "UNPAUSE")
+        self.transactions = transactions_in(self.source, self.data)
+
+    def start_target(self, name: str) -> Server:
+        return self.start_server(name, *self.target_arguments)
+
+    def wait_for_writes(self, standby: Server) -> None:
+        """Until the standby is healthy, and claims to have every write that is acknowledged now."""
+        now_ms = time.time() * 1000
+
+        def is_complete() -> bool:
+            assert self.copier.process.poll() is None, self.copier.ending()
+            status = self.start_tool("standby", "status", standby.address, "--json")
+            if status.process.wait(self.patience_s) == UNHEALTHY:
+                return False
+            return (json.loads(self.wait_for_success(status))["complete_until_ms"] or 0) > now_ms
+
+        self.wait(is_complete, "the standby to catch up", 3)
+
+    def restore_from(self, store: str, *options: str) -> None:
+        """The result must be the source's data at one moment, which `stored` bounds."""
+        target = self.start_target(f"restored-{store}")
+        with self.measured():
+            self.run_tool("restore", store, target.address, *KEY, "--ttl", "keep", *options)
+        restored = transactions_in(target, self.data)
+        assert restored in self.stored, (
+            f"{restored} transactions were restored, which is not in {self.stored}"
+        )
+        self.compare(whole(target), restored)
+        self.discard(target)
+        shutil.rmtree(self.files / store)
+
+    def backup(self) -> None:
+        """The job `restore` compares its data."""
+        with self.measured():
+            first = self.writer.acknowledged
+            self.run_tool("backup", self.source.address, "backup", *KEY)
+            self.stored = range(first, self.writer.sent + 1)
+        self.expect_full_syncs(1)
+
+    def restore(self) -> None:
+        self.restore_from("backup")
+
+    def archive(self) -> None:
+        """Lasts until the archive has caught up. The job `restore-archive` compares its data."""
+
+        def restorable_until_s() -> float:
+            assert archiver.process.poll() is None, archiver.ending()
+            backups = json.loads(self.run_tool("backup", "list", "archive", *KEY, "--json"))
+            return max((last for each in backups for _, last in each["windows_ms"]), default=0) / 1000
+
+        with self.measured():
+            archiver = self.start_tool("backup", "follow", self.source.address, "archive", *KEY)
+            self.wait_for_text(archiver, "is complete")
+            complete_s = time.time()
+            self.wait(lambda: restorable_until_s() > complete_s, "the archive to catch up", 3)
+        self.end_tool(archiver)
+        self.stored = range(self.transactions, self.transactions + 1)
+        self.expect_full_syncs(1)
+
+    def restore_archive(self) -> None:
+        self.restore_from("archive", "--to", "latest")
+
+    def live_copy(self) -> None:
+        target = self.start_target("copy")
+        with self.measured():
+            began_s, before = time.monotonic(), self.full_syncs()
+            copy = self.start_tool("restore", self.source.address, target.address, "--follow", "--hold")
+            self.wait_for_text(copy, " follows ")
+            self.result.notes.append(f"followed after {time.monotonic() - began_s:.0f} s")
+            self.expect(self.full_syncs() - before == 1, "the first copy needed more than one full sync")
+            copy.process.send_signal(signal.SIGUSR1)
+            self.wait_for_text(copy, "it is safe to switch")
+            self.writer.switch_to(target.port)
+            self.end_tool(copy)
+        self.compare(whole(target))
+        self.return_to_source()
+
+    def standby(self) -> None:
+        self.site = self.start_target("standby")
+        with self.measured():
+            self.copier = self.start_tool("standby", "run", self.source.address, self.site.address)
+            self.wait_for_text(self.copier, " follows ")
+            self.wait_for_writes(self.site)
+        self.expect_full_syncs(1)
+        self.wait_for_writes(self.site)
+        self.compare(whole(self.source, self.site))
+
+    def switchover(self) -> None:
+        sites = self.source.address, self.site.address
+        with self.measured():
+            report = json.loads(self.run_tool("standby", "switchover", *sites, "--to", sites[1], "--json"))
+            self.writer.switch_to(self.site.port)
+            self.result.notes.append(f"reported a write pause of {report['write_pause_s']:.2f} s")
+        self.wait_for_writes(self.source)
+        self.compare(whole(self.source, self.site))
+        self.end_tool(self.copier)
+
+
+class ToolsFromRedis(Tools):
+    source_kind = "redis-server-8.8"
+    target_arguments = ("--compat", "redis:8.8")
