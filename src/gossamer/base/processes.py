@@ -48,7 +48,7 @@ class Processes:
         raise NotImplementedError
 
     def kill_without_waiting(self, process_id: i64) -> None:
-        """Kill a child that creates and renames no files, so that its last system call can do no harm."""
+        """Kill a child whose last system call can do no harm."""
         self.kill(process_id)
 
     def reap_killed(self) -> None:

@@ -304,6 +304,10 @@ class ReplicationBackend:
         """How many replicas have acknowledged `offset`."""
         return 0
 
+    def greatest_lag_bytes(self) -> i64:
+        """How far the slowest server that has the data set is behind."""
+        return 0
+
     def acknowledged_offsets(self) -> list[int]:
         """All that count_at() and count_durable_at() depend on."""
         return []

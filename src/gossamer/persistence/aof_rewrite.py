@@ -37,7 +37,7 @@ from gossamer.persistence.aof_content import CommandsEncoder
 from gossamer.persistence.aof_format import ChecksumState
 from gossamer.persistence.encoder import Encoder, write_keyspace
 from gossamer.persistence.forkless.snapshot import Plan
-from gossamer.persistence.jobs import FORK, NO_METHOD, RemoveTask, SnapshotJobs
+from gossamer.persistence.jobs import FORK, NO_METHOD, POSTPONEMENTS_MAX, RemoveTask, SnapshotJobs
 from gossamer.persistence.manifest import (
     HISTORY,
     AofFile,
@@ -124,6 +124,7 @@ class Rewrites:
         self.child_status: i64 = 0
         self.catching_up: bool = False  # a rewrite has started and is waiting for a sync
         self.scheduled: bool = False
+        self.postponements: i64 = 0  # since a rewrite last ended
         self.base_is_rdb: bool = True
         self.since_s: i64 = -1
         self.last_duration_s: i64 = -1
@@ -166,6 +167,13 @@ class Rewrites:
     def current_bytes(self) -> i64:
         """The total size of the files that would be loaded."""
         return self.listed_bytes + self.aof.written_bytes if self.state != OFF else 0
+
+    def new_base_bytes(self) -> i64:
+        """How much the running rewrite has written; 0 if that is unknown."""
+        try:
+            return self.size_of(self.temporary) if self.child_id != -1 else i64(0)
+        except OSError:
+            return 0
 
     def in_progress(self) -> bool:
         """Whether a rewrite is in progress, including its initial wait for a sync."""
@@ -518,7 +526,7 @@ class Rewrites:
             self.finish(self.child_status)
 
     def finish_ended(self) -> None:
-        """Before a shutdown, finish a rewrite whose child has already exited."""
+        """Finish a rewrite whose child has already exited."""
         if self.child_id == -1:
             return
         if not self.child_ended:
@@ -530,6 +538,7 @@ class Rewrites:
 
     def finish(self, status: i64) -> None:
         """Handle the child's exit."""
+        self.postponements = 0
         temporary = self.temporary
         self.child_ended = False
         self.last_copied_bytes = self.jobs.copied_bytes()
@@ -679,7 +688,21 @@ class Rewrites:
             self.remove_quietly(self.temporary_increment())
         self.state = OFF
 
-    def cancel(self) -> None:
+    def postpone(self) -> None:
+        """Abort a rewrite for more urgent work, and repeat it afterwards. Not the first, which commits wait for."""
+        if self.state != ON:
+            return
+        self.finish_ended()
+        if self.in_progress() and self.postponements < POSTPONEMENTS_MAX:
+            self.log.notice("The AOF rewrite is postponed for the sync of a quorum member")
+            self.cancel(False)
+            self.postponements += 1
+            self.scheduled = True
+
+    def is_postponed(self) -> bool:
+        return self.scheduled and self.postponements > 0
+
+    def cancel(self, waits: bool = True) -> None:
         """Abort a rewrite in progress."""
         self.scheduled = False
         self.catching_up = False
@@ -688,7 +711,10 @@ class Rewrites:
             return
         if not self.child_ended:
             self.log.notice(f"Killing running AOF rewrite child: {self.child_id}")
-            self.jobs.kill(self.child_id)
+            if waits:
+                self.jobs.kill(self.child_id)
+            else:
+                self.jobs.kill_without_waiting(self.child_id)
         self.child_ended = False
         self.remove_job_output()
         self.child_id = -1

@@ -45,7 +45,8 @@ class PersistenceInfo:
         now_s = int(persistence.engine.loop_state.now_us // 1_000_000)
         steps_s = int(persistence.engine.clock.steps_us // 1_000_000)
         is_saving = snapshots.in_background() or persistence.transfer_runs
-        info_fields[b"rdb_bgsave_in_progress"] = 1 if is_saving else 0
+        # A client that waits for the end of its BGSAVE must not take a postponed one for complete.
+        info_fields[b"rdb_bgsave_in_progress"] = 1 if is_saving or snapshots.is_postponed() else 0
         info_fields[b"rdb_last_save_time"] = int(snapshots.last_save_s) + steps_s
         info_fields[b"rdb_last_bgsave_status"] = b"ok" if snapshots.last_background_ok else b"err"
         info_fields[b"rdb_last_bgsave_time_sec"] = int(snapshots.last_bgsave_duration_s)
@@ -81,7 +82,7 @@ class PersistenceInfo:
         info_fields[b"aof_enabled"] = 1 if rewrites.state != OFF else 0
         # A rewrite counts as in progress until the old files are deleted, so a client that waits for it sees the
         # final state.
-        unfinished = rewrites.in_progress() or len(rewrites.removing) > 0
+        unfinished = rewrites.in_progress() or rewrites.is_postponed() or len(rewrites.removing) > 0
         info_fields[b"aof_rewrite_in_progress"] = 1 if unfinished else 0
         info_fields[b"aof_rewrite_scheduled"] = 1 if rewrites.scheduled else 0
         info_fields[b"aof_last_rewrite_time_sec"] = int(rewrites.last_duration_s)

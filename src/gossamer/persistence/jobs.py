@@ -27,6 +27,7 @@ from gossamer.persistence.forkless.spool import Spool, SpoolDirectory
 NO_METHOD: Final = b"none"
 FORK: Final = b"fork"
 FORKLESS: Final = b"forkless"
+POSTPONEMENTS_MAX: Final = 3  # of one save or rewrite, so that a member whose syncs fail cannot starve it
 STEPS_PER_SLICE: Final = 4096  # ends a slice if the clock stands still
 
 # The first snapshot imports these, which takes about 25 ms. A server with much data imports them before, one at a time.
@@ -212,7 +213,7 @@ class SnapshotJobs:
         self.abandon()
 
     def kill_without_waiting(self, process_id: i64) -> None:
-        """As `kill`, for a job that only writes to what was opened for it."""
+        """As `kill`, for a job that only writes to what was opened for it, or whose file is removed next."""
         if self.forkless is None:
             self.processes.kill_without_waiting(process_id)
         else:

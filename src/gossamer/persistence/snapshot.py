@@ -23,7 +23,7 @@ from gossamer.engine.interfaces import SnapshotBackend
 from gossamer.engine.observation.latency import LatencyMonitor
 from gossamer.persistence.forkless.destinations import ON_LOOP, REPLACING
 from gossamer.persistence.forkless.snapshot import Plan
-from gossamer.persistence.jobs import FORK, NO_METHOD, SnapshotJobs
+from gossamer.persistence.jobs import FORK, NO_METHOD, POSTPONEMENTS_MAX, SnapshotJobs
 from gossamer.persistence.rdb_content import SnapshotContent
 from gossamer.rdb.loader import LoadReport
 
@@ -35,6 +35,7 @@ OTHER_CHILD: Final = (
 FAILED: Final = b"ERR"
 
 RETRY_DELAY_S: Final = 5  # the delay before a save point retries after a failure
+RECOVERY_DELAY_S: Final = 3600  # the longest that a save point waits for a member to catch up
 INCREMENTAL_SYNC_BYTES: Final = 4 << 20
 
 
@@ -90,6 +91,8 @@ class Snapshots(SnapshotBackend):
         self.last_background_try_s: i64 = 0
         self.last_copied_bytes: i64 = 0  # copy-on-write size of the last child
         self.scheduled: bool = False
+        self.postponements: i64 = 0  # of the save that runs or is scheduled
+        self.is_recovering: bool = False  # this quorum member syncs or catches up
         self.load_warnings: list[str] = []
         self.other_child_active: bool = False  # an AOF rewrite or a transfer to a replica is running
         self.before_writing: Callable[[], None] | None = None  # called at the instant of each snapshot
@@ -225,6 +228,8 @@ class Snapshots(SnapshotBackend):
         return True
 
     def fork(self) -> bool:
+        if not self.scheduled:
+            self.postponements = 0
         self.scheduled = False
         self.saves += 1
         self.dirty_at_start = self.content.keyspace.state.dirty
@@ -252,6 +257,7 @@ class Snapshots(SnapshotBackend):
 
     def finish_background(self, status: i64) -> None:
         """Handle the child's exit."""
+        self.postponements = 0
         if status == 0:
             self.log.notice("Background saving terminated with success")
             self.record_success(self.dirty_at_start)
@@ -286,6 +292,23 @@ class Snapshots(SnapshotBackend):
         if not self.in_background():
             return
         self.jobs.kill(self.child_id)
+        self.postponements = 0
+        self.forget_child()
+
+    def postpone(self) -> None:
+        """Abort a background save for more urgent work, and repeat it afterwards."""
+        self.reap()
+        if self.in_background() and self.postponements < POSTPONEMENTS_MAX:
+            self.log.notice("Background saving is postponed for the sync of a quorum member")
+            self.jobs.kill_without_waiting(self.child_id)
+            self.forget_child()
+            self.postponements += 1
+            self.scheduled = True
+
+    def is_postponed(self) -> bool:
+        return self.scheduled and self.postponements > 0
+
+    def forget_child(self) -> None:
         self.remove_child_output()
         self.background_since_s = -1
         self.child_id = -1
@@ -298,14 +321,19 @@ class Snapshots(SnapshotBackend):
         if not self.scheduled:
             return super().cancel()
         self.scheduled = False
+        self.postponements = 0
         return b"Scheduled background saving cancelled"
 
-    def cron(self) -> None:
-        """Check whether the child has exited and whether a snapshot is due."""
+    def reap(self) -> None:
         if self.in_background():
             status = self.jobs.exit_status(self.child_id)
             if status is not None:
                 self.finish_background(status)
+
+    def cron(self) -> None:
+        """Check whether the child has exited and whether a snapshot is due."""
+        if self.in_background():
+            self.reap()
             return
         if self.other_child_active:
             return
@@ -317,8 +345,9 @@ class Snapshots(SnapshotBackend):
         if dirty == 0:
             return
         now_s = self.now_s()
+        delay_s: i64 = RECOVERY_DELAY_S if self.is_recovering else 0
         for seconds, changes in self.config.save_points():
-            if dirty >= changes and now_s - self.last_save_s > seconds:
+            if dirty >= changes and now_s - self.last_save_s - delay_s > seconds:
                 if self.last_background_ok or now_s - self.last_background_try_s > RETRY_DELAY_S:
                     self.log.notice(f"{changes} changes in {seconds} seconds. Saving...")
                     self.fork()

@@ -377,6 +377,8 @@ class IncomingSnapshot(LinkBackend):
         arriving = self.arriving
         if arriving is not None and not arriving.pieces and not arriving.whole:
             return 1
+        if arriving is not None and arriving.pieces:
+            self.link.record_own_delay()
         if self.engine.guard.is_out_of_room:  # a forkless snapshot still holds the old data set
             return 1
         self.stepping = True
@@ -482,6 +484,8 @@ class IncomingSnapshot(LinkBackend):
 
     def resume_appending(self) -> None:
         """Restart the AOF from the new data set. If that fails the server exits, since writes would not be durable."""
+        if self.link.replicas.quorum.is_on():  # it confirms no write until the AOF is rewritten
+            self.persistence.snapshots.postpone()
         for _ in range(APPENDING_ATTEMPTS):
             if self.persistence.resume_appending():
                 return

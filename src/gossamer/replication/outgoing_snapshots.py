@@ -145,6 +145,20 @@ class OutgoingSnapshots(TransferBackend):
             and not self.engine.server_flags.bits & SERVER_LOADING
         )
 
+    def make_way_for_member(self) -> None:
+        persistence = self.persistence
+        persistence.snapshots.postpone()
+        persistence.rewrites.postpone()
+        persistence.watch_children()
+        # This server cannot repeat the snapshot of a backup or another replica, so only an outage ends one.
+        if self.replicas.quorum.has_group() and not self.engine.reply_hold.is_serving:
+            for replica in self.receivers():
+                if not replica.quorum_log:
+                    self.log.notice(
+                        f"Disconnecting {replica.label()}: the quorum needs a member's sync first"
+                    )
+                    replica.client.transport.close()
+
     def runs_to_disk(self) -> bool:
         return self.child_id != -1 and self.path != ""
 

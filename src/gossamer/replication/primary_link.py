@@ -125,6 +125,7 @@ class PrimaryLink:
         self.taken_bytes: i64 = 0
         self.mark: bytes = b""
         self.header_seen: bool = False
+        self.owes_keepalive: bool = False
         self.has_timer: bool = False  # for `retry_waiting`
 
     # -- choosing the primary -----------------------------------------------------------------------------
@@ -555,6 +556,11 @@ class PrimaryLink:
             keep -= 1
         return size - keep
 
+    def record_own_delay(self) -> None:
+        """A diskless load has unread bytes, as while it frees the old data set: neither side must time out."""
+        self.last_received_us = self.engine.loop_state.now_us
+        self.owes_keepalive = True
+
     def complete_snapshot(self) -> None:
         self.enter(LOADING)
         self.backend.hold(True)
@@ -691,7 +697,8 @@ class PrimaryLink:
                 "Timeout receiving bulk data from MASTER... If the problem persists try to set the 'repl-timeout' "
                 "parameter in redis.conf to a larger value."
             )
-        elif self.state == LOADING:
+        elif self.state == LOADING or (self.state == TRANSFER and self.owes_keepalive):
+            self.owes_keepalive = False
             self.backend.send(b"\n")
         elif self.state == CONNECTED and engine.loop_state.now_us - self.last_received_us > timeout_us:
             self.log.notice("MASTER timeout: no data nor PING received...")

@@ -54,6 +54,9 @@ class TransferBackend:
         """Whether a snapshot may start now, which requires that no child process runs."""
         raise NotImplementedError
 
+    def make_way_for_member(self) -> None:
+        """Interrupt the routine work that keeps a quorum member's snapshot from starting."""
+
     def start(self, replicas: list[Replica], to_disk: bool) -> bool:
         """Start a snapshot for these replicas, which share one filter and version; False on failure."""
         raise NotImplementedError
@@ -269,7 +272,9 @@ class Replicas(ReplicationBackend):
         """Start a partial resync if the backlog covers the offset."""
         stream = self.stream
         backlog = stream.backlog
-        if backlog is None or not stream.shares_history(replication_id, offset):
+        if backlog is None:
+            return False
+        if not stream.shares_history(replication_id, offset) and not self.quorum.shares_log(replica, offset):
             return False
         stream.seal()
         if not backlog.holds(offset):
@@ -339,6 +344,10 @@ class Replicas(ReplicationBackend):
             if self.quorum.refusal_to_supply(member):  # this server has lost its log since the PSYNC
                 member.client.transport.close()
         waiting = [replica for replica in self.by_client.values() if replica.state == WAIT_START]
+        members = [replica for replica in waiting if replica.quorum_log]
+        if members:
+            waiting = members
+            self.backend.make_way_for_member()
         if not waiting or not self.backend.may_start():
             return
         config = self.engine.config
@@ -412,6 +421,10 @@ class Replicas(ReplicationBackend):
 
     def count_at(self, offset: i64) -> i64:
         return sum([1 for r in self.by_client.values() if r.state == ONLINE and r.acknowledged >= offset])
+
+    def greatest_lag_bytes(self) -> i64:
+        offsets = [int(r.acknowledged) for r in self.by_client.values() if r.is_server and r.acknowledged > 0]
+        return self.offset() - min(offsets) if offsets else i64(0)
 
     def acknowledged_offsets(self) -> list[int]:
         online = [each for each in self.by_client.values() if each.state == ONLINE]
@@ -499,7 +512,8 @@ class Replicas(ReplicationBackend):
             elif (
                 replica.state == WAIT_END
                 and replica.left_of_snapshot > 0
-                and self.engine.loop_state.now_us - replica.progress_us > timeout_us
+                and self.engine.loop_state.now_us - max(replica.progress_us, replica.keepalive_us)
+                > timeout_us
             ):
                 self.log.notice(f"Disconnecting timedout replica (full sync): {replica.label()}")
                 replica.client.transport.close()  # otherwise it would stall the other replicas forever

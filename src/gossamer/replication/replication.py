@@ -35,6 +35,7 @@ from gossamer.replication.primary_link import CONNECTING, PrimaryLink
 from gossamer.replication.quorum.hooks import EVERYTHING
 from gossamer.replication.quorum.info import add_quorum_info_fields
 from gossamer.replication.quorum.service import QuorumService
+from gossamer.replication.recovery import recovery_progress
 from gossamer.replication.replica import BULK, ONLINE, Replica
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.role import Role
@@ -256,6 +257,9 @@ class Replication:
         self.replicas.safe_start.add_info_fields(info_fields)
         self.replicas.protection.add_info_fields(info_fields)
         self.link.add_info_fields(info_fields)
+        recovery = recovery_progress(self.quorum)
+        if recovery:
+            info_fields[b"recovery_progress"] = recovery
         if self.quorum.is_on():
             add_quorum_info_fields(info_fields, self.quorum)
         sync = self.sync

@@ -93,6 +93,9 @@ class MigrationJob:
         self.claim_deadline_ms: i64 = 0
         # For an import: the offset that this node's replicas should reach before it asks for the slots.
         self.last_offset: i64 = 0
+        # For an import that has all keys: the least lag of this node's replicas so far, and when it was seen.
+        self.least_lag_bytes: i64 = -1
+        self.least_lag_ms: i64 = 0
         self.pause_length_ms: i64 = 0
         self.hands_over: bool = False  # both ends support the protocol of handover.py
         self.record: Handover | None = None

@@ -71,6 +71,7 @@ DRAIN_MS: Final = 1000  # pause after this time, even if the send buffer is stil
 REPLICAS_MS: Final = 2000  # how long the target waits for its replicas to receive every write
 # How long a handover pauses all writes. After that, only writes to its slots are refused.
 HANDOVER_PAUSE_MS: Final = 1000
+REPLICA_LAG_BYTES: Final = 8 << 20  # a replica applies this much in a fraction of a second
 SMALL_BYTES: Final = 64 * 1024
 TOO_MUCH_BYTES: Final = 32 << 20  # a larger send buffer pauses writers
 VERSION_WITH_JOBS: Final = 9
@@ -322,9 +323,7 @@ class SlotJobs:
             if job.state == WAITING_FOR_ACK:
                 self.enter(job, RECEIVING)
         elif word == b"snapshot-eof" and job.state == RECEIVING:
-            job.claim_deadline_ms = self.core.now_ms + PAUSE_MS - GRANTED_MS
-            self.answer(client, b"REQUEST-HANDOVER" if job.hands_over else b"REQUEST-PAUSE")
-            self.enter(job, WAITING_FOR_PAUSED)
+            self.try_request_pause(job, client)
         elif word == b"capa handover" and job.state == WAITING_FOR_ACK:
             self.accept_handover(job, client)
         elif word == b"paused" and job.state == WAITING_FOR_PAUSED and job.hands_over:
@@ -351,6 +350,22 @@ class SlotJobs:
             self.fail(job, text % replica.node_id)
         elif job.task_id != job.name:
             self.answer(client, b"TASK:" + job.task_id)
+
+    def try_request_pause(self, job: MigrationJob, client: Client) -> None:
+        """Let the replicas catch up with the imported keys first: once writes are paused, they have only seconds."""
+        now_ms: i64 = self.core.now_ms
+        replication = self.engine.backends.replication
+        lag_bytes: i64 = replication.greatest_lag_bytes()
+        if job.least_lag_bytes < 0 or lag_bytes < job.least_lag_bytes:
+            job.least_lag_bytes = lag_bytes
+            job.least_lag_ms = now_ms
+        is_gaining: bool = now_ms - job.least_lag_ms < self.engine.config.settings.repl_timeout * 1000
+        if lag_bytes > REPLICA_LAG_BYTES and is_gaining and not self.core.group.exists():
+            replication.ask_for_acknowledgements()
+            return
+        job.claim_deadline_ms = now_ms + PAUSE_MS - GRANTED_MS
+        self.answer(client, b"REQUEST-HANDOVER" if job.hands_over else b"REQUEST-PAUSE")
+        self.enter(job, WAITING_FOR_PAUSED)
 
     def try_request(self, job: MigrationJob) -> None:
         """Ask for the slots once the replicas have every write: one may soon have to replace this node."""
@@ -560,6 +575,8 @@ class SlotJobs:
         elif client is not None and client.closed:
             text = b"Connection lost to source. Check CLUSTER GETSLOTMIGRATIONS on the source node for "
             self.fail(job, text + b"more information.")
+        elif client is not None and job.state == RECEIVING and job.least_lag_bytes >= 0:
+            self.try_request_pause(job, client)
         elif job.state == WAITING_FOR_PAUSED and job.paused_ms:
             self.try_request(job)
         if job.is_over() or job.record is not None or now_ms - job.ack_sent_ms < ACK_EVERY_MS:

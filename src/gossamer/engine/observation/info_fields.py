@@ -294,6 +294,7 @@ SECTIONS: Final = {
         master_link_down_since_seconds -
         master_sync_last_error -
         master_sync_refused -
+        recovery_progress -
         replica_diverged -
         replica_diverged_reason -
         slave_priority -

@@ -280,7 +280,8 @@ class Preference:
             return member_id == self.target and self.plan_holds(offset)
         if paused_ticks >= BEST_ONLY_TICKS:
             return True
-        ranks = [successor_rank(each.heartbeat) for each in self.followers(0, VOTE_SYNC_MAX_US)]
+        caught_up: i64 = self.offsets[0] if self.offsets else 0
+        ranks = [successor_rank(each.heartbeat) for each in self.followers(caught_up, VOTE_SYNC_MAX_US)]
         for view in self.elector.peers():
             theirs = view.heartbeat
             if theirs.member_id == member_id and theirs.replica_priority != UNREPORTED:

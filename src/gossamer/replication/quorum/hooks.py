@@ -49,6 +49,13 @@ class QuorumHooks:
         """Why the replica may not receive a snapshot or the stream now; empty if it may."""
         return ""
 
+    def shares_log(self, replica: Replica, offset: i64) -> bool:
+        """Whether the terms show that a member's log, which ends before `offset`, is a prefix of this node's.
+
+        Replication IDs may not: a node that lags at a failover takes the new ID before the end of the old one.
+        """
+        return False
+
     def before_failover(self, target: bytes) -> None:
         """FAILOVER is about to begin; `target` is host:port, or empty. Raises CommandError."""
 

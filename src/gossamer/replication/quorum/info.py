@@ -21,8 +21,9 @@ def state_name(machine: Quorum) -> bytes:
     return b"conflict" if machine.has_conflict() else b"electing"
 
 
-def member_state(machine: Quorum, member: Member) -> bytes:
-    """A member's state for INFO. `syncing` means that it is attached, but confirms no writes yet."""
+def member_state(service: QuorumService, member: Member) -> bytes:
+    """A member's state for INFO. `syncing` means that it is attached, but confirms no recent writes."""
+    machine = service.machine
     if member.member_id == machine.vote.member_id:
         return b"self"
     if machine.state == FOLLOWER:
@@ -31,8 +32,8 @@ def member_state(machine: Quorum, member: Member) -> bytes:
     if peer is None:
         return b"absent"
     report = peer.report
-    is_counted: bool = report.is_linked and report.term == machine.vote.term and report.acknowledged > 0
-    return b"online" if is_counted else b"syncing"
+    is_counted: bool = report.is_linked and report.term == machine.vote.term
+    return b"online" if is_counted and not service.catching_up.is_behind(report.acknowledged) else b"syncing"
 
 
 def twin_lines(service: QuorumService, members: list[Member]) -> list[bytes]:
@@ -83,7 +84,7 @@ def add_quorum_info_fields(info_fields: InfoFields, service: QuorumService) -> N
     online: i64 = 0
     # Tools connect to these addresses, and those in a foreign log are the original's.
     for number, member in enumerate([] if service.group.has_foreign_log() else members):
-        state = member_state(machine, member)
+        state = member_state(service, member)
         line = b"id=%b,address=%b,state=%b" % (member.member_id, member.address, state)
         peer = machine.peers.get(member.member_id)
         if peer is not None and machine.state != FOLLOWER:

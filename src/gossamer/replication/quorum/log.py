@@ -20,6 +20,11 @@ from gossamer.replication.quorum.messages import LogPosition, Membership
 ENTRY_PREFIX: Final = b"QUORUM "
 
 
+def entry_bytes(text: bytes) -> i64:
+    """The size in the stream of the PING with this argument."""
+    return len(b"*2\r\n$4\r\nPING\r\n$%d\r\n%b\r\n" % (len(text), text))
+
+
 @final
 class Log:
     def __init__(self, engine: Engine, persistence: Persistence, link: PrimaryLink) -> None:

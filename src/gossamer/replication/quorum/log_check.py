@@ -62,6 +62,8 @@ class LogCheck:
         self.manifest: Manifest = manifest
         self.synced: LogPosition = synced
         self.remaining: list[str] = [f"{directory}/{file.name}" for file in manifest.files()]
+        self.total_bytes: i64 = 0  # known after the first step
+        self.read_bytes: i64 = 0
         self.batches: LoadedBatches = LoadedBatches()
         self.unfinished: tuple[str, int] | None = None  # a file, and the size to which it must be cut
         # The current file
@@ -84,9 +86,9 @@ class LogCheck:
                 return True
             self.begin_file()
         elif self.snapshot_end:
-            self.read_snapshot(file.read(READ_BYTES))
+            self.read_snapshot(self.read(file))
         else:
-            self.read_commands(file.read(READ_BYTES))
+            self.read_commands(self.read(file))
         return False
 
     def close(self) -> None:
@@ -101,12 +103,20 @@ class LogCheck:
             raise DamagedLog(f"{self.name} is missing")
         return file
 
+    def read(self, file: InputFile) -> bytes:
+        data = file.read(READ_BYTES)
+        self.read_bytes += len(data)
+        return data
+
     def begin_file(self) -> None:
+        if not self.name:
+            for name in self.remaining:
+                self.total_bytes += file_bytes(self.disk, name)
         self.name = self.remaining.pop(0)
         file = self.open()
         self.file = file
         self.snapshot_end = b""
-        head = file.read(READ_BYTES)
+        head = self.read(file)
         is_snapshot: bool = self.name.endswith(".base.rdb")
         if not begins_snapshot(head):
             if is_snapshot:

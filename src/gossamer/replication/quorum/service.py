@@ -23,12 +23,13 @@ from gossamer.replication.group.hooks import GroupHooks
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
 from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.position import offset_of, position_of
-from gossamer.replication.primary_link import CONNECTED, HANDSHAKE, PrimaryLink
+from gossamer.replication.primary_link import CONNECTED, HANDSHAKE, LOADING, TRANSFER, PrimaryLink
+from gossamer.replication.quorum.catching_up import CatchingUp
 from gossamer.replication.quorum.channel import STATUS_PREFIX
 from gossamer.replication.quorum.control_link import ControlLink, own_address
 from gossamer.replication.quorum.controls import Controls
 from gossamer.replication.quorum.hooks import EVERYTHING, QuorumHooks
-from gossamer.replication.quorum.log import ENTRY_PREFIX, Log
+from gossamer.replication.quorum.log import ENTRY_PREFIX, Log, entry_bytes
 from gossamer.replication.quorum.machine import TICK_MS, Quorum, refusal_to_replace
 from gossamer.replication.quorum.messages import (
     CANDIDATE,
@@ -62,6 +63,9 @@ SLOW_WRITE_FACTOR: Final = 3  # how many times as long as the primary a replica 
 TRANSFER_BYTES_PER_TICK: Final = 1 << 20  # the least that a replica is expected to receive and store
 RESERVED_LINKS: Final = 32  # descriptors that clients leave to members, even under a low limit of open files
 SECOND_TICKS: Final = 1000 // TICK_MS
+STARTING_TICKS: Final = (
+    2 * TIMEOUT_TICKS
+)  # for a member to find its primary, and to learn how far behind it is
 
 
 def never_left(member: Member) -> bool:
@@ -101,6 +105,7 @@ class QuorumService(QuorumHooks):
         self.repair: Repair = Repair(persistence, self.state)
         persistence.check_log = self.repair.check_piece
         self.machine: Quorum = Quorum(ServerQuorumBackend(self))
+        self.catching_up: CatchingUp = CatchingUp(self.machine)
         self.control: ControlLink = ControlLink(self.machine, role, environment)
         self.is_started: bool = False  # the data set was loaded
         self.has_timer: bool = False
@@ -178,6 +183,7 @@ class QuorumService(QuorumHooks):
 
     def resume_log(self, fields: dict[bytes, bytes]) -> Membership | None:
         """Continue at the position of the AOF that was just loaded."""
+        self.catching_up.term_ends = []
         saved_position = position_of(fields, len(self.engine.keyspace.databases))
         membership = self.membership_in(fields) if saved_position.replication_id else None
         if membership is not None:
@@ -249,6 +255,7 @@ class QuorumService(QuorumHooks):
         aof.follow()
         self.link.set_server_flags()
         self.machine.address = own_address(self.link, b"")
+        self.persistence.snapshots.is_recovering = True  # until a tick finds otherwise
         self.machine.enable(self.own_vote(), membership, state)
         self.persistence.rewrites.add_checksums()
         self.start_timer()
@@ -263,6 +270,8 @@ class QuorumService(QuorumHooks):
         aof.batch_header = None
         aof.follow()
         hold.is_on = False
+        self.catching_up.term_ends = []
+        self.persistence.snapshots.is_recovering = False
         self.repair.end()
         self.close()
         self.link.set_server_flags()
@@ -347,6 +356,12 @@ class QuorumService(QuorumHooks):
             return "this primary is not confirmed by a majority of its quorum group"
         return ""
 
+    def shares_log(self, replica: Replica, offset: i64) -> bool:
+        if not replica.quorum_log:
+            return False
+        theirs = read_position(Words(replica.quorum_log))  # `refusal_to_supply` has checked it
+        return theirs.offset + 1 == offset and self.catching_up.is_prefix(theirs)
+
     def before_failover(self, target: bytes) -> None:
         self.group.before_failover(target)
 
@@ -373,13 +388,18 @@ class QuorumService(QuorumHooks):
 
     def on_marker(self, text: bytes) -> None:
         if self.is_on() and text.startswith(ENTRY_PREFIX):
+            before = self.machine.position()
             self.machine.apply(self.membership_in({MEMBERSHIP_FIELD: text[len(ENTRY_PREFIX) :]}))
+            if self.machine.position().term != before.term:
+                before.offset -= entry_bytes(text)
+                self.catching_up.record_term_end(before)
 
     def snapshot_fields(self) -> list[tuple[bytes, bytes]]:
         membership = self.machine.membership
         return [] if membership is None else [(MEMBERSHIP_FIELD, membership.encode())]
 
     def on_snapshot_loaded(self, fields: dict[bytes, bytes]) -> None:
+        self.catching_up.term_ends = []
         if self.is_on():
             self.machine.apply(self.membership_in(fields))
 
@@ -483,6 +503,8 @@ class QuorumService(QuorumHooks):
         machine.give_up_ticks = self.engine.config.settings.quorum_timeout * SECOND_TICKS
         self.allow_for_slow_writes()
         machine.tick()
+        self.catching_up.tick()
+        self.hold_save_points()
         if self.controls.observers:
             self.write_status(list(self.controls.observers), b"", machine.status())
         self.control.tick()
@@ -495,6 +517,27 @@ class QuorumService(QuorumHooks):
         if self.is_overdue() and not self.lacks_setup() and self.waiting_ticks % SECOND_TICKS == 0:
             self.close_waiting_clients()
         return TICK_MS
+
+    def catch_up_target(self) -> i64:
+        """The end of the log that this node follows or fetches, if it is far behind that; otherwise 0."""
+        machine = self.machine
+        if self.link.state != CONNECTED:
+            return 0
+        source, upstream = machine.source, machine.upstream
+        if source is not None and source.member_id in machine.peers:
+            return machine.peers[source.member_id].report.position.offset
+        if upstream is None or not upstream.position.exceeds(machine.position()):
+            return 0
+        return upstream.position.offset if self.catching_up.is_behind(machine.acknowledged()) else i64(0)
+
+    def hold_save_points(self) -> None:
+        """A periodic save would take the processor and the disk from a member that the group is waiting for."""
+        machine = self.machine
+        is_starting: bool = machine.ticks < STARTING_TICKS and not machine.is_serving
+        is_syncing: bool = self.link.state == TRANSFER or self.link.state == LOADING
+        self.persistence.snapshots.is_recovering = self.is_on() and (
+            is_starting or is_syncing or self.catch_up_target() > 0
+        )
 
     def allow_for_slow_writes(self) -> None:
         """Extend the timeouts by the duration and the size of the writes since the last tick, up to `repl-timeout`."""
@@ -571,7 +614,7 @@ class QuorumService(QuorumHooks):
             is_syncing: bool = any(
                 [each.quorum_log != b"" and not each.has_acknowledged for each in self.replicas.attached()]
             )
-            if is_syncing or len(membership.members) < MEMBERS_MIN:
+            if is_syncing or self.catching_up.makes_progress() or len(membership.members) < MEMBERS_MIN:
                 return False
         # After a restart it is down until it serves, or each round of a crash loop would reset the Sentinels' timers.
         return not machine.was_promoted or self.waiting_ticks >= TIMEOUT_TICKS
@@ -741,6 +784,7 @@ class ServerQuorumBackend(QuorumBackend):
         self.service.log.append(membership)
 
     def start_writing(self) -> None:
+        self.service.catching_up.record_term_end(self.service.machine.position())
         self.service.role.start_writing()
 
     def stop_writing(self) -> None:

@@ -1,0 +1,57 @@
+"""Members that are attached but behind: whether they can resume, whether they count, and whether they progress.
+
+A member that returns may follow the stream for minutes before it has the end of the log.
+"""
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.replication.quorum.messages import LogPosition
+from gossamer.replication.quorum.node import TIMEOUT_TICKS, QuorumNode
+
+TERMS_MAX: Final = 64
+
+
+@final
+class CatchingUp:
+    def __init__(self, node: QuorumNode) -> None:
+        self.node: QuorumNode = node
+        # Where this node's log ended before each new term, since the log was last loaded or replaced.
+        self.term_ends: list[LogPosition] = []
+        self.commits: list[int] = []  # the commit offset at each of the last ticks
+        self.lacking_bytes: i64 = 0  # of the log that a new leader must commit, summed over its members
+        self.progress_until_tick: i64 = 0
+
+    def record_term_end(self, end: LogPosition) -> None:
+        self.term_ends = self.term_ends[1 - TERMS_MAX :] + [end]
+
+    def is_prefix(self, theirs: LogPosition) -> bool:
+        """Whether this node's log continues one that ends in an earlier term. A term has only one writer."""
+        if not theirs.group or theirs.group != self.node.position().group:
+            return False
+        for end in self.term_ends:
+            if end.group == theirs.group and end.term == theirs.term and theirs.offset <= end.offset:
+                return True
+        return False
+
+    def tick(self) -> None:
+        node = self.node
+        self.commits.append(int(node.committed))
+        if len(self.commits) > TIMEOUT_TICKS:
+            self.commits.pop(0)
+        lacking: i64 = 0
+        if not node.is_serving:
+            for report in node.attached_members():
+                lacking += max(node.serves_from - report.position.offset, 0)
+        if 0 < lacking < self.lacking_bytes:
+            self.progress_until_tick = node.ticks + TIMEOUT_TICKS
+        self.lacking_bytes = lacking
+
+    def is_behind(self, acknowledged: i64) -> bool:
+        """Whether a member lacks writes that were committed TIMEOUT_TICKS ago."""
+        return acknowledged <= 0 or acknowledged < min([int(self.node.committed), *self.commits])
+
+    def makes_progress(self) -> bool:
+        """Whether a member that this new leader waits for has just applied more of the log."""
+        return self.node.ticks < self.progress_until_tick
