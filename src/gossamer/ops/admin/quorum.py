@@ -33,8 +33,10 @@ LINKS_WAIT_S: Final = 2.0
 FAILURE_NOTICED_S: Final = 5.0
 
 
-def find_groups(session: Session, target: Target, opened: OpenSystem) -> list[QuorumGroup]:
-    groups = groups_in(session, target, opened)
+def find_groups(
+    session: Session, target: Target, opened: OpenSystem, with_starting: bool = False
+) -> list[QuorumGroup]:
+    groups = groups_in(session, target, opened, with_starting)
     if not groups:
         raise Stop(f"[ERR] No reachable server of {target} has durability quorum.")
     return groups
@@ -42,7 +44,7 @@ def find_groups(session: Session, target: Target, opened: OpenSystem) -> list[Qu
 
 def run_status(session: Session, target: Target) -> int:
     with open_system(target, session.connect) as opened:
-        groups = find_groups(session, target, opened)
+        groups = find_groups(session, target, opened, with_starting=True)
         shards = [report_group(session, group, opened) for group in groups]
         for shard in opened.system.shards:
             if all(group.shard is not shard for group in groups) and shard.primary.slots:
@@ -77,8 +79,13 @@ def report_group(session: Session, group: QuorumGroup, opened: OpenSystem) -> di
     is_complete = status.is_serving and not status.offline()
     is_healthy = is_complete and survives is not False and not any(twin.is_refused for twin in status.twins)
     hidden = group.hidden_primary()
+    starting = [each for each in group.participants if each.is_starting()]
     if hidden and not primaries:
         session.print_line(f"[ERR] {hidden}")
+    elif starting and not primaries:
+        session.print_line(
+            f"[ERR] No primary yet: {number_of(len(starting), 'server is', 'servers are')} loading"
+        )
     elif not primaries:
         answers = any(each.server.is_primary and not each.status.state for each in group.participants)
         fault = "lacks durability quorum" if answers else "does not answer"
@@ -97,26 +104,43 @@ def report_group(session: Session, group: QuorumGroup, opened: OpenSystem) -> di
         session.print_line(f"    {CHECK_THIS_HOST}")
     elif group.missing() and not status.is_serving:
         session.print_line(f"    {group.describe_majority()}")
-        if not group.has_majority():
+        if len(group.members()) + len(starting) < status.majority():
             session.print_line(f"    Start the missing members. {LAST_RESORT}")
     answering = {each.status.member_id: each.status for each in group.participants}
     members = []
+    shown = [best] if status.state else []
     for member in status.members:
         own = answering.get(member.member_id)
         state = "primary" if member.state == "self" else member.state
         if not primaries:
             state = "answers" if own else "unknown" if hidden else "absent"
         log = ", log at term {}, offset {}".format(*own.position) if own else ""
-        session.print_line(f"    {member.member_id} {member.address} {state}{log}")
-        members.append(asdict(member) | {"state": state, "position": own.position if own else None})
+        progress = own.recovery if own else None
+        # A server that loads has no member ID yet, and one with a new disk has another.
+        address = member.parsed_address()
+        if not own and address and (returning := group.find(address)) and returning.status.recovery:
+            state, progress = "syncing", returning.status.recovery
+            shown.append(returning)
+        activity = f": {progress}" if progress else ""
+        session.print_line(f"    {member.member_id} {member.address} {state}{activity}{log}")
+        members.append(
+            asdict(member)
+            | {"state": state, "position": own.position if own else None}
+            | {"progress": asdict(progress) if progress else None}
+        )
     ids = status.member_ids()
     others = [each for each in group.participants if each.status.member_id not in ids and each is not best]
-    for each in others:
+    for each in group.participants:
+        if each.status.member_id in ids or each in shown:
+            continue
+        if each.status.recovery and (each.status.state or each in starting):
+            session.print_line(f"    {each.server} is {each.status.recovery}")
+            continue
         reason = each.status.problem or (
             "has not joined yet" if each.status.state else "lacks durability quorum"
         )
         session.print_line(f"    {each.server} is no member: {reason}")
-    for node in status.nodes:
+    for node in () if best in starting else status.nodes:
         if not group.find(node.address) and all(m.parsed_address() != node.address for m in status.members):
             is_heard = node.state != "unreachable"
             why = (
@@ -126,7 +150,7 @@ def report_group(session: Session, group: QuorumGroup, opened: OpenSystem) -> di
             )
             session.print_line(f"    {node.address} is no member: it is in group-members, but {why}")
     for absent, reason in opened.absent:
-        if absent in group.shard.nodes():
+        if absent in group.shard.nodes() and not group.find(absent.address):
             session.print_line(f"    no answer from {absent.address}: {reason}")
     for link in broken:
         session.print_line(f"    {link}")
@@ -149,7 +173,8 @@ def report_group(session: Session, group: QuorumGroup, opened: OpenSystem) -> di
         "members": members,
         "twins": [asdict(twin) for twin in status.twins],
         "damaged_files": damaged,
-        "non_members": [str(each.server) for each in others],
+        "non_members": [str(each.server) for each in others if each not in starting],
+        "progress": {server: asdict(each.recovery) for server, each in servers.items() if each.recovery},
     }
 
 

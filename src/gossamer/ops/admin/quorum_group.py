@@ -13,7 +13,7 @@ from typing import Final
 from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.discovery import DiscoveredNode, Shard
+from gossamer.ops.common.discovery import OTHER_SERVER, DiscoveredNode, Shard
 from gossamer.ops.common.quorum import QuorumMember, QuorumStatus
 from gossamer.ops.common.replication import ReplicationStatus, status_of
 from gossamer.ops.common.session import Session
@@ -30,6 +30,11 @@ class Participant:
 
     server: InspectedServer
     status: QuorumStatus
+
+    def is_starting(self) -> bool:
+        """Whether it is loading its own files, and so cannot say yet if it is a member."""
+        is_syncing = ReplicationStatus(self.status.info).is_replica
+        return self.status.recovery is not None and not self.status.state and not is_syncing
 
 
 @dataclass
@@ -92,20 +97,38 @@ class QuorumGroup:
         return others
 
 
-def groups_in(session: Session, target: Target, opened: OpenSystem) -> list[QuorumGroup]:
+def groups_in(
+    session: Session, target: Target, opened: OpenSystem, with_starting: bool = False
+) -> list[QuorumGroup]:
     """The shards in which a server has `durability quorum`. Further connections are added to `opened`."""
     groups = []
     for shard in opened.system.shards:
         servers = [server for server in opened.servers if server.node in shard.nodes()]
         group = QuorumGroup(shard, [Participant(server, quorum_of(server)) for server in servers])
-        if any(each.status.state for each in group.participants):
+        if with_starting and opened.system.kind != "cluster":
+            add_unrelated(session, target, opened, group)
+        if any(each.status.state or (with_starting and each.is_starting()) for each in group.participants):
             if opened.system.kind != "cluster":
-                add_unlisted(session, target, opened, group)
+                add_unlisted(session, target, opened, group, with_starting)
             groups.append(group)
     return groups
 
 
-def add_unlisted(session: Session, target: Target, opened: OpenSystem, group: QuorumGroup) -> None:
+def add_unrelated(session: Session, target: Target, opened: OpenSystem, group: QuorumGroup) -> None:
+    """Add servers that only seemed unrelated, because one that loads its log has no replication history yet."""
+    has_no_history = any(each.server.is_primary and each.is_starting() for each in group.participants)
+    for node in [node for node, reason in opened.absent if reason == OTHER_SERVER]:
+        with suppress(Unreachable, Refused):
+            server = InspectedServer(node, session.connect(node.address, target.access))
+            opened.servers.append(server)
+            found = Participant(server, quorum_of(server))
+            if found.is_starting() or (has_no_history and found.status.state):
+                group.participants.append(found)
+
+
+def add_unlisted(
+    session: Session, target: Target, opened: OpenSystem, group: QuorumGroup, with_starting: bool
+) -> None:
     """Add servers that discovery missed: without their primary, replicas know each other only from the member list."""
     name = group.best().status.group
     tried = [node.address for node, _ in opened.absent]
@@ -124,7 +147,8 @@ def add_unlisted(session: Session, target: Target, opened: OpenSystem, group: Qu
             is_known = status.member_id in [
                 each.status.member_id for each in group.participants if each.status.state
             ]
-            if not is_known and (status.group == name or follows_member(server, group)):
+            is_returning = with_starting and Participant(server, status).is_starting()
+            if not is_known and (status.group == name or is_returning or follows_member(server, group)):
                 group.participants.append(Participant(server, status))
 
 

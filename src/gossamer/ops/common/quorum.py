@@ -14,6 +14,7 @@ from typing import Final
 
 from gossamer.base.info import subfields
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.recovery import recovery_in
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import PORT_MAX, Address
 
@@ -80,6 +81,7 @@ class QuorumStatus:
         self.is_follower = self.state == "follower"
         # A primary in one of these states refuses data commands.
         self.is_unavailable = self.state in ("electing", "stalled", "conflict")
+        self.recovery = recovery_in(fields)  # also while it loads, and so has no state yet
         self.problem = text("problem")
         self.member_id = text("id")
         self.group = text("group")  # an ID; empty until this server has created the group or received its log

@@ -75,9 +75,11 @@ class ReplicationStatus:
         self.is_link_down = fields.get("master_link_status") == "down"  # false for a primary
         self.is_read_only = fields.get("slave_read_only") == "1"
         self.is_syncing = fields.get("master_sync_in_progress") == "1"
+        self.recovery = self.quorum.recovery
         self.sync_progress = (  # bytes of the snapshot that it has received, and that it has loaded
             fields.number("master_sync_read_bytes"),
             fields.number("loading_loaded_bytes"),
+            self.recovery.done_bytes if self.recovery else None,
         )
         self.unlinked_s = fields.number("master_link_down_since_seconds")
         self.refusal = fields.get("master_sync_refused")  # why its guard refuses the primary's data set
