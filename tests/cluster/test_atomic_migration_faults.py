@@ -413,3 +413,21 @@ def test_a_promoted_replica_keeps_a_lost_slot_that_was_emptied_and_filled_within
         assert primary.call("WAIT", 1, 20_000).value == 1
         assert replica.call("CLUSTER", "FAILOVER", "TAKEOVER").raw == OK
         assert replica.call("KEYS", "*").plain() == [KEY.encode()]
+
+
+def test_writes_are_not_paused_until_the_targets_replica_has_caught_up(cluster):
+    target = cluster.nodes[1]
+    target.value("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+    with target.client() as replica:
+        replica.call("REPLCONF", "listening-port", target.port, "capa", "stops-at-errors")
+        replica.send("PSYNC", "?", -1)
+        wait_until(lambda: "online" in target.info().get("slave0", ""))
+        replica.send("REPLCONF", "ACK", 1)
+        with as_source(cluster) as source:
+            source.send("SET", KEY, b"x" * (9 << 20))
+            source.send(*SYNC, "SNAPSHOT-EOF")
+            source.send("SET", TAG + "later", 1)
+            wait_until(lambda: target.value("CLUSTER", "COUNTKEYSINSLOT", SLOT) == 2)
+            assert states(cluster, 1) == [b"receiving-snapshot"]
+            replica.send("REPLCONF", "ACK", target.info()["master_repl_offset"])
+            read_until(source, b"REQUEST-PAUSE")
