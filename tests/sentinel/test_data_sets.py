@@ -28,6 +28,8 @@ def bench_with(*replicas):
         ((9000, 1, 3, b""), (100, 100, 500, REFUSED)),
         ((0, 100, 500, b""), (9000, 100, 0, b"")),
         ((9000, 100, 500, b""), (100, 1, 400, b"")),
+        ((100, 1, 500, b"master_replid:a\r\n"), (1 << 30, 100, 500, b"master_replid:a\r\n")),
+        ((1 << 30, 100, 500, b"master_replid:a\r\n"), (100, 1, 500, b"master_replid:b\r\n")),
     ],
 )
 def test_the_choice_of_a_replica(passed_over, chosen):

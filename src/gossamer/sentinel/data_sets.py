@@ -15,10 +15,12 @@ from gossamer.sentinel.instances import ROLE_PRIMARY, ROLE_REPLICA, Instance
 
 RESTARTED_WITHIN_S: Final = 300
 REFUSAL_VALID_MS: Final = 5000
+FAR_BEHIND_BYTES: Final = 256 << 20  # by default, Redis disconnects a replica that lags by more
 
 
 def read_info(instance: Instance, fields: dict[str, str]) -> None:
     instance.keys = key_count(fields)
+    instance.replication_id = fields.get("master_replid", "")
     instance.refuses_primary = "master_sync_refused" in fields
     instance.has_quorum_log = "quorum_group" in fields
     uptime_s = number_in(fields, "uptime_in_seconds", RESTARTED_WITHIN_S)
@@ -55,6 +57,15 @@ def is_outside_group(primary: Instance, replica: Instance) -> bool:
     if replica.has_quorum_log or (primary.info_refreshed_ms and b"\nquorum_state:" not in primary.info):
         return False
     return primary.has_quorum_log or any(each.has_quorum_log for each in primary.replicas.values())
+
+
+def is_far_behind(replica: Instance, others: list[Instance]) -> bool:
+    """Whether a replica is still catching up, so that its priority must not cost minutes of writes."""
+    return any(
+        other.replication_id == replica.replication_id != ""
+        and other.replica_offset - replica.replica_offset > FAR_BEHIND_BYTES
+        for other in others
+    )
 
 
 def has_worse_data(core: SentinelCore, replica: Instance, others: list[Instance]) -> bool:

@@ -195,6 +195,8 @@ def select_replica(core: SentinelCore, primary: Instance) -> Instance | None:
     eligible = [each for each in primary.replicas.values() if is_eligible(core, primary, each)]
     others = [each for each in eligible if not (each.is_deposed and each.role_reported == ROLE_PRIMARY)]
     better = [each for each in eligible if not data_sets.has_worse_data(core, each, others)]
+    rivals = [each for each in better if each in others]
+    better = [each for each in better if not data_sets.is_far_behind(each, rivals)]
     return min(better, key=preference) if better else None
 
 

@@ -229,6 +229,7 @@ class Instance:
         self.replica_primary_link_up: bool = False
         self.replica_offset: int = 0
         self.keys: int = 0
+        self.replication_id: str = ""
         self.refuses_primary: bool = False  # INFO has master_sync_refused: the replica refuses to sync
         self.has_quorum_log: bool = False  # it belongs to a group of `durability quorum`
         self.is_unguarded_restart: bool = False  # it started a short while ago, without safe-start-guard

@@ -21,6 +21,7 @@ WAITING: Final = "waiting"  # the pod has not started its server
 RUNNING: Final = "running"
 STOPPING: Final = "stopping"
 FAILOVER_S: Final = 30.0  # a primary that has data gives the Sentinels this long to replace it
+CAUGHT_UP_BYTES: Final = 16 << 20  # a replica applies this much within the pause of a handover
 SENTINELS_S: Final = 60.0  # a new Sentinel waits this long for the others
 
 
@@ -43,6 +44,10 @@ class Peer:
 
     def has_data(self) -> bool:
         return self.copy.keys > 0 or self.copy.offset > 1
+
+    def is_far_behind(self, primary: Peer) -> bool:
+        """A replica's link is up for all the minutes that it may need to catch up. Ask the primary first."""
+        return primary.copy.offset - self.copy.offset > CAUGHT_UP_BYTES
 
     def candidate(self) -> Candidate:
         """Without its mark: under Sentinels, the pods set the priorities from this ranking."""

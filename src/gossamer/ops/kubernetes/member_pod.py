@@ -82,7 +82,7 @@ class MemberPod(ServerPod):
         if quorum.is_serving or (is_following and not isinstance(self.call("PING"), ErrorReply)):
             self.served_s = runtime.monotonic()
         elif not self.has_joined or runtime.monotonic() - self.served_s > ELECTION_S:
-            return quorum.problem or "not in sync with a primary"
+            return quorum.problem or str(status.recovery or "not in sync with a primary")
         if quorum.is_serving:
             self.remove_members()
         if not self.has_joined:

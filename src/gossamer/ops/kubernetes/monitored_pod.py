@@ -23,7 +23,7 @@ from gossamer.ops.kubernetes.decisions import STOPPING, Peer, may_replace_primar
 from gossamer.ops.kubernetes.peers import with_status
 from gossamer.ops.kubernetes.release import Release, connect, log
 from gossamer.ops.kubernetes.role_label import RoleLabel
-from gossamer.ops.kubernetes.server_pod import ReplicatedPod
+from gossamer.ops.kubernetes.server_pod import CATCHING_UP, ReplicatedPod
 from gossamer.ops.kubernetes.supervisor import LINGER_S, NotReadyToStart, Pod
 from gossamer.ops.kubernetes.write_fence import WriteFence
 
@@ -90,6 +90,7 @@ class MonitoredPod(ReplicatedPod):
     def check(self) -> str:
         status = status_of(self, "replication", "persistence", "keyspace")
         me = with_status(Peer(self.pod.name), status)
+        is_catching_up = self.is_catching_up(me)
         if not me.role:
             return "loading"
         self.fence.update(status)
@@ -98,6 +99,8 @@ class MonitoredPod(ReplicatedPod):
             return "not in sync with the primary"
         self.unserved_s = runtime.monotonic()
         self.behind_s = 0.0
+        if is_catching_up:
+            return CATCHING_UP
         self.set_priority(PRIORITY)
         if me.role == "master" and not me.is_serving:
             return "the safe start guard refuses writes"

@@ -27,11 +27,12 @@ def with_status(peer: Peer, status: ReplicationStatus) -> Peer:
     """The peer, with the role, key count and replication state from its server's INFO."""
     if status.is_loading:
         return peer
+    votes = status.quorum.is_member and not status.recovery
     return replace(
         peer,
         role=status.info["role"],
         copy=status.copy,
-        is_in_sync=status.is_in_sync and (status.quorum.is_member or not status.quorum.state),
+        is_in_sync=status.is_in_sync and (votes or not status.quorum.state),
         is_promotable=status.is_replica and status.priority > 0,
         is_outdated=status.guard == "outdated",
         is_serving=status.is_primary and not status.guard_refuses_writes,

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import re
 import threading
 from dataclasses import replace
 from pathlib import Path
@@ -34,6 +35,7 @@ from gossamer.ops.topology.successor import (
     choose_successor,
 )
 
+CATCHING_UP: Final = "catching up with the primary"
 MEMBER_MARK: Final = ".group-member"  # a file on the volume of a server that has joined a self-electing group
 
 
@@ -45,6 +47,14 @@ def has_data_files(directory: Path) -> bool:
         for path in directory.glob(pattern)
         if path.suffix not in (".log", ".pid", ".diverged")
     )
+
+
+def remove_unfinished_snapshots(directory: Path) -> None:
+    """A server that is killed, as at the end of its grace period, can leave a file of the size of its data."""
+    for path in directory.glob("temp-*"):
+        if re.fullmatch(r"temp-([\d.]+\.rdb|replication-\d+-\w+\.rdb|rewriteaof-bg-[\d.]+\.aof)", path.name):
+            log(f"removing the unfinished {path.name}")
+            path.unlink()
 
 
 class ServerPod(Supervisor):
@@ -71,6 +81,7 @@ class ServerPod(Supervisor):
         return []
 
     def prepare(self) -> list[str]:
+        remove_unfinished_snapshots(self.pod.data_directory)
         adopt_volume(self.release, self.pod)
         own = [
             *self.common_directives(),
@@ -115,6 +126,7 @@ class ReplicatedPod(ServerPod):
     """A server that hands over to a replica before it stops."""
 
     durability = ""  # the value from server.conf that was last applied
+    is_behind: bool | None = None  # None until it is measured on the present link
 
     def prepare(self) -> list[str]:
         self.durability = self.release.durability()
@@ -157,6 +169,16 @@ class ReplicatedPod(ServerPod):
     def stop_replica(self, end_s: float) -> None:
         raise NotImplementedError
 
+    def is_catching_up(self, me: Peer) -> bool:
+        """Whether this replica has been far behind ever since its link came up. A later burst does not count."""
+        if not me.is_in_sync:
+            self.is_behind = None
+        elif self.is_behind is not False:
+            primary = self.observer.server(self.primary())
+            if primary is not None and primary.role:
+                self.is_behind = self.me().is_far_behind(primary)
+        return bool(self.is_behind)
+
     def quorum_problem(self) -> str:
         quorum = status_of(self).quorum
         return (
@@ -176,10 +198,14 @@ class ReplicatedPod(ServerPod):
                     return
                 continue  # it was promoted meanwhile
             runtime.sleep(max(started_s + LINGER_S / 2 - runtime.monotonic(), TICK_S / 2))
-            replicas = self.replicas()
+            me, replicas = self.me(), self.replicas()
             found = zip(replicas, in_parallel(self.observer.server, replicas), strict=True)
             staying = {address: peer for address, peer in found if peer and peer.phase != STOPPING}
-            in_sync = [(address, peer) for address, peer in staying.items() if peer.is_in_sync]
+            in_sync = [
+                (address, peer)
+                for address, peer in staying.items()
+                if peer.is_in_sync and not peer.is_far_behind(me)
+            ]
             if not any(peer.phase == RUNNING for peer in staying.values()):
                 log("no replica stays: stopping as the primary")
                 self.stop_primary()
@@ -226,6 +252,8 @@ class ClusterPod(ReplicatedPod):
 
     def check(self) -> str:
         me = self.me()
+        if self.is_catching_up(me):
+            return CATCHING_UP
         if not me.role:
             return "loading"
         if me.role == "slave" and not me.is_in_sync:
