@@ -239,6 +239,7 @@ def test_a_group_is_replaced_member_by_member_and_starts_again(clone):
     assert clone.finish(clone.up("--group", "2")) == 2
     run = clone.up("--group", "3")
     assert "3 of 3 members online" in clone.output, clone.output
+    assert clone.client().config_get("save") == {"save": ""}
     clone.client().config_set("timeout", "900")
     clone.client().execute_command("ACL SETUSER reader on >word ~* +@read")
     with writing(clone.client(1)) as acknowledged:

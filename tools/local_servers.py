@@ -50,6 +50,18 @@ def wait_for(condition: Callable[[], object], seconds: float = WAIT_SECONDS) -> 
     return True
 
 
+def wait_while_recovering(nodes: "list[Node]", condition: Callable[[], object]) -> bool:
+    """As `wait_for`, and for as long as a server makes progress with loading or syncing."""
+    before: list[str] = []
+    while not wait_for(condition, WAIT_SECONDS):
+        replies = "".join(ask(node.port, "INFO replication") or "" for node in nodes)
+        progress = re.findall(r"recovery_progress:phase=[\w-]+,done_bytes=\d+", replies)
+        if not progress or progress == before:
+            return False
+        before = progress
+    return True
+
+
 def ask(port: int, request: str) -> str | None:
     """The start of the reply; None if nothing listens, and empty if something does but gives no reply."""
     try:
@@ -198,7 +210,7 @@ def replace_all(nodes: list[Node], program: Sequence[str], interpreted: Sequence
     while remaining:
         since = time.time()
         for node in remaining:
-            if not wait_for(lambda: is_ready(node, since)):  # noqa: B023
+            if not wait_while_recovering(nodes, lambda: is_ready(node, since)):  # noqa: B023
                 raise Failed(
                     f"port {node.port} lacks its primary or a replica, so no other server is replaced; "
                     "if you have set a password, the replicas need it as masterauth"
@@ -297,6 +309,9 @@ class Group(Single):
         with uninterrupted():
             for node in self.nodes():
                 if not node.is_own():
+                    if not node.pid_file.parent.exists():  # an existing member keeps its save points
+                        node.pid_file.parent.mkdir(parents=True)
+                        node.prepare_configuration('save ""\n')
                     self.start_node(node, server, "--group-members", self.members)
         self.wait_until_complete()
 
@@ -317,8 +332,10 @@ class Group(Single):
             output = done.stdout + done.stderr
             return done.returncode == 0 and f"{len(self.ports)} of {len(self.ports)} members" in output
 
-        if not wait_for(is_complete):
-            raise Failed(f"the group is not complete after two minutes; see {self.data}/group/\n{output}")
+        if not wait_while_recovering(self.nodes(), is_complete):
+            raise Failed(
+                f"the group is not complete, and makes no progress; see {self.data}/group/\n{output}"
+            )
         print(output, end="", flush=True)
 
     def describe(self) -> None:
@@ -354,8 +371,8 @@ class Cluster(Single):
             is_waiting = "master_link_status:down" in replication or "quorum_state:electing" in replication
             return not node.pid() or needs_login(state) or ("cluster_state:ok" in state and not is_waiting)
 
-        if not wait_for(lambda: all(map(is_ready, self.nodes()))):
-            raise Failed(f"the cluster is not complete after two minutes; see {self.data}/cluster/")
+        if not wait_while_recovering(self.nodes(), lambda: all(map(is_ready, self.nodes()))):
+            raise Failed(f"the cluster is not complete, and makes no progress; see {self.data}/cluster/")
 
     def describe(self) -> None:
         say(f"connect:  {self.gossamer} cli -c -p {self.nodes()[0].port}")

@@ -18,12 +18,14 @@ x-member: &member
   command:
     - --group-members
     - redis-1:6379,redis-2:6379,redis-3:6379
+    - --save # no snapshots: a member starts from its AOF
+    - ""
     - --requirepass
     - ${REDIS_PASSWORD:?set it in deploy/compose/.env}
   healthcheck:
     test: [CMD, redis-cli, -e, ping] # PONG means that this member has the data and votes
     interval: 5s
-    start_period: 5m
+    start_period: 2h # for loading and syncing; it ends at the first PONG
   networks:
     default:
       aliases: [redis]

@@ -16,14 +16,14 @@ services:
     healthcheck:
       test: [CMD, redis-cli, -e, ping] # without -e, an error such as LOADING counts as healthy
       interval: 5s
-      start_period: 5m
+      start_period: 2h # for loading; it ends at the first PONG
     ports: ["127.0.0.1:6379:6379"]
     volumes: ["data:/data"]
     user: redis
     read_only: true
     cap_drop: [ALL]
     restart: unless-stopped
-    stop_grace_period: 5m # the default of 10 s can be too short for the last snapshot
+    stop_grace_period: 1h # the default of 10 s can be too short for the last snapshot
 
 volumes:
   data:

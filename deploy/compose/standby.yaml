@@ -18,7 +18,7 @@ services:
     healthcheck:
       test: [CMD-SHELL, gossamer standby status @site-b || exit 1] # Docker defines only 0 and 1
       interval: 30s
-      start_period: 5m
+      start_period: 12h # for the first copy; it ends at the first success
     volumes: ["./standby:/etc/gossamer:ro", "standby:/data"]
     user: redis
     read_only: true

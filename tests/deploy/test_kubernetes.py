@@ -126,6 +126,13 @@ def test_values_that_cannot_work_are_refused_with_the_reason(values, reason):
 
 
 @pytest.mark.peers
+def test_only_a_group_has_no_save_points():
+    for topology in ("group", "cluster"):
+        found = {each["kind"]: each for each in documents_of(helm({"topology": topology}))}
+        assert ('save ""' in found["ConfigMap"]["data"]["server.conf"]) == (topology == "group")
+
+
+@pytest.mark.peers
 def test_passwords_and_directives_arrive_unchanged():
     password, config = 'a "b\\ #: {{ é', 'notify-keyspace-events "Ex"\n  # a: b\nsave ""'
     found = {

@@ -66,7 +66,7 @@ SUBCOMMANDS: Final = (
             "gossamer serve",
             "gossamer serve /etc/redis/redis.conf --port 7000",
             "gossamer serve --dir data --appendonly yes --pidfile pid --logfile log --daemonize yes",
-            "gossamer serve --group-members a:6379,b:6379,c:6379 --requirepass PASSWORD",
+            "gossamer serve --group-members a:6379,b:6379,c:6379 --save '' --requirepass PASSWORD",
         ],
         usage="[FILE] [--DIRECTIVE VALUE...] [-]",
         details="Every directive of redis.conf is an option, and - reads more from standard input. Without a password, "

@@ -11,6 +11,7 @@ durability quorum
 {{- end }}
 {{- if eq .Values.topology "group" }}
 group-name {{ include "gossamer.groupName" . }}
+save ""
 {{- end }}
 {{- if eq .Values.topology "cluster" }}
 cluster-node-timeout 5000
