@@ -215,6 +215,7 @@ def test_a_former_primary_resumes_from_a_member_that_lagged_at_the_failover(shar
     a.stop(False)
     for primary, replica in ((b, c), (c, b)):
         shard.promote(primary, [replica])
+        throttle(shard, replica)  # until the election ends this link
         wait_for(shard, lambda: info(primary)["quorum_state"] == "serving")  # noqa: B023
     a.start()
     shard.wait(500)
