@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import fields
+from dataclasses import fields, replace
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from gossamer.cli.options import Arguments, Option
@@ -21,7 +21,7 @@ WAIT: Final = Option(
     dest="wait_s",
     type=duration_s,
     metavar="DURATION",
-    help="time limit of each step (default: 60s)",
+    help="time limit of each step (default: 60s without progress)",
     harmless=True,
     overridable=True,
 )
@@ -34,7 +34,9 @@ def fields_of(kind: type[Options], arguments: Arguments) -> Options:
 
 
 def options_of(arguments: Arguments) -> SessionOptions:
-    return fields_of(SessionOptions, arguments)
+    return replace(
+        fields_of(SessionOptions, arguments), extends_wait=getattr(arguments, "wait_s", None) is None
+    )
 
 
 def session_of(arguments: Arguments) -> Session:

@@ -24,7 +24,7 @@ class Delays:
             port = copy.address.port
             if port in self.broken:
                 self.broken.remove(port)
-                raise Gap("the test broke the stream", 1)
+                raise Gap("the source", "the test broke it")
             if port not in self.held:
                 return read_units(copy, stream)
             self.waiting.set()

@@ -85,3 +85,22 @@ def test_the_target_is_not_paused_when_it_gets_the_address_of_the_source(world):
     server.kill()
     world.sleep(2)
     assert not is_paused(world.servers["t0"])
+
+
+def test_the_keys_that_change_during_the_comparison_are_read_before_the_pause(world):
+    def on_request(sock, data):
+        if sock.server is target and b"SCAN" in data and not keys:
+            keys.extend(keys_in(range(300)))
+            source.call_each([["SET", key, key] for key in keys])
+        requests.append(data)
+
+    (source,), (target,) = (Replicated(world, 0, name, hz=1, **AT_ONCE).servers for name in "st")
+    source.value("SET", "first", 1)
+    keys, requests = [], []
+    run = world.start(f"restore {source} {target} --follow")
+    assert run.wait_for_text(" follows ")
+    world.before_request.append(on_request)
+    run.signal("SIGUSR1")
+    assert run.wait().status == 0 and target.value("MGET", *keys) == [key.encode() for key in keys]
+    before, _, paused = b"".join(requests).partition(b"PAUSE")
+    assert before.count(b"DUMP") >= 600 and b"DUMP" not in paused

@@ -32,11 +32,11 @@ from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.reports import NO_INFO, Report
+from gossamer.ops.common.server_work import wait_for_work
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, open_system
 from gossamer.ops.common.targets import Access, Address, Target
-from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.monitor.monitor_link import NO_PASSWORD_SET
 
 SECRETS: Final = frozenset(
@@ -423,7 +423,7 @@ def wait_for_append_only_file(session: Session, server: InspectedServer) -> None
         fields = server.info("persistence")
         return "1" not in (fields["aof_rewrite_in_progress"], fields["aof_rewrite_scheduled"])
 
-    is_done = wait_for(is_written, session.options.wait_s, lambda: session.put("."))
+    is_done = wait_for_work(session, is_written, [server], lambda: session.put("."))
     if not is_done or fields["aof_last_bgrewrite_status"] != "ok":
         reason = "failed" if is_done else f"is not written after {session.options.wait_s:.0f} s (--wait)"
         raise Stop(

@@ -78,5 +78,5 @@ class DurabilitySwitch:
     def wait(self) -> None:
         """Wait until each primary serves with all its expected members."""
         for primary, count in self.groups:
-            wait_for_members(self.session, primary, count)
+            wait_for_members(self.session, primary, count, self.servers)
             self.session.print_line(f">>> {primary}: {describe_quorum(primary)}")

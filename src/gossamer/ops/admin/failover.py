@@ -55,6 +55,11 @@ from gossamer.ops.common.discovery import (
 )
 from gossamer.ops.common.membership import status_at
 from gossamer.ops.common.replication import status_of
+from gossamer.ops.common.server_work import (
+    await_small_lag,
+    wait_for_work,
+    watch_work,
+)
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.system_nodes import (
     InspectedServer,
@@ -388,7 +393,7 @@ def direct_failover(
         if quorum_of(successor).group:
             for other in others:  # the successor needs their votes
                 send_replicaof(other, address_for_peers(successor))
-            wait_until_serving(session, successor)
+            wait_until_serving(session, successor, others)
     session.print_line(f"[OK] {successor} is the primary, after {runtime.monotonic() - started_s:.1f} s.")
     follow(session, successor, [primary, *others], absent)
     journal.end()
@@ -429,7 +434,9 @@ def follow(
                 failures.append(error)
         if failures:
             raise failures[0]
-        if not wait_for(lambda: all(map(is_following, others)), session.options.wait_s, require_primary):
+        if not wait_for_work(
+            session, lambda: all(map(is_following, others)), [successor, *others], require_primary
+        ):
             raise Stop(
                 f"[ERR] {successor} is the primary, but not all others have reached it: see their logs."
             )
@@ -484,7 +491,7 @@ def by_election(session: Session, target: Target, group: QuorumGroup, request: F
     if status.primary:
         journal.begin(status.primary, successor, [each.server for each in group.participants], absent)
     others = group.point_at(successor)
-    wait_until_serving(session, successor)
+    wait_until_serving(session, successor, others)
     session.print_line(f"[OK] {successor} is the primary, after {runtime.monotonic() - started_s:.1f} s.")
     follow(session, successor, others, absent)
     journal.end()
@@ -665,7 +672,7 @@ def await_members(
     linked, silent = [], list(absent)
     for other in others:
         try:
-            if wait_for(partial(is_following, other), session.options.wait_s):
+            if wait_for_work(session, partial(is_following, other), [successor, other]):
                 linked.append(other)
             else:
                 session.print_line(f"*** {other} does not follow it yet: its log says why.")
@@ -744,10 +751,9 @@ def chosen_in_sync(session: Session, opened: OpenSystem, request: FailoverReques
     primary = monitored_primary(opened, shard.primary.address)
     replica = chosen(session, opened, request)
     refuse_guarded(primary, replica)
-    if not wait_for(
-        lambda: status_of(replica).is_in_sync, 0 if session.options.dry_run else session.options.wait_s
-    ):
+    if not wait_for_work(session, lambda: status_of(replica).is_in_sync, [primary, replica]):
         raise Stop(f"[ERR] {replica} is not in sync with {shard.primary.address}: nothing has changed.")
+    await_small_lag(session, primary, replica)
     return replica
 
 
@@ -805,7 +811,8 @@ def by_sentinels(session: Session, target: Target, watcher: Target, request: Fai
     session.print_line(f"[OK] {after} is the primary, after {runtime.monotonic() - started_s:.1f} s.")
     session.document["primary"] = str(after)
     old_status = partial(status_at, before, watcher.access, session.connect)
-    if not wait_for(lambda: old_status().is_linked, session.options.wait_s):
+    has_advanced = watch_work(session, watcher.access, [after, before])
+    if not wait_for(lambda: old_status().is_linked, session.options.wait_s, has_advanced=has_advanced):
         raise Stop(f"[ERR] {before} does not follow it yet: its log says why.")
     session.print_line(f"[OK] {before} follows it.")
     return 0

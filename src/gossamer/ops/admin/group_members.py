@@ -74,7 +74,12 @@ def set_list(
             session.print_line("    If it comes back by itself, use CONFIG SET, and then CONFIG REWRITE.")
 
 
-def wait_until_online(session: Session, primary: InspectedServer, addresses: Sequence[Address]) -> None:
+def wait_until_online(
+    session: Session,
+    primary: InspectedServer,
+    addresses: Sequence[Address],
+    joining: Sequence[InspectedServer],
+) -> None:
     """Wait until the servers at these addresses are members that confirm writes. Raises Stop."""
 
     def missing(status: QuorumStatus) -> list[Address]:
@@ -82,7 +87,7 @@ def wait_until_online(session: Session, primary: InspectedServer, addresses: Seq
         return [address for address in addresses if address not in online]
 
     problem = "Not every server has joined in time (--wait); `gossamer quorum status` says why"
-    require_status(session, primary, lambda status: not missing(status), problem)
+    require_status(session, primary, lambda status: not missing(status), problem, joining)
 
 
 class GroupSwitch:
@@ -145,10 +150,14 @@ class GroupSwitch:
             return next((each for each in self.servers if quorum_of(each).is_serving), None)
 
         require_status(
-            self.session, self.primary, lambda _: leader() is not None, "The group does not serve yet"
+            self.session,
+            self.primary,
+            lambda _: leader() is not None,
+            "The group does not serve yet",
+            self.servers,
         )
         primary = leader() or self.primary
-        wait_until_online(self.session, primary, self.listed)
+        wait_until_online(self.session, primary, self.listed, self.servers)
         self.session.print_line(f">>> {primary}: {describe_quorum(primary)}")
         if differing := quorum_of(primary).differing:
             self.session.print_line(

@@ -217,7 +217,7 @@ def run_add(session: Session, target: Target, address: Address) -> int:
         if server.settings(GROUP_NAME).get(GROUP_NAME) != primary.status.group_name:
             server.call("CONFIG", "SET", GROUP_NAME, primary.status.group_name)
         set_list(session, opened, listed, server)
-        wait_until_online(session, primary.server, [address])
+        wait_until_online(session, primary.server, [address], [server])
         session.document["added"] = str(address)
         session.print_line(f"[OK] {primary.server}: {describe_quorum(primary.server)}")
         return 0
@@ -410,7 +410,10 @@ def finish_force(session: Session, group: QuorumGroup, survivor: InspectedServer
     def have_joined(status: QuorumStatus) -> bool:
         return status.online >= count and (status.is_serving or count < MEMBERS_MIN)
 
-    require_status(session, survivor, have_joined, "The group is founded, but not all survivors have joined")
+    others = [each.server for each in group.participants]
+    require_status(
+        session, survivor, have_joined, "The group is founded, but not all survivors have joined", others
+    )
     if count >= MEMBERS_MIN:
         session.print_line(f"[OK] {survivor}: {describe_quorum(survivor)}")
     elif group.best().status.is_self_electing:

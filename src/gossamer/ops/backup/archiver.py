@@ -454,9 +454,12 @@ class Archiver:
         goals = self.match(positions)
         with timeline.arrived:
             wait_limit_s = WAIT_LIMIT_S if self.problem is None and self.failure is None else CONFIRM_S
-            if not timeline.arrived.wait_for(
-                lambda: all(r.offset >= goal for r, goal in goals), wait_limit_s
-            ):
+            # A receiver with a full buffer reads nothing until this thread has stored that.
+            timeline.arrived.wait_for(
+                lambda: all(r.offset >= goal or r.held_bytes() >= HELD_BYTES for r, goal in goals),
+                wait_limit_s,
+            )
+            if any(r.offset < goal for r, goal in goals):
                 raise BackupError("the stream lags behind its primary")
             moves = timeline.moves
             site_ms = asked_ms + min(receiver.record.clock_lead_ms for receiver in self.receivers)

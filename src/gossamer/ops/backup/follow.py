@@ -25,6 +25,7 @@ from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.data.live_source import check_followable
 from gossamer.ops.data.replica_snapshot import ReadTooSlowly, SnapshotRefused
+from gossamer.ops.data.sync_failures import SyncFailures, SyncLimited
 from gossamer.ops.stores.stores import Store, StoreError, WriteAgain
 from gossamer.ops.topology.tracking import tracked
 
@@ -50,6 +51,18 @@ def follow(
     retry_s, retry_limit = ITERATION_S, RetryLimit()
     missing = "stopped before the first backup was complete"
     open_store = partial(stoppable, location, stop)
+    failures, has_archived = SyncFailures(), False
+
+    def record_failure(error: Exception | None) -> None:
+        """A limit of the source ends a run that has never worked. Otherwise it delays the next backup."""
+        try:
+            failures.record(error)
+        except SyncLimited as limited:
+            if not has_archived:
+                raise
+            print_line(f"warning: the next backup is delayed: {limited}")
+            limited.await_change(target.access, stop.is_set)
+
     try:
         while not stop.is_set():
             try:
@@ -61,6 +74,7 @@ def follow(
                 if archiver is None and not isinstance(error, (ReadTooSlowly, WriteAgain)):
                     raise
                 retry_limit.record(error)
+                record_failure(error)
                 if archiver is not None:
                     archiver.check()
                 print_line(str(error) if stop.is_set() else f"{error}; retrying")
@@ -69,10 +83,13 @@ def follow(
             retry_limit.record(None)
             previous, archiver, retry_s = archiver, following, ITERATION_S
             if archiver.is_live.is_set():
+                has_archived = True
+                failures.clear()
                 print_line(summary_line(backup.manifest) + "; every write is archived from now on")
             if previous is not None:
                 previous.stop()  # only now, so that no write falls between the two archives
             options = replace(options, system=backup.manifest.system, has_new_key=False)
+            record_failure(None if archiver.is_live.is_set() else archiver.problem)
             watch(archiver, previous.checkpoint_ms if previous else 0, backup_every_s, stop)
     except GaveUp as error:
         if archiver is None:

@@ -32,7 +32,6 @@ from gossamer.rdb.transfer.entries import EntryReader
 from gossamer.resp.write_stream import StreamEncoder, relative_ttl_index
 
 READ_BYTES: Final = 1 << 18
-FOREVER_S: Final = 1_000_000
 PROMPT_CHECKS: Final = 8
 HISTORY: Final = b"b" * 40
 INTERPRETED: Final = frozenset(  # see `apply_write`
@@ -71,7 +70,6 @@ class ReplayedSnapshot:
         with ExitStack() as resources:
             with socket.create_server(("127.0.0.1", 0)) as listener:
                 arguments = ["--replicaof", "127.0.0.1", str(listener.getsockname()[1])]
-                arguments += ["--repl-timeout", str(FOREVER_S)]
                 self.server = resources.enter_context(ScratchServer(manifest.server, arguments, program))
                 listener.settimeout(START_S)
                 try:

@@ -35,6 +35,7 @@ from gossamer.system.signals import signals_named
 
 START_S: Final = 60.0
 ANSWER_S: Final = 600.0  # the server may be busy with a long stream on a slow machine
+FOREVER_S: Final = 1_000_000
 POLL_S: Final = 0.01
 DATABASES: Final = 1024
 ENDING_SIGNALS: Final = signals_named("SIGTERM", "SIGHUP", "SIGBREAK")
@@ -67,6 +68,7 @@ class ScratchServer(ConnectedServer, AbstractContextManager["ScratchServer"]):
         command += ["--port", "0", "--unixsocket", self.address.path, "--save", "", "--dir", str(self.folder)]
         command += ["--databases", str(DATABASES), "--loglevel", "warning", "--rdbcompression", "no"]
         command += ["--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0"]
+        command += ["--repl-timeout", str(FOREVER_S)]  # its snapshot is read at the pace of the target
         command += ["--proto-max-bulk-len", "64gb", "--client-query-buffer-limit", "64gb"]
         with cleanup_on_error(self.remove_files):
             self.watchdog = subprocess.Popen(

@@ -56,6 +56,7 @@ from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.errors import NeedsOperator
 from gossamer.ops.common.parallel import GrowingPool
 from gossamer.ops.common.replication import status_of
+from gossamer.ops.common.server_work import WorkWatch
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.stalls import GaveUp, RetryLimit, StatusLog, needs_operator
 from gossamer.ops.common.targets import Address
@@ -479,9 +480,20 @@ def run_join(session: Session, joining: JoinOptions) -> int:
     """Run rounds until everything is as wanted, or until SIGTERM or an error that needs an operator."""
     agent, retry_limit = Agent(session, joining), RetryLimit()
     obstacle: Exception | None = None
+    watch = WorkWatch(session.options.access, session.connect, session.print_error)
+    layouts: set[frozenset[tuple[str, int]]] = set()
+
+    def has_advanced() -> bool:
+        members, known = agent.state.members, len(layouts)
+        layouts.add(frozenset((each.node_id, len(each.slots())) for each in members))
+        has_worked = watch.has_advanced(each.address for each in members)
+        return session.options.extends_wait and (has_worked or len(layouts) > known)
+
     try:
         for _ in attempts(
-            session.options.wait_s if joining.once else math.inf, min(ROUND_S, joining.interval_s)
+            session.options.wait_s if joining.once else math.inf,
+            min(ROUND_S, joining.interval_s),
+            has_advanced=has_advanced if joining.once else None,
         ):
             try:
                 is_done = agent.round()

@@ -19,15 +19,15 @@ from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.replication import status_of
+from gossamer.ops.common.server_work import WorkWatch
 from gossamer.ops.common.session import Session
-from gossamer.ops.common.waiting import retry_refused, wait_for
+from gossamer.ops.common.waiting import STALL_S, retry_refused, wait_for
 from gossamer.ops.monitor.alert import cli_command
 from gossamer.ops.topology.promotion import promote_in_cluster
 
 MIGRATION: Final = "cluster-allow-replica-migration"
 VALIDITY: Final = "cluster-replica-validity-factor"
 DEFAULT_VALIDITY: Final = 10
-SYNC_S: Final = 60.0
 
 
 @contextmanager
@@ -109,7 +109,7 @@ def attach(member: Member, primary_id: str) -> None:
     try:
         request = partial(member.cluster, "REPLICATE", primary_id)
         retry_refused(request, lambda error: "nknown node" in error.text, GOSSIP_S)
-        if is_raised and wait_for(lambda: status_of(member, "replication").is_linked, SYNC_S):
+        if is_raised and await_sync(member, primary_id):
             member.call("CONFIG", "SET", VALIDITY, 0)
             is_raised = False
     finally:
@@ -118,6 +118,16 @@ def attach(member: Member, primary_id: str) -> None:
             print_error(
                 f"*** {member} keeps `{VALIDITY} {DEFAULT_VALIDITY}`. Once it is in sync, run {command}."
             )
+
+
+def await_sync(replica: Member, primary_id: str) -> bool:
+    watch = WorkWatch(replica.connection.access)
+    addresses = [replica.address, *(node.address for node in replica.known if node.node_id == primary_id)]
+    return wait_for(
+        lambda: status_of(replica, "replication").is_linked,
+        STALL_S,
+        has_advanced=partial(watch.has_advanced, addresses),
+    )
 
 
 def leave_live_shard(view: ClusterView, replica: Member, primary_id: str) -> None:

@@ -44,7 +44,6 @@ from gossamer.ops.topology.failover_check import FailoverCheck
 
 BATCH_KEYS: Final = 100
 ATTEMPTS: Final = 20
-SNAPSHOT_TIMEOUT_S: Final = 3600.0
 VANISHED: Final = (
     "keys stay in the cluster, although something else has deleted them from the source meanwhile"
 )
@@ -187,7 +186,7 @@ class Import:
     def save_node(self, node: DiscoveredNode) -> None:
         try:
             with self.session.connect(node.address, self.writing.access) as connection:
-                problem, is_denied = save_keys(connection, SNAPSHOT_TIMEOUT_S), False
+                problem, is_denied = save_keys(connection), False
         except (Refused, Unreachable) as error:
             problem, is_denied = str(error), isinstance(error, Refused) and error.is_denial()
         if problem not in ("", NO_PERSISTENCE):

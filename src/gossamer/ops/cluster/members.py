@@ -175,7 +175,7 @@ def report_membership(session: Session, view: ClusterView, new: Member, primary:
         session.print_line(f"*** {new} has durability quorum: give it two replicas before it gets slots.")
     elif quorum_of(primary).group:
         member_id = quorum_of(new).member_id
-        if wait_for_status(session, primary, lambda status: member_id in status.member_ids()):
+        if wait_for_status(session, primary, lambda status: member_id in status.member_ids(), [new]):
             session.print_line(f">>> {primary}: {describe_quorum(primary)}")
         else:
             session.print_line(f"*** {new} is no member yet: it joins once it has caught up with {primary}.")

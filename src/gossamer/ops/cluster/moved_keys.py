@@ -6,7 +6,7 @@ source has it with an old value. So both are saved after the move. For a crash b
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -18,6 +18,7 @@ from gossamer.ops.common.client import Refused
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.saving import NO_PERSISTENCE, has_aof, save_keys
 from gossamer.ops.common.session import Session
+from gossamer.ops.common.waiting import growth_of
 
 # What a move itself sends, and common commands that cannot add a key.
 ADDS_NO_KEYS: Final = frozenset(("cluster", "del", "function", "info", "migrate", "restore-asking", "unlink"))
@@ -177,6 +178,13 @@ def has_reached(member: Member, history: str, offset: int) -> bool:
     if status.replication_id == history:
         return status.known_offset is not None and status.known_offset >= offset
     return status.promoted_from == history and (status.info.number("second_repl_offset") or 0) > offset
+
+
+def progress_to(offset: int, replicas: Sequence[Member]) -> Callable[[], bool]:
+    """The `has_advanced` of a wait for replicas to reach an offset."""
+    return growth_of(
+        lambda: sum(min(status_of(each, "replication").known_offset or 0, offset) for each in replicas)
+    )
 
 
 def positions_in(content: Any) -> dict[str, tuple[str, int]]:

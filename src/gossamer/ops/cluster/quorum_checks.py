@@ -14,8 +14,8 @@ from gossamer.ops.cluster.view import ClusterView, Member, serving
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.inquiries import ServerInfo, info_of
 from gossamer.ops.common.quorum import QuorumStatus
+from gossamer.ops.common.server_work import wait_for_work
 from gossamer.ops.common.session import Session, Stop
-from gossamer.ops.common.waiting import wait_for
 
 Condition = Callable[[QuorumStatus], bool]
 
@@ -24,10 +24,11 @@ def quorum_of(server: ServerInfo) -> QuorumStatus:
     return QuorumStatus(info_of(server, "replication"))
 
 
-def wait_for_status(session: Session, server: ServerInfo, condition: Condition) -> bool:
-    return wait_for(
-        lambda: condition(quorum_of(server)), 0 if session.options.dry_run else session.options.wait_s
-    )
+def wait_for_status(
+    session: Session, server: ServerInfo, condition: Condition, others: Iterable[ServerInfo] = ()
+) -> bool:
+    """`others` are the servers that may have to load or synchronize first."""
+    return wait_for_work(session, lambda: condition(quorum_of(server)), [server, *others])
 
 
 def describe_quorum(primary: ServerInfo) -> str:
@@ -40,21 +41,31 @@ def describe_quorum(primary: ServerInfo) -> str:
     return "; ".join(filter(None, parts))
 
 
-def require_status(session: Session, primary: ServerInfo, condition: Condition, problem: str) -> None:
+def require_status(
+    session: Session,
+    primary: ServerInfo,
+    condition: Condition,
+    problem: str,
+    others: Iterable[ServerInfo] = (),
+) -> None:
     """Wait for a status. After --wait, raises Stop with the problem and the quorum's state."""
-    if not wait_for_status(session, primary, condition):
+    if not wait_for_status(session, primary, condition, others):
         raise Stop(f"[ERR] {problem}: {describe_quorum(primary)}.")
 
 
-def wait_until_serving(session: Session, primary: ServerInfo) -> None:
+def wait_until_serving(session: Session, primary: ServerInfo, others: Iterable[ServerInfo] = ()) -> None:
     problem = f"{primary} is the primary, but has no quorum"
-    require_status(session, primary, lambda status: not status.is_unavailable, problem)
+    require_status(session, primary, lambda status: not status.is_unavailable, problem, others)
 
 
-def wait_for_members(session: Session, primary: ServerInfo, count: int) -> None:
+def wait_for_members(
+    session: Session, primary: ServerInfo, count: int, others: Iterable[ServerInfo] = ()
+) -> None:
     """Wait until the primary serves, and this many members confirm its writes."""
     problem = f"The quorum of {primary} is not complete after {session.options.wait_s:.0f} s (--wait)"
-    require_status(session, primary, lambda status: status.is_serving and status.online >= count, problem)
+    require_status(
+        session, primary, lambda status: status.is_serving and status.online >= count, problem, others
+    )
 
 
 def refuse_non_member(successor: ServerInfo, others: Iterable[ServerInfo]) -> None:
@@ -87,7 +98,11 @@ def wait_for_spare_member(session: Session, view: ClusterView, member: Member) -
         return not status.group or (status.is_serving and (is_offline or status.failures_tolerated > 0))
 
     require_status(
-        session, primary, can_spare, f"Without {member}, the shard of {primary} would have no quorum"
+        session,
+        primary,
+        can_spare,
+        f"Without {member}, the shard of {primary} would have no quorum",
+        view.replicas_of(primary.node_id),
     )
 
 
@@ -103,7 +118,7 @@ def wait_to_rejoin(session: Session, view: ClusterView, member: Member) -> None:
         return status.is_serving and member_id in online
 
     if primary is not None:
-        require_status(session, primary, is_counted, f"{member} is back, but confirms no writes")
+        require_status(session, primary, is_counted, f"{member} is back, but confirms no writes", [member])
 
 
 def refuse_needed_member(session: Session, view: ClusterView, member: Member) -> None:

@@ -10,7 +10,6 @@ If the new nodes could not load the data, this is reported before anything chang
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import asdict, dataclass
@@ -67,6 +66,7 @@ from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.replication import status_of
+from gossamer.ops.common.server_work import WorkWatch
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import attempts, wait_for
@@ -350,36 +350,40 @@ def replace_primary(session: Session, view: ClusterView, old: Member, heir: Memb
 
 
 def wait_for_membership(session: Session, replica: Member, primary: Member) -> None:
-    if quorum_of(primary).group and not wait_for_status(session, replica, lambda status: status.is_member):
+    if quorum_of(primary).group and not wait_for_status(
+        session, replica, lambda status: status.is_member, [primary]
+    ):
         raise Stop(f"[ERR] {replica} has not joined the quorum of {primary}: {describe_quorum(primary)}.")
 
 
 def wait_for_data(session: Session, replica: Member, primary: Member) -> None:
-    """Wait until a replica is in sync. Raises Stop if no data arrives for --wait, or its full syncs keep failing."""
+    """Wait until a replica is in sync. Raises Stop without progress for --wait, or its full syncs keep failing."""
     primary.read()
     syncs = primary.info("stats").required_number("sync_full")
     max_syncs = syncs + SYNC_ATTEMPTS * max(1, sum(node.primary == primary.node_id for node in primary.known))
-    progress: tuple[int | None, int | None] = (None, None)
-    changed_s = reported_s = 0.0
-    for elapsed_s in attempts(math.inf):
+    watch = WorkWatch(replica.connection.access, session.connect, session.print_error)
+    has_advanced = partial(watch.has_advanced, [primary.address, replica.address])
+    reported_s = 0.0
+    for elapsed_s in attempts(session.options.wait_s, has_advanced=has_advanced):
         status = status_of(replica)
         if status.is_primary:
             raise Stop(f"[ERR] {replica} has taken over meanwhile{RESUME}")
         if status.is_linked:
+            return refuse_diverged(replica)
+        if primary.info("stats").required_number("sync_full") > max_syncs:
             break
-        if status.sync_progress != progress:
-            progress, changed_s = status.sync_progress, elapsed_s
-        is_stalled = elapsed_s - changed_s > session.options.wait_s
-        if is_stalled or primary.info("stats").required_number("sync_full") > max_syncs:
-            raise Stop(
-                f"[ERR] {replica} cannot synchronize with {primary}: "
-                f"{status.sync_error or status.refusal or 'see its log'}. Run the same command again to resume."
-            )
         if elapsed_s - reported_s > REPORT_S:
             reported_s = elapsed_s
-            so_far = f": {size_text(max(known))} so far" if (known := list(filter(None, progress))) else ""
+            so_far = (
+                f": {size_text(max(known))} so far"
+                if (known := list(filter(None, status.sync_progress)))
+                else ""
+            )
             session.print_line(f"*** Waiting for {replica} to synchronize{so_far}")
-    refuse_diverged(replica)
+    raise Stop(
+        f"[ERR] {replica} cannot synchronize with {primary}: "
+        f"{status.sync_error or status.refusal or 'see its log'}. Run the same command again to resume."
+    )
 
 
 def retire(session: Session, view: ClusterView, old: dict[str, str]) -> bool:

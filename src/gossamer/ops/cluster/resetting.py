@@ -9,25 +9,22 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import partial
-from typing import Final
 
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.client import Refused, Unreachable, Word
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.replication import status_of
-from gossamer.ops.common.saving import await_rewrite, has_aof, is_saving
+from gossamer.ops.common.saving import await_rewrite, await_saves, has_aof, is_saving
 from gossamer.ops.common.session import Stop, stop_on
-from gossamer.ops.common.waiting import retry_refused, wait_for
+from gossamer.ops.common.waiting import STALL_S, retry_refused
 from gossamer.resp.reply_reader import ErrorReply
-
-BUSY_S: Final = 60.0  # for a snapshot or a rewrite
 
 
 def reset_softly(member: Member, others: Iterable[Member] = ()) -> None:
     """Reset a node without slots, empty its files, and introduce it to the `others` again."""
     if is_saving(member):  # the new files would have to wait for it
         was_linked = status_of(member).is_linked
-        wait_for(lambda: not is_saving(member), BUSY_S)
+        await_saves(member)
         if was_linked and not status_of(member).is_linked:
             raise Stop(
                 f"[ERR] {member} has lost its primary, so it is not reset; run the same command again."
@@ -52,8 +49,9 @@ def reset_and_save(member: Member, save: str, meets: list[list[Word]]) -> None:
         if isinstance(saved, ErrorReply):
             if saved.code() == b"NOPERM":
                 raise Refused(member.address, saved)
-            retry_refused(partial(member.call, save), lambda error: "in progress" in error.text, BUSY_S)
-        problem = "" if save == "SAVE" else await_rewrite(member, BUSY_S)
+            await_saves(member)
+            retry_refused(partial(member.call, save), lambda error: "in progress" in error.text, STALL_S)
+        problem = "" if save == "SAVE" else await_rewrite(member)
     except Refused as error:
         problem = error.text
     if problem:

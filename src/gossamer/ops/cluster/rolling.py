@@ -22,8 +22,8 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.replication import status_of
+from gossamer.ops.common.server_work import wait_for_work
 from gossamer.ops.common.session import Session, Stop, stop_on
-from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.topology.successor import (
     choose_successor,
 )
@@ -160,7 +160,8 @@ def restart(session: Session, view: ClusterView, member: Member, command: str) -
         raise
     if status != 0:
         raise Stop(f"[ERR] The command ended with status {status}. {advice}{RESUME}")
-    if not wait_for(lambda: is_back(session, view, member, before), session.options.wait_s):
+    shard = [member, view.find(member.me.primary) or member]
+    if not wait_for_work(session, lambda: is_back(session, view, member, before), shard):
         raise Stop(
             f"[ERR] {member} did not come back within {session.options.wait_s:.0f} s. {advice}{RESUME}"
         )

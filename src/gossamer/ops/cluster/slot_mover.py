@@ -41,7 +41,7 @@ from gossamer.ops.cluster.move_checks import (
     may_have_deleted,
     product_of,
 )
-from gossamer.ops.cluster.moved_keys import Risk, has_reached, position_of, save_each
+from gossamer.ops.cluster.moved_keys import Risk, has_reached, position_of, progress_to, save_each
 from gossamer.ops.cluster.plan import RESUME, MigrationOptions, Move
 from gossamer.ops.cluster.replaced_targets import reason_to_stay_open
 from gossamer.ops.cluster.search_warnings import warn_before_moves
@@ -143,6 +143,7 @@ class Mover:
         if replicas and not wait_for(
             lambda: any(has_reached(each, history, offset) for each in replicas),
             self.migration.timeout_ms / 1000,
+            has_advanced=progress_to(offset, replicas),
         ):
             raise Stop(
                 f"\n[ERR] No replica of {target} has the moved keys, so a failover would lose them{RESUME}"
@@ -397,7 +398,7 @@ class Mover:
                     has_reached(each, history, offset) and status_of(each).is_linked for each in replicas
                 )
 
-            if not wait_for(have_caught_up, CATCH_UP_S):
+            if not wait_for(have_caught_up, CATCH_UP_S, has_advanced=progress_to(offset, replicas)):
                 raise
             member.cluster_each(requests, but)
 

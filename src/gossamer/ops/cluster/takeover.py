@@ -20,6 +20,7 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.inquiries import ServerInfo
 from gossamer.ops.common.replication import status_of
+from gossamer.ops.common.server_work import await_small_lag
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.waiting import wait_for
@@ -279,8 +280,9 @@ def hand_over(
     if not without_primary:
         refuse_diverged(successor)
         refuse_non_member(successor, [member])
+        await_small_lag(session, member, successor)
     Takeover(session, view, member, successor, without_primary).run()
-    wait_until_serving(session, successor)
+    wait_until_serving(session, successor, view.replicas_of(successor.node_id))
 
 
 # -- without a majority -------------------------------------------------------------------------------------

@@ -31,6 +31,7 @@ OUT_OF_FILES: Final = "this process has too many open files: raise the hard limi
 FEW_FILES: Final = 100  # with more, the soft limit is raised: it is often 256 or 1,024
 MANY_FILES: Final = 10_240  # the most that macOS always grants
 READ_BYTES: Final = 1 << 16
+SEND_BYTES: Final = 1 << 20
 REPLY_LIMIT_BYTES: Final = 1 << 30
 
 
@@ -181,7 +182,8 @@ class Channel:
             if (command := first_write(data, self.other_reads)) is not None:
                 self.check_write(command)
         try:
-            self.socket.sendall(data)
+            for start in range(0, len(data), SEND_BYTES):  # the timeout applies to each
+                self.socket.sendall(data[start : start + SEND_BYTES])
         except OSError as error:
             if self.access.tls is not None and not isinstance(error, TimeoutError):
                 self.raise_tls_alert()

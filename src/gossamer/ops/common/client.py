@@ -31,7 +31,6 @@ from gossamer.resp.errors import without_quoted_arguments
 from gossamer.resp.pipelines import read_replies, requests_bytes
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, PushReply, ReplyReader
 
-SEND_BYTES: Final = 1 << 20
 LOGIN_REFUSED: Final = "login refused"
 
 
@@ -333,8 +332,7 @@ def send_large(connection: Connection, words: Sequence[Word]) -> None:
             pending += encode([word]).removeprefix(b"*1\r\n")
             continue
         for piece in (pending + b"$%d\r\n" % sum(map(len, word)), *word):
-            for start in range(0, len(piece), SEND_BYTES):  # the timeout applies to each
-                connection.send_bytes(piece[start : start + SEND_BYTES])
+            connection.send_bytes(piece)
         pending = b"\r\n"
     connection.send_bytes(pending)
 

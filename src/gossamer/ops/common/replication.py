@@ -16,6 +16,7 @@ from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Address
 from gossamer.resp.reply_reader import ErrorReply
 
+NEAR_BYTES: Final = 8 << 20  # a replica applies this much in a fraction of a second
 HEARD_WITHIN_S: Final = 2  # a replica acknowledges every second
 
 
@@ -118,6 +119,10 @@ class ReplicationStatus:
     def priority(self) -> int:
         """A replica's priority; 0: it must not be promoted. A primary reports none, and has the default."""
         return self.info.required_number("slave_priority") if self.is_replica else 100
+
+    def is_far_behind(self, primary: ReplicationStatus) -> bool:
+        """After a full sync, a replica's link is up long before it has caught up."""
+        return self.known_offset is not None and (primary.known_offset or 0) - self.known_offset >= NEAR_BYTES
 
     def hears_from(self, replica: Address) -> bool:
         """Whether this server reports that a replica is online, and has just acknowledged."""

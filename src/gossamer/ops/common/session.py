@@ -18,6 +18,7 @@ from gossamer.ops.common.console import printable
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.outcome import Outcome
 from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.common.waiting import STALL_S
 
 ERROR_MARK: Final = "[ERR] "
 COLOURS: Final = (("[OK]", "32"), ("[ERR]", "31"), ("[WARNING]", "33"), ("***", "33"), (">>>", "1"))
@@ -54,7 +55,8 @@ class SessionOptions:
     outcome: Outcome = field(default_factory=Outcome)
     valkey: bool = False  # use the wording of valkey-cli
     journal: str = ""  # the directory of the files that let a killed run resume; "none": write no such file
-    wait_s: float = 60.0
+    wait_s: float = STALL_S
+    extends_wait: bool = False  # `wait_s` begins again while servers save, load or synchronize
 
 
 class Session:

@@ -26,13 +26,14 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.targets import Address
-from gossamer.ops.copy.change_log import ChangeLog
+from gossamer.ops.copy.change_log import BATCH_KEYS, ChangeLog
 from gossamer.ops.copy.copied_definitions import CopiedDefinitions, with_initial_scan
 from gossamer.ops.copy.copy_checkpoint import Recorder
 from gossamer.ops.data.dataset import DataError, Name, Scope, key_text
 from gossamer.ops.data.destination import check_databases
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.indexes import is_definition
+from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.router import Pipeline, Router, SystemRouter, is_transient
 from gossamer.ops.data.shards import SlotsMoved
 from gossamer.ops.data.surplus import held_keys
@@ -100,6 +101,16 @@ class KeyFinder:
         return [key for key in keys if isinstance(key, bytes)]
 
 
+class Watcher:
+    """The keys that have changed. They are on disk, because a comparison of all keys may take an hour."""
+
+    def __init__(self) -> None:
+        self.names = KeyTable()
+
+    def add(self, names: Iterable[Name]) -> None:
+        self.names.add_all((name, None) for name in names)
+
+
 class Applier:
     """Applies source writes to the target, and tracks the stale keys.
 
@@ -132,7 +143,7 @@ class Applier:
         self.has_expiring_elements = False  # either side has had fields or members with a TTL
         self.created: set[Name] = set()  # from then on: the hashes and sets that writes may have created
         self.recorder = Recorder()
-        self.watchers: list[set[Name]] = []  # each collects the keys that change
+        self.watchers: list[Watcher] = []
         self.change_logs: list[ChangeLog] = []
         self.is_skipping = False  # the writes being applied may be in the target already
         self.flushes: Counter[int] = Counter()  # those that were forwarded, by database; -1: all
@@ -189,9 +200,9 @@ class Applier:
             return sorted(names)
 
     @contextmanager
-    def watching(self) -> Iterator[set[Name]]:
-        """A set for `pop_touched`, which collects the keys that change within the block."""
-        watcher: set[Name] = set()
+    def watching(self) -> Iterator[Watcher]:
+        """Collects the keys that change within the block, for `pop_touched`."""
+        watcher = Watcher()
         with self.lock:
             self.distribute_touched()
             self.watchers.append(watcher)
@@ -202,6 +213,7 @@ class Applier:
                 self.watchers = [each for each in self.watchers if each is not watcher]
                 if not self.watchers:
                     self.forwarder.touched = None
+            watcher.names.close()
 
     @contextmanager
     def logging(self, log: ChangeLog) -> Iterator[None]:
@@ -216,15 +228,15 @@ class Applier:
 
     def distribute_touched(self) -> None:
         for watcher in self.watchers:
-            watcher.update(self.forwarder.touched or ())
+            watcher.add(self.forwarder.touched or ())
         self.forwarder.touched = set()
 
-    def pop_touched(self, watcher: set[Name]) -> set[Name]:
-        """The keys that changed since the last call."""
+    def pop_touched(self, watcher: Watcher) -> KeyTable:
+        """The keys that changed since the last call. The caller closes the table."""
         with self.lock:
             self.distribute_touched()
-            names = watcher | self.stale
-            watcher.clear()
+            watcher.add(self.stale)
+            names, watcher.names = watcher.names, KeyTable()
             return names
 
     def is_exact(self) -> bool:
@@ -293,6 +305,8 @@ class Applier:
             is_outdated |= replies is None or any(
                 is_transient(error) or error.code() in (b"MOVED", b"ASK") for error in errors
             )
+        if len(self.forwarder.touched or ()) >= BATCH_KEYS:
+            self.distribute_touched()
         if is_outdated:
             self.target.refresh()
         self.recorder.confirm()

@@ -42,6 +42,7 @@ from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.data.router import WAIT_LIMIT_S, RouterLink
 from gossamer.ops.data.server_info import has_had_expiring_elements, may_have_expiring_sets
 from gossamer.ops.data.shards import data_shards
+from gossamer.ops.data.sync_failures import SyncFailures
 from gossamer.ops.data.write_stream import WriteStream, first_database
 from gossamer.ops.topology.tracking import OtherSystem
 from gossamer.rdb.transfer.entry_batches import split_by_slots
@@ -302,6 +303,7 @@ class SourceShards:
         self.applier = applier
         self.shards: list[ShardCopy] = []
         self.restarts = 0  # threads started since all shards last caught up
+        self.failures = SyncFailures()
         self.is_following = False
         self.guard = guard
         self.is_broken = False  # a stream has ended; a repair is due once the guard has accepted the source
@@ -379,6 +381,7 @@ class SourceShards:
                     if discovers:
                         self.adopt_slots(goals)
                     self.restarts, self.is_following = 0, True
+                    self.failures.clear()
                     return asked_s
                 runtime.sleep(ITERATION_S / 10)
             behind = [copy.done_offset for copy, (_, offset) in goals.items() if copy.done_offset < offset]
@@ -521,6 +524,7 @@ class SourceShards:
                 raise problem
             if isinstance(problem, OtherSystem) and problem.address in self.job.writing.addresses:
                 raise problem  # a new snapshot of the source cannot help
+            self.failures.record(problem)
             self.job.print_line(f"{problem}; copying this shard again")
             runtime.sleep(DISCOVERY_PERIOD_S)
 

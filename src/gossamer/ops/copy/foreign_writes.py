@@ -39,6 +39,7 @@ def checked_differences(
         synchronize()
         touched = applier.pop_touched(watcher)
     flushed = applier.flushes.copy() - flushes
-    for name, what in comparison.differing_keys():
-        is_explained = applier.scope.in_source(name) in touched or name[0] in flushed or -1 in flushed
-        yield name, what, what != OTHER_BOOKKEEPING and not is_explained
+    with touched:
+        for name, what in comparison.differing_keys():
+            is_explained = applier.scope.in_source(name) in touched or name[0] in flushed or -1 in flushed
+            yield name, what, what != OTHER_BOOKKEEPING and not is_explained

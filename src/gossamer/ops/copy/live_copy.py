@@ -9,6 +9,7 @@ pause does not depend on the size of the data set.
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing
@@ -22,7 +23,7 @@ from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.copy.applier import Applier
+from gossamer.ops.copy.applier import Applier, Watcher
 from gossamer.ops.copy.copy_checkpoint import Checkpoint, Recorder
 from gossamer.ops.copy.copy_job import CopyJob
 from gossamer.ops.copy.copy_leftovers import adopt_leftovers, own_names_record
@@ -49,6 +50,8 @@ from gossamer.ops.topology.tracking import tracker_of
 from gossamer.rdb.transfer.conversion import Losses
 
 SWITCH_ROUNDS: Final = 8
+PAUSED_KEYS: Final = 100  # comparing this many during the pause is not worth another round before it
+SHRINKING: Final = 0.9  # nor is a round that leaves more than this share of the keys
 CONFIRMATION_S: Final = 2.0  # how long the target's replicas may be silent during the pause
 
 
@@ -313,7 +316,7 @@ class LiveCopy(CopyJob):
             ExitStack() as on_failure,
         ):
             self.repair(comparison, set())
-            self.mirror.synchronize()
+            self.compare_changes(comparison, watcher)
             on_failure.callback(self.unpause)
             repaired: set[Name] = set()
             for attempt in range(SWITCH_ROUNDS):
@@ -323,11 +326,10 @@ class LiveCopy(CopyJob):
                 self.pause_successors(self.members())
                 self.reading.on_primaries(lambda link: link.call("CLIENT", "PAUSE", PAUSE_MS, "WRITE"))
                 self.mirror.synchronize()
-                touched = self.applier.pop_touched(watcher)
+                touched = self.suspect_changes(comparison, watcher)
                 if attempt and not touched and not self.applier.needs_repair and self.keeps_primaries(paused):
                     if runtime.monotonic() < deadline_s:
                         break
-                comparison.suspect((self.scope.target_db(db_index), key) for db_index, key in touched)
                 self.repair(comparison, repaired)
             else:
                 raise DataError(f"not safe to switch: {self.source} keeps changing although it is paused")
@@ -345,6 +347,22 @@ class LiveCopy(CopyJob):
             f"{self.target} has every write of {self.source}{' but those listed' if differences else ''}, which is "
             f"paused for {PAUSE_MS // 1000} s unless it restarts: it is safe to switch the clients now"
         )
+
+    def suspect_changes(self, comparison: Comparison, watcher: Watcher) -> int:
+        """Have the keys that changed since the last call read again. Returns their number."""
+        with self.applier.pop_touched(watcher) as touched:
+            for names in touched.batches():
+                comparison.suspect((self.scope.target_db(db_index), key) for db_index, key in names)
+            return touched.count()
+
+    def compare_changes(self, comparison: Comparison, watcher: Watcher) -> None:
+        """Compare the keys that change meanwhile for as long as they get fewer, so that few are left for the pause."""
+        most = math.inf
+        self.mirror.synchronize()
+        while PAUSED_KEYS < (count := self.suspect_changes(comparison, watcher)) < most:
+            most = count * SHRINKING
+            comparison.sift(reads_again=True)
+            self.mirror.synchronize()
 
     def confirm_switch(self, paused: InfoSnapshot, deadline_s: float) -> None:
         """The last check: nothing that waits or can fail may come between it and the message."""

@@ -63,6 +63,9 @@ class KeyTable(TemporaryDatabase, AbstractContextManager["KeyTable"]):
     def count(self) -> int:
         return int(self.execute("SELECT count(*) FROM keys").fetchone()[0])
 
+    def __contains__(self, name: Name) -> bool:
+        return self.execute("SELECT 1 FROM keys WHERE db = ? AND key = ?", name).fetchone() is not None
+
     def get(self, name: Name) -> Any:
         """A key's record, or None."""
         row = self.execute("SELECT record FROM keys WHERE db = ? AND key = ?", name).fetchone()

@@ -28,6 +28,7 @@ from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, DiscoveredNode
 from gossamer.ops.common.errors import NeedsOperator
 from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.common.link_limits import Limit, LinkEvidence, megabytes, setting_at
 from gossamer.ops.common.refusals import is_denial
 from gossamer.ops.common.replication import ReplicationStatus, stream_status
 from gossamer.ops.common.reports import NO_INFO, Info
@@ -35,26 +36,30 @@ from gossamer.ops.common.stalls import RetryLimit, StatusLog
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused, next_line, send_options
 from gossamer.ops.data.server_info import may_mix_databases, release_of
-from gossamer.ops.data.shards import best_first, has_other_history, refuse_unconfirmed, status_if_reachable
+from gossamer.ops.data.shards import (
+    best_first,
+    has_other_history,
+    is_current,
+    refuse_unconfirmed,
+    status_if_reachable,
+)
 
 ACKNOWLEDGE_S: Final = 1.0
 EAGER_S: Final = 0.1  # between acknowledgements while catching up: the server awaits one to start the stream
 SILENCE_S: Final = 30.0  # a primary sends something every 10 s by default
 PAUSE_S: Final = 0.5  # between two attempts to connect
+BACKLOG: Final = "repl-backlog-size"
 READ_BYTES: Final = 1 << 18
 # Valkey's CLUSTER SETSLOT waits for every replica that announces a later version than this.
 UNAWAITED_VERSION: Final = "7.2.4"
 
 
 class Gap(Exception):
-    """The server no longer has all missed writes: its backlog was too short."""
+    """The server no longer has all missed writes. `limit` is set if the stream never caught up after its snapshot."""
 
-    def __init__(self, node: str, missed_bytes: int) -> None:
-        enough = f"repl-backlog-size of {number_of(missed_bytes, 'byte')} would have been enough"
-        super().__init__(
-            f"{node}: the stream has a gap: "
-            + (enough if missed_bytes > 0 else "its replication history is a different one")
-        )
+    def __init__(self, node: str, reason: str, limit: Limit | None = None) -> None:
+        super().__init__(f"{node}: the stream has a gap: {reason}")
+        self.limit = limit
 
 
 class ReplicationDenied(SnapshotRefused, NeedsOperator):
@@ -79,6 +84,8 @@ class ReplicaFeed:
         self.last_received_s = 0.0
         self.acknowledged_s = 0.0
         self.snapshot: ReplicaSnapshot | None = None
+        self.evidence: LinkEvidence | None = None  # about the last connection
+        self.is_syncing = False  # we have not caught up since the snapshot
         self.has_started = False  # the server has started the stream
         self.target_offset = -1  # the offset at which we have caught up; -1 while unknown
         self.stored_offset: int | None = None
@@ -110,18 +117,28 @@ class ReplicaFeed:
             status = stream_status(self.info)
             if status.divergence:
                 raise SnapshotRefused(f"{node.address} differs from its primary: {status.divergence}")
-            if node is not primary and has_other_history(status, status_if_reachable(primary, self.access)):
+            theirs = status if node is primary else status_if_reachable(primary, self.access)
+            if has_other_history(status, theirs):
                 raise SnapshotRefused(f"{node.address} does not follow {primary.address}")
+            if status.is_far_behind(theirs) and not is_current(node, primary, self.access):
+                raise SnapshotRefused(f"{node.address} is far behind {primary.address}")
             if may_mix_databases(self.info):
                 raise SnapshotRefused(f"{node.address} may hold keys in the wrong database")
             if status.quorum.state:
                 refuse_unconfirmed(connection)
-            snapshot = ReplicaSnapshot(connection, True)
+            snapshot = ReplicaSnapshot(connection, True, self.info)
             on_failure.pop_all()
         self.node, self.connection, self.snapshot = node, connection, snapshot
         self.replication_id, self.offset = snapshot.replication_id, snapshot.offset
         self.acknowledgement = acknowledgement_for(self.info, snapshot.has_version)
+        self.note_connection(node, self.info)
+        self.is_syncing = True
         return snapshot
+
+    def note_connection(self, node: DiscoveredNode, info: Info) -> None:
+        self.evidence = LinkEvidence(node.address, self.access, info, self.connect)
+        self.evidence.share = 1.0
+        self.acknowledged_s = 0.0
 
     def begin_after(self, node: DiscoveredNode, replication_id: str, offset: int) -> None:
         """Instead of `begin`: take over the position of an earlier reader. `read` raises Gap if that is too late."""
@@ -131,6 +148,7 @@ class ReplicaFeed:
         """The next bytes of the stream; none after the timeout, or while the connection is lost."""
         if self.snapshot is not None:
             assert self.snapshot.is_complete
+            self.snapshot.end_keepalives()
             self.rest, self.snapshot = self.snapshot.rest, None
             self.last_received_s = runtime.monotonic()
             self.has_started = False
@@ -160,6 +178,7 @@ class ReplicaFeed:
             self.last_received_s = runtime.monotonic()
         elif runtime.monotonic() - self.last_received_s > SILENCE_S:
             self.close()
+        self.is_syncing &= not self.is_live()
         if self.connection is None and not data:
             runtime.sleep(min(timeout_s, PAUSE_S))
         return data
@@ -204,6 +223,8 @@ class ReplicaFeed:
         offset = self.offset if self.stored_offset is None else self.stored_offset
         is_due = now_s - self.acknowledged_s >= pause_s or self.stored_offset not in (None, self.acknowledged)
         if self.connection is not None and is_due and not self.is_silent:
+            if self.evidence is not None and self.acknowledged_s:
+                self.evidence.pause_s = max(self.evidence.pause_s, now_s - self.acknowledged_s)
             self.connection.send([*self.acknowledgement, offset])
             self.acknowledged = offset
             self.acknowledged_s = now_s
@@ -223,6 +244,10 @@ class ReplicaFeed:
                 if node.role == "replica" and not self.is_in_backlog(info):
                     connection.close()  # it would begin a snapshot, although its primary may continue
                     continue
+                if self.has_left_backlog(info):
+                    connection.close()  # PSYNC would make it fork for nothing
+                    gap = self.gap_at(node, info, info.history().offset - self.offset)
+                    continue
                 self.acknowledgement = acknowledgement_for(info, send_options(connection, True))
                 connection.send(["PSYNC", self.replication_id, self.offset + 1])
                 line, rest = next_line(connection)
@@ -237,18 +262,40 @@ class ReplicaFeed:
                     words[1] if len(words) > 1 else status.replication_id or self.replication_id
                 )
                 self.last_received_s = runtime.monotonic()
-                self.acknowledged_s = 0.0
+                self.note_connection(node, info)
                 self.has_started = True
                 return
             connection.close()
             if words[:1] == ["+FULLRESYNC"]:
                 is_related = self.replication_id in (words[1], status.promoted_from)
-                gap = Gap(str(node.address), int(words[2]) - self.offset if is_related else 0)
+                gap = self.gap_at(node, info, int(words[2]) - self.offset if is_related else 0)
             elif line.startswith(b"-"):
                 kind = ReplicationDenied if is_denial(line[1:]) else SnapshotRefused
                 problem = kind(f"{node.address}: {text_of(line[1:])}", line[1:])
         assert self.node is not None
         raise gap or problem or Unreachable(self.node.address, "no node continues the stream")
+
+    def gap_at(self, node: DiscoveredNode, info: Info, missed_bytes: int) -> Gap:
+        if missed_bytes <= 0:
+            return Gap(str(node.address), "its replication history is a different one")
+        reason = f"repl-backlog-size of {number_of(missed_bytes, 'byte')} would have been enough"
+        if self.evidence and (limit := self.evidence.exceeded(self.evidence.info(), missed_bytes)):
+            reason += f". {limit.address} had closed the connection: {limit}"
+        else:
+            present = (
+                setting_at(node.address, self.access, BACKLOG, self.connect) if self.is_syncing else None
+            )
+            limit = Limit(node.address, BACKLOG, megabytes(2 * missed_bytes), reason, present)
+            if missed_bytes > (info.number("repl_backlog_size") or 0):  # otherwise it was emptied
+                reason = str(limit)
+            else:
+                limit = None
+        return Gap(str(node.address), reason, limit if self.is_syncing else None)
+
+    def has_left_backlog(self, info: Info) -> bool:
+        """Whether a server of our history reports that it has discarded our position. Gossamer may keep more."""
+        is_known = "gossamer_version" not in info and info.get("master_replid") == self.replication_id
+        return is_known and (info.number("repl_backlog_first_byte_offset") or 0) > self.offset + 1
 
     def is_in_backlog(self, info: Info) -> bool:
         """False if a replica of our history reports that it lacks our position. A quorum member keeps more."""
@@ -260,6 +307,8 @@ class ReplicaFeed:
 
     def close(self) -> None:
         """End the connection. The next `read` resumes the stream."""
+        if self.snapshot is not None:
+            self.snapshot.end_keepalives()
         if self.connection is not None:
             self.connection.close()
         self.connection = None

@@ -9,23 +9,33 @@ was chosen.
              $EOF:<40 bytes>    followed by the data, up to the same 40 bytes again: the size was unknown
 
 With `continues`, the connection stays open, also after `close`, and delivers the replication stream from
-`offset` on. `rest` holds the part of the stream that was already read.
+`offset` on. `rest` holds the part of the stream that was already read. Until `end_keepalives`, a thread sends the
+newlines by which a loading replica shows that it is alive.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.client import Connection, Unreachable
 from gossamer.ops.common.inquiries import lacks_right
+from gossamer.ops.common.link_limits import Limit, LinkEvidence
 from gossamer.ops.common.refusals import is_denial
+from gossamer.ops.common.reports import NO_INFO, Info
+from gossamer.ops.common.suppress import cleanup_on_error
+from gossamer.ops.common.targets import Address
 
 MARK_BYTES: Final = 40
 LINE_MAX_BYTES: Final = 1024
 PREPARING_TIMEOUT_S: Final = 120.0  # a server sends an empty line each second while it prepares
 PAUSE_S: Final = 1.0  # the smallest repl-timeout: a longer pause in reading may end the transfer
+KEEPALIVE_S: Final = 0.5
+OBSERVE_S: Final = 2.0  # between two readings of the server's progress
 READ_BYTES: Final = 1 << 18
 KNOWN_VERSION: Final = "9.1.0"  # we announce this version, and Valkey sends no features that are newer
 
@@ -45,7 +55,15 @@ class ClosedOnRequest(Unreachable):
     """The server closed the connection instead of answering the request for a snapshot."""
 
 
-class ReadTooSlowly(Unreachable):
+class SnapshotDropped(Unreachable):
+    """The server ended the transfer. `limit` is the setting that explains it, if one does."""
+
+    def __init__(self, address: Address, reason: str, limit: Limit | None) -> None:
+        super().__init__(address, f"{reason}: {limit}" if limit else reason)
+        self.limit = limit
+
+
+class ReadTooSlowly(SnapshotDropped):
     """The server ended the transfer after we had paused, for example while a backup store was unavailable."""
 
 
@@ -89,7 +107,13 @@ def next_line(connection: Connection, received: bytes = b"") -> tuple[bytes, byt
 class ReplicaSnapshot:
     """A snapshot that is being received. `read(size)` returns up to `size` bytes, none at the end."""
 
-    def __init__(self, connection: Connection, continues: bool = False) -> None:
+    def __init__(self, connection: Connection, continues: bool = False, info: Info = NO_INFO) -> None:
+        """`info` is the server's INFO from just before."""
+        self.evidence = LinkEvidence(connection.address, connection.access, info)
+        self.socket_lock = runtime.new_lock()  # a TLS socket allows one thread at a time
+        self.is_loaded = runtime.new_event()
+        self.keepalive_s = runtime.monotonic()
+        self.size_bytes, self.received_bytes = -1, 0
         self.connection = connection
         self.continues = continues
         self.buffer = b""
@@ -106,9 +130,73 @@ class ReplicaSnapshot:
             if re.search("closed by the server|reset by peer|Broken pipe", lost.reason):
                 raise ClosedOnRequest(lost.address, lost.reason) from None
             raise
-        self.size_bytes = self.read_size()
-        self.read_s = runtime.monotonic()
-        self.has_paused = False
+        with cleanup_on_error(self.end_keepalives), self.receiving():
+            if continues:  # otherwise the server closes the connection, and unread newlines would reset it
+                runtime.new_thread(target=self.keep_alive, name="keepalive", daemon=True).start()
+            self.size_bytes = self.read_size()
+
+    def keep_alive(self) -> None:
+        observed_s = runtime.monotonic()
+        while not self.is_loaded.wait(KEEPALIVE_S):
+            if self.socket_lock.acquire(blocking=False):
+                try:
+                    self.send_keepalive()
+                finally:
+                    self.socket_lock.release()
+            if not self.is_complete and runtime.monotonic() - observed_s >= OBSERVE_S:
+                self.evidence.observe(self.evidence.info())
+                observed_s = runtime.monotonic()
+
+    def send_keepalive(self) -> None:
+        is_due = runtime.monotonic() - self.keepalive_s >= KEEPALIVE_S
+        if is_due and self.continues and not self.is_loaded.is_set():
+            self.keepalive_s = runtime.monotonic()
+            with suppress(OSError):  # reading reports that, after the data that has arrived
+                self.connection.socket.sendall(b"\n")
+
+    def end_keepalives(self) -> None:
+        with self.socket_lock:
+            self.is_loaded.set()
+
+    @contextmanager
+    def receiving(self) -> Iterator[None]:
+        """If the connection ends within the block, the error names the limit that the server has applied."""
+        try:
+            with self.socket_lock:
+                yield
+        except Unreachable as lost:
+            self.end_keepalives()
+            limit = None if lost.reason.startswith(TIMED_OUT) else self.exceeded_limit()
+            if self.evidence.pause_s > PAUSE_S:
+                reason = f"{lost.reason} after a pause in reading its snapshot"
+                raise ReadTooSlowly(lost.address, reason, limit) from None
+            if limit:
+                raise SnapshotDropped(lost.address, f"{lost.reason} during its snapshot", limit) from None
+            raise
+        finally:
+            self.read_s = runtime.monotonic()
+
+    def exceeded_limit(self) -> Limit | None:
+        evidence = self.evidence
+        if not self.continues:  # the server keeps no writes for us
+            return evidence.exceeded_timeout()
+        if self.size_bytes > 0:
+            evidence.share = self.received_bytes / self.size_bytes
+        elif memory_bytes := evidence.before.number("used_memory"):  # a snapshot is smaller than that
+            evidence.share = max(evidence.share, self.received_bytes / memory_bytes)
+        now = evidence.info()
+        is_same = now.get("master_replid") == self.replication_id
+        return (
+            evidence.exceeded(now, (now.number("master_repl_offset") or 0) - self.offset) if is_same else None
+        )
+
+    def receive(self) -> bytes:
+        self.evidence.pause_s = max(self.evidence.pause_s, runtime.monotonic() - self.read_s)
+        with self.receiving():
+            self.send_keepalive()
+            data = self.connection.receive_bytes(READ_BYTES)
+        self.received_bytes += len(data)
+        return data
 
     def read_line(self) -> bytes:
         line, self.buffer = next_line(self.connection, self.buffer)
@@ -136,21 +224,11 @@ class ReplicaSnapshot:
     def read(self, size: int) -> bytes:
         if self.is_complete or size <= 0:
             return b""
-        self.has_paused |= runtime.monotonic() - self.read_s > PAUSE_S
-        try:
-            return self.read_marked(size) if self.mark else self.read_counted(size)
-        except Unreachable as lost:
-            if self.has_paused:
-                raise ReadTooSlowly(
-                    lost.address, f"{lost.reason} after a pause in reading its snapshot"
-                ) from None
-            raise
-        finally:
-            self.read_s = runtime.monotonic()
+        return self.read_marked(size) if self.mark else self.read_counted(size)
 
     def read_counted(self, size: int) -> bytes:
         if not self.buffer and self.remaining > 0:
-            self.buffer = self.connection.receive_bytes(READ_BYTES)
+            self.buffer = self.receive()
         data = self.buffer[: min(size, self.remaining)]
         self.buffer = self.buffer[len(data) :]
         self.remaining -= len(data)
@@ -170,7 +248,7 @@ class ReplicaSnapshot:
             if position == 0:
                 self.finish(self.buffer[MARK_BYTES:])
                 return b""
-            self.buffer += self.connection.receive_bytes(READ_BYTES)
+            self.buffer += self.receive()
 
     def finish(self, rest: bytes) -> None:
         self.is_complete = True

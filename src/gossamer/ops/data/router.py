@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, Self, TypeVar
 
@@ -27,12 +27,13 @@ from gossamer.ops.common.client import (
 )
 from gossamer.ops.common.discovery import Connect, System, discover
 from gossamer.ops.common.errors import NeedsOperator
+from gossamer.ops.common.link_limits import info_at
 from gossamer.ops.common.outages import lack_of_quorum
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.refusals import is_from_standby, lacks_quorum
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Address, Target
-from gossamer.ops.common.waiting import attempts
+from gossamer.ops.common.waiting import Counters, attempts
 from gossamer.ops.data.dataset import DataError, key_text
 from gossamer.ops.data.server_clock import ServerClock, read_clock
 from gossamer.ops.data.shards import check_coverage, data_shards, own_entry
@@ -222,6 +223,7 @@ class Router:
         self.numbered: list[Address] = []  # the owners, each once; empty until a batch needs them
         self.owner_numbers: list[int] = []  # for each slot, its owner's index in `numbered`
         self.clock_readings: dict[Address, tuple[ServerClock, float]] = {}  # each with when to read it again
+        self.loading: set[Address] = set()  # the nodes that have just replied LOADING
 
     def is_cluster(self) -> bool:
         return len(self.owners) > 1
@@ -290,16 +292,34 @@ class Router:
         """Record a redirection. Returns whether the error is one to follow."""
         return False
 
+    def retries(self, at_least: int = 1) -> Iterator[float]:
+        """`attempts` for the time of a failover, and for as long as a restarted primary loads its data."""
+        counters = Counters()
+
+        def has_loaded_more() -> bool:
+            loading, self.loading = self.loading, set()
+            infos = {address: info_at(address, self.access, self.connect) for address in loading}
+            return counters.have_grown(
+                {at: info.number("loading_loaded_bytes") for at, info in infos.items() if info}
+            )
+
+        return attempts(self.wait_limit_s, PAUSE_S, at_least, has_loaded_more)
+
+    def may_retry(self, address: Address, error: ErrorReply) -> bool:
+        if error.code() == b"LOADING":
+            self.loading.add(address)
+        return is_transient(error)
+
     def on_primaries(self, action: Callable[[RouterLink], T], at_most: int | None = None) -> dict[Address, T]:
         """Run a repeatable action on every primary, or the first few; waits for a failover if one is down."""
-        for waited_s in attempts(self.wait_limit_s, PAUSE_S):
+        for waited_s in self.retries():
             if waited_s:
                 self.refresh()
             try:
                 addresses = self.addresses[:at_most]
                 return dict(zip(addresses, self.on_links(action, addresses), strict=True))
             except (Unreachable, Refused) as error:
-                if isinstance(error, Refused) and not is_transient(error.error):
+                if isinstance(error, Refused) and not self.may_retry(error.address, error.error):
                     raise
                 self.link(error.address).close()
                 failure = error
@@ -330,7 +350,7 @@ class Router:
         if not (requests := unanswered(requests, is_repeatable)):
             return
         # One slow attempt is not enough to give up.
-        for waited_s in attempts(self.wait_limit_s, PAUSE_S, at_least=DROPS_MAX):
+        for waited_s in self.retries(DROPS_MAX):
             if waited_s:
                 self.refresh()
             if waited_s and any(request.drops > 1 for request in requests):
@@ -389,7 +409,9 @@ class Router:
                 request.replies.append(asking if is_cause else reply)
             request.asked, request.problem = None, ""
             refusal = request.error()
-            if refusal and (is_transient(refusal) or self.redirect(request, refusal, link.address)):
+            if refusal and (
+                self.may_retry(link.address, refusal) or self.redirect(request, refusal, link.address)
+            ):
                 request.problem = f"{link.address}: {text_of(refusal.message)}"
 
     def close(self) -> None:

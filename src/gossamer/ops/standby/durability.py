@@ -22,7 +22,6 @@ from gossamer.ops.standby.server_protection import FIELD, MARK_FIELD, mark_in
 from gossamer.ops.standby.site import Site
 from gossamer.ops.standby.watch import LEASE_S, WATCHER
 
-SNAPSHOT_TIMEOUT_S: Final = 600.0
 WATCHER_POLL_S: Final = 0.1
 
 
@@ -45,8 +44,7 @@ def make_durable(site: Site, print_line: PrintLine, is_required: bool = False) -
             with Connection(address, site.target.access) as connection:
                 unsaved = save_keys(
                     connection,
-                    SNAPSHOT_TIMEOUT_S,
-                    lambda: print_line(f"waiting for a snapshot of {address} that has its role"),
+                    on_snapshot=lambda: print_line(f"waiting for a snapshot of {address} that has its role"),
                 )
         except (Unreachable, Refused) as error:
             unsaved = f"it made no snapshot ({error})"

@@ -26,6 +26,7 @@ from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.router import is_transient
+from gossamer.ops.data.sync_failures import SyncLimited
 from gossamer.ops.standby.copying import ROUND_S, StandbyCopy
 from gossamer.ops.standby.findings import Findings
 from gossamer.ops.standby.keeper import SiteKeeper
@@ -147,6 +148,9 @@ class Follower:
                     self.print_line(str(error))
                     return 0.0
                 self.findings.set_problems("copy", [str(error)])
+                if isinstance(error, SyncLimited):
+                    self.await_setting(error, sites)
+                    return 0.0
                 if is_outage(error) or len(sites) < 2 or type(error) in (Waiting, PairError):
                     return RETRY_S
                 self.backoff_s = min(self.backoff_s * 2, RETRY_MAX_S)
@@ -159,6 +163,16 @@ class Follower:
         while runtime.monotonic() - began_s < duration_s and not self.stop.wait(RETRY_S):
             if any(keeper.was_changed_since(began_s) for keeper in self.keepers):
                 return
+
+    def await_setting(self, error: SyncLimited, sites: list[Site]) -> None:
+        """Like `watch`, until the active site has a higher limit."""
+        began_s = runtime.monotonic()
+        active = next((site for site in sites if error.limit.address in site.nodes()), None)
+        if active is not None:
+            error.await_change(
+                active.target.access,
+                lambda: self.stop.is_set() or any(each.was_changed_since(began_s) for each in self.keepers),
+            )
 
     def is_fatal(self, error: Exception) -> bool:
         is_wrong = isinstance(error, (PairError, LoginRefused)) or is_forbidden(error)

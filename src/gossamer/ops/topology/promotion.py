@@ -13,6 +13,7 @@ from typing import Final, Literal
 from gossamer.ops.common.client import Refused, Unreachable, Word, text_of
 from gossamer.ops.common.inquiries import ServerInfo
 from gossamer.ops.common.replication import status_of
+from gossamer.ops.common.server_work import await_small_lag
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.targets import Access, Address
@@ -44,6 +45,7 @@ def address_for_peers(server: InspectedServer) -> Address:
 
 def hand_over_directly(session: Session, primary: InspectedServer, successor: InspectedServer) -> None:
     """FAILOVER: the primary pauses writes until the successor has them all, and then follows it. Raises Stop."""
+    await_small_lag(session, primary, successor)
     address, wait_s = address_for_peers(successor), session.options.wait_s
     words: list[Word] = ["FAILOVER", "TO", address.host, address.port, "TIMEOUT", int(wait_s * 1000)]
     try:
