@@ -59,6 +59,7 @@ def replicated(stage, replicas):
     "backup list store --json",
     "backup verify store",
     "config set {primary} repl-backlog-size 16mb --yes",
+    "config set {primary} client-output-buffer-limit 'replica 512mb 0 0' --yes",
     "config set {primary} maxmemory 8gb --yes",
     "config set {primary} maxmemory-policy noeviction --yes",
     "cli {cli} BGSAVE",

@@ -1,7 +1,14 @@
 """A wait for work that grows with the data ends when the work stalls, and not after a fixed time."""
 
+from contextlib import nullcontext
+
 import pytest
 
+from gossamer.ops.common.client import Connection, Refused
+from gossamer.ops.common.session import SessionOptions
+from gossamer.ops.common.targets import Access, parse_address
+from gossamer.ops.data.router import Router
+from gossamer.resp.reply_reader import ErrorReply
 from sim.tools.kit import KitWorld
 from sim.tools.systems import QUORUM, Cluster, Group, Replicated, keys_in
 
@@ -13,8 +20,6 @@ QUIET = {"bgsave_default_method": "forkless", "hz": 1, "repl_diskless_sync_delay
 @pytest.fixture(autouse=True)
 def short_default(monkeypatch):
     """Shortens the default of --wait to 6 s."""
-    from gossamer.ops.common.session import SessionOptions
-
     defaults = SessionOptions.__init__.__defaults__
     monkeypatch.setattr(
         SessionOptions.__init__, "__defaults__", tuple(6.0 if v == 60 else v for v in defaults)
@@ -66,8 +71,9 @@ JOBS = pytest.mark.parametrize("job", [add_member, convert, restart_nodes])
 
 
 @JOBS
+@pytest.mark.sample(1)
 def test_slow_work_is_awaited(world, job):
-    line, is_done = job(world, 0.05)
+    line, is_done = job(world, 0.03)
     began_s = world.now()
     world.succeed(f"{line} --yes")
     assert is_done() and world.now() - began_s > 10
@@ -105,6 +111,26 @@ def test_a_failover_pauses_no_write_while_its_successor_is_far_behind(world):
     world.sleep(2)
     assert primary.call("SET", "late", 1, timeout_s=0.5) == b"OK"
     assert run.wait().status == 0 and replica.value("INCR", "late") == 2
+
+
+@pytest.mark.parametrize("stalls_at_s", [1000, 20])
+def test_a_request_waits_for_as_long_as_its_server_loads(world, stalls_at_s):
+    class Loading(Connection):
+        def call(self, *words):
+            if words == ("INFO",):
+                return b"role:master\r\nconnected_slaves:0\r\nloading_loaded_bytes:%d\r\n" % min(
+                    world.now(), stalls_at_s
+                )
+            if world.now() < 40:
+                raise Refused(self.address, ErrorReply(b"LOADING the data set"))
+            return super().call(*words)
+
+    (server,) = Replicated(world, 0, **QUIET).servers
+    with Router(parse_address(str(server)), Access(), Loading) as router:
+        router.wait_limit_s = 5
+        with pytest.raises(Refused) if stalls_at_s == 20 else nullcontext():
+            router.on_primaries(lambda link: link.call("SET", "key", 1))
+    assert server.value("EXISTS", "key") == (stalls_at_s > 20) and world.now() >= 25
 
 
 def test_work_that_keeps_starting_over_or_falls_behind_stops_counting():

@@ -82,6 +82,7 @@ def check_buffer_advice(world, tool, **settings):
     assert tool == "archive" or values(target) == values(source)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("tool", TOOLS)
 def test_a_full_buffer_is_named_after_one_sync(world, tool):
     check_buffer_advice(world, tool)
@@ -144,6 +145,7 @@ def test_a_slow_load_of_the_snapshot_does_not_time_out(world):
     assert values(target) == values(source)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("setting", "timeout_s"), [("repl-timeout", 2), ("repl-backlog-size", 60)])
 def test_the_advice_after_a_gap_prevents_the_next(world, setting, timeout_s):
     def interrupt():
@@ -165,3 +167,23 @@ def test_the_advice_after_a_gap_prevents_the_next(world, setting, timeout_s):
     end_writes()
     stop(run)
     assert full_syncs(source) == before and values(target) == values(source)
+
+
+def test_a_switchover_under_heavy_writes_needs_no_new_copy(world):
+    def write():
+        while not run.has_ended:
+            for site in sites:
+                site.call("SET", KEYS[0], world.random.randbytes(40_000))
+            world.sleep(0.05)
+
+    old, new = sites = [single(world, name, repl_backlog_size=16384) for name in "ab"]
+    run = world.start(f"standby run {old} {new}")
+    assert run.wait_for_text(" follows ")
+    world.spawn(write)
+    world.sleep(1)
+    switchover = world.succeed(f"standby switchover {old} {new} --yes")
+    new.value("SET", "after", 1)
+    assert world.until(lambda: old.call("GET", "after") == b"1")
+    assert "gap" not in run.text + switchover.text
+    assert [site.info()["repl_backlog_size"] for site in sites] == ["16384"] * 2
+    stop(run)

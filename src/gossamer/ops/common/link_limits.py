@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.base.limits import REPLICA_HARD_BYTES, REPLICA_SOFT_BYTES
 from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect
@@ -22,10 +23,11 @@ from gossamer.ops.common.reports import NO_INFO, Info, settings_in
 from gossamer.ops.common.targets import Access, Address
 
 BUFFER: Final = "client-output-buffer-limit"
+BACKLOG: Final = "repl-backlog-size"
 DISK: Final = "repl-backlog-disk-size"
 TIMEOUT: Final = "repl-timeout"
 OVERFLOWS: Final = "client_output_buffer_limit_disconnections"
-DEFAULT_BUFFER_BYTES: Final = (256 << 20, 64 << 20)  # the hard and the soft limit
+DEFAULT_BUFFER_BYTES: Final = (REPLICA_HARD_BYTES, REPLICA_SOFT_BYTES)
 DEFAULT_TIMEOUT_S: Final = 60
 MARGIN: Final = 4  # a snapshot is also sent and loaded, and neither keys nor writes are uniform
 

@@ -28,7 +28,7 @@ from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, DiscoveredNode
 from gossamer.ops.common.errors import NeedsOperator
 from gossamer.ops.common.inquiries import info_of
-from gossamer.ops.common.link_limits import Limit, LinkEvidence, megabytes, setting_at
+from gossamer.ops.common.link_limits import BACKLOG, Limit, LinkEvidence, megabytes, setting_at
 from gossamer.ops.common.refusals import is_denial
 from gossamer.ops.common.replication import ReplicationStatus, stream_status
 from gossamer.ops.common.reports import NO_INFO, Info
@@ -48,7 +48,6 @@ ACKNOWLEDGE_S: Final = 1.0
 EAGER_S: Final = 0.1  # between acknowledgements while catching up: the server awaits one to start the stream
 SILENCE_S: Final = 30.0  # a primary sends something every 10 s by default
 PAUSE_S: Final = 0.5  # between two attempts to connect
-BACKLOG: Final = "repl-backlog-size"
 READ_BYTES: Final = 1 << 18
 # Valkey's CLUSTER SETSLOT waits for every replica that announces a later version than this.
 UNAWAITED_VERSION: Final = "7.2.4"

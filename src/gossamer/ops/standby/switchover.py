@@ -35,6 +35,7 @@ from gossamer.ops.data.replica_snapshot import next_line, send_options
 from gossamer.ops.data.router import Request, RouterLink
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.standby.audit import audit
+from gossamer.ops.standby.backlogs import enlarged_backlogs
 from gossamer.ops.standby.copying import ROUND_S, StandbyCopy
 from gossamer.ops.standby.definitions import remaining_losses
 from gossamer.ops.standby.durability import make_durable
@@ -125,12 +126,13 @@ def switch_over(
         raise PairError(f"the first copy into {pair.standby} has not ended; see `gossamer standby status`")
     check_switchover(pair, options.allows_loss, print_line)
     check_change(f"compare the sites, stop the writes of {pair.active}, and open {pair.standby}")
-    with closing(StandbyCopy(pair, options, Findings(print_line))) as copy:
-        result = Switchover(copy).run()
-    with suppress(Superseded):  # `run` has begun the opposite copy, and has marked that site
-        pair.active.renew_marks()
-    make_durable(pair.standby, print_line)
-    pair.standby.confirm_open()
+    with enlarged_backlogs(pair, print_line):
+        with closing(StandbyCopy(pair, options, Findings(print_line))) as copy:
+            result = Switchover(copy).run()
+        with suppress(Superseded):  # `run` has begun the opposite copy, and has marked that site
+            pair.active.renew_marks()
+        make_durable(pair.standby, print_line)
+        pair.standby.confirm_open()
     return result
 
 
