@@ -78,3 +78,20 @@ def test_the_keys_of_all_slots_are_counted_in_one_walk() -> None:
     counts = database.counts_by_slot()
     assert sum(counts) == len(names)
     assert [slot for slot in range(16384) if counts[slot] != database.count_in_slot(slot)] == []
+
+
+def test_many_slots_are_hidden_and_deleted_in_shared_divided_and_absent_tables() -> None:
+    keyspace = new_engine().keyspace
+    keyspace.keep_by_slot()
+    database, hot = keyspace.databases[0], key_slot(b"{hot}")
+    names = [b"key:%d" % i for i in range(2000)]
+    names += [b"{hot}%d" % i for i in range(slot_tables.GROUP_KEYS_MAX + 50)]
+    for name in names:
+        database.set_string(name, name, 0, False)
+    slots = [hot, *range(5, 4000), *range(3000, 12000, 3), *[12001] * 16]
+    keyspace.state.hidden_slots = frozenset(slots)
+    kept = {name for name in names if key_slot(name) not in keyspace.state.hidden_slots}
+    assert database.shown_size() == len(kept)
+    keyspace.delete_slots(slots)
+    assert set(database.keys()) == kept
+    assert set(filter(database.has_keys_in_slot, range(16384))) == set(map(key_slot, kept))

@@ -1261,6 +1261,11 @@ class Database:
         """Number of keys in a hash slot (cluster mode)."""
         return 0 if self.by_slot is None else self.by_slot.count_in_slot(slot)
 
+    def has_keys_in_slot(self, slot: i64) -> bool:
+        """Unlike a count, this stops at the first key."""
+        by_slot = self.by_slot
+        return by_slot is not None and by_slot.peek(slot).count > 0 and len(by_slot.keys_in_slot(slot, 1)) > 0
+
     def counts_by_slot(self) -> list[int]:
         """Number of keys in each hash slot (cluster mode)."""
         return [] if self.by_slot is None else self.by_slot.counts()
@@ -1307,8 +1312,8 @@ class Database:
     def shown_size(self) -> i64:
         """The number of keys visible to clients."""
         size: i64 = self.size()
-        for slot in self.state.hidden_slots:
-            size -= self.count_in_slot(slot)
+        if self.by_slot is not None and self.state.hidden_slots:
+            size -= self.by_slot.count_in_slots(self.state.hidden_slots)
         return size
 
     def keys(self) -> list[bytes]:

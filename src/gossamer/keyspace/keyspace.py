@@ -7,6 +7,7 @@ from mypy_extensions import i64
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.keyspace.module_states import ModuleStates
+from gossamer.keyspace.slot_tables import by_group
 from gossamer.keyspace.state import KeyspaceState
 
 
@@ -57,9 +58,13 @@ class Keyspace:
     def delete_slots(self, slots: list[int]) -> None:
         """Another node serves these slots now: delete their keys, here and on the replicas."""
         state = self.state
+        groups = by_group(slots)
         for database in self.databases:
-            for slot in slots:
-                for key in database.keys_in_slot(slot, -1):
+            tables = database.by_slot
+            if tables is None:
+                continue
+            for group in groups:
+                for key in tables.keys_in_slots(group):
                     if database.locate(key):
                         database.discard_found()
                         self.departures += 1

@@ -11,6 +11,7 @@ empty table and is never written to.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, final
 
 from mypy_extensions import i64
@@ -169,6 +170,30 @@ class SlotTables:
             return table.count
         return len(self.keys_in_slot(slot, -1))
 
+    def keys_in_slots(self, slots: list[int]) -> list[bytes]:
+        """The keys of some slots of one group (see by_group), with one walk of a table that they share."""
+        table = self.shared[slots[0] >> GROUP_BITS]
+        if table is self.nothing:
+            return [key for slot in slots for key in self.keys_in_slot(slot, -1)]
+        keys: list[bytes] = []
+        for bucket in range(table.bucket_count()):
+            keys_in(table, bucket, keys)
+        return keys if len(slots) == GROUP_SLOTS else [key for key in keys if int(key_slot(key)) in slots]
+
+    def count_in_slots(self, slots: Iterable[int]) -> i64:
+        """Walks only the tables that these slots share with others."""
+        count: i64 = 0
+        for group in by_group(slots):
+            table = self.shared[group[0] >> GROUP_BITS]
+            if table is self.nothing:
+                for slot in group:
+                    count += self.tables[slot].count
+            elif len(group) == GROUP_SLOTS:
+                count += table.count
+            else:
+                count += len(self.keys_in_slots(group))
+        return count
+
     def counts(self) -> list[int]:
         """The number of keys of every slot; each table is walked once at most."""
         found = [0] * SLOT_COUNT
@@ -233,6 +258,14 @@ class SlotTables:
                 return group
             group += 1
         return 0
+
+
+def by_group(slots: Iterable[int]) -> list[list[int]]:
+    """The distinct slots, with one list for each group."""
+    groups: dict[int, list[int]] = {}
+    for slot in sorted(set(slots)):
+        groups.setdefault(slot >> GROUP_BITS, []).append(slot)
+    return list(groups.values())
 
 
 def scan_until(table: PackedTable, slot_cursor: i64, end: i64, keys: list[bytes]) -> None:

@@ -92,7 +92,9 @@ class Tool:
         return self.output.read_text(errors="replace") + self.log.read_text(errors="replace")
 
     def ending(self) -> str:
-        return f"{self.log.stem} exited with {self.process.returncode}: {self.printed()[-600:]}"
+        texts = [each.read_text(errors="replace") for each in (self.output, self.log)]
+        last_lines = " | ".join(line for text in texts for line in text.splitlines()[-2:])
+        return f"{self.log.stem} exited with {self.process.returncode}: {last_lines}"
 
 
 class System:

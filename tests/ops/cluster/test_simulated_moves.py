@@ -19,8 +19,8 @@ MOVED, WAITING = KEYS = keys_in([0], 2)
 
 
 class TwoShards(Cluster):
-    def __init__(self, world, keys=KEYS, replicas=0, **settings):
-        super().__init__(world, (8192, 8192), replicas, **settings)
+    def __init__(self, world, keys=KEYS, replicas=0, sizes=(8192, 8192), **settings):
+        super().__init__(world, sizes, replicas, **settings)
         self.source, self.target = (shard[0] for shard in self.shards)
         self.keys = keys
         self.fill()
@@ -449,3 +449,28 @@ def test_fix_through_a_new_node_gives_no_slot_of_a_dead_primary_away():
         world.sleep(3)
         world.succeed(f"cluster fix {new} --yes")
         assert own_row(replica).slot_count == 16384 and replica.value("DBSIZE") == 1
+
+
+@pytest.mark.parametrize(("slots", "is_killed"), [(6, True), (100, False)], ids=["resumed", "all slots"])
+def test_an_atomic_move_hands_over_a_bounded_number_of_keys_at_a_time(slots, is_killed, monkeypatch):
+    def watch(sock, data):
+        pipelines.append(data.count(b"COUNTKEYSINSLOT"))
+        if b"\nMIGRATESLOTS\r" in data:
+            left.append(cluster.source.value("DBSIZE"))
+            if is_killed and len(left) == 2:
+                sock.process.kill()
+
+    monkeypatch.setattr("gossamer.ops.cluster.atomic_mover.KEYS_AT_ONCE", 4, raising=False)
+    monkeypatch.setattr("gossamer.ops.cluster.view.MANY_KEYS", -1, raising=False)
+    with KitWorld() as world:
+        left, pipelines = [], []
+        keys = [key for slot in range(6) for key in keys_in([slot], 2)]
+        cluster = TwoShards(world, keys, replicas=1, sizes=(100, 16284))
+        world.before_request.append(watch)
+        ends = f"--from {cluster.source.id} --to {cluster.target.id}"
+        command = f"cluster reshard {cluster.target} {ends} --yes --slots {slots}"
+        if is_killed:
+            assert world.run(command).status == 137
+        cluster.assert_whole(world.run(command))
+        assert sorted(set(left)) == [4, 8, 12] and max(pipelines) <= 64
+        assert cluster.target.value("DBSIZE") == 12

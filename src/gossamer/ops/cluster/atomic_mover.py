@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from gossamer.ops.cluster.known_owners import require_ready
-from gossamer.ops.cluster.plan import MigrationOptions
+from gossamer.ops.cluster.plan import MigrationOptions, slot_groups
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_of
 from gossamer.ops.common.client import pairs, text_of
 from gossamer.ops.common.discovery import as_list
@@ -21,6 +21,7 @@ from gossamer.ops.common.waiting import attempts
 POLL_S: Final = 0.02
 REPORT_S: Final = 5.0
 ATTEMPTS: Final = 3
+KEYS_AT_ONCE: Final = 50_000
 ENDED: Final = ("success", "failed", "cancelled")
 TRANSIENT: Final = ("cluster bus", "handover was aborted", "does not agree", "has restarted")
 HANDOVER: Final = "slot handover"
@@ -71,6 +72,15 @@ def fences_slots(member: Member) -> bool:
 
 def has_migrateslots(member: Member) -> bool:
     return isinstance(member.connection.call_each([["CLUSTER", "GETSLOTMIGRATIONS"]])[0], list)
+
+
+def atomic_batches(slots: list[int], source: Member) -> list[list[int]]:
+    """The slots of each migration. At its end, one of the nodes deletes its copy of the keys while its clients wait."""
+    if sum(source.databases().values()) <= KEYS_AT_ONCE:
+        return [slots]
+    counts = source.counts(slots)
+    groups = slot_groups([(slot, counts.get(slot, 0)) for slot in slots], KEYS_AT_ONCE)
+    return [[slot for slot, _ in group] for group in groups]
 
 
 def move_atomically(

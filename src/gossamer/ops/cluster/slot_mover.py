@@ -16,7 +16,13 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from itertools import groupby
 from typing import Final
 
-from gossamer.ops.cluster.atomic_mover import has_migrateslots, move_atomically, uses_atomic, wait_until_idle
+from gossamer.ops.cluster.atomic_mover import (
+    atomic_batches,
+    has_migrateslots,
+    move_atomically,
+    uses_atomic,
+    wait_until_idle,
+)
 from gossamer.ops.cluster.drained_shards import detach, kept_in_shard
 from gossamer.ops.cluster.epoch_guard import (
     claiming,
@@ -279,9 +285,13 @@ class Mover:
             return kept_in_shard(session, self.view, target) if is_exposed else nullcontext()
 
         if whole and not has_begun and uses_atomic(session, self.migration, self.view, source, target):
-            with drain_guard(whole) as following:
-                if not following and self.move_whole(whole, source, target):
-                    slots = [slot for slot in slots if slot not in owned]
+            moved: set[int] = set()
+            for batch in atomic_batches(whole, source):
+                with drain_guard(batch) as following:
+                    if following or not self.move_whole(batch, source, target):
+                        break
+                moved.update(batch)
+            slots = [slot for slot in slots if slot not in moved]
         keys = KeyMover(session, self.migration, source, target)
         size = THROTTLED_SLOTS_AT_ONCE if keys.pace.is_throttled else SLOTS_AT_ONCE
         for begin in range(0, len(slots), size):

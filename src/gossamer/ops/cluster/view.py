@@ -46,6 +46,9 @@ SETTLE_S: Final = 3.0
 RECONNECT_S: Final = 1.0  # a node opens a missing bus link ten times a second
 REPLY_TIMEOUT_S: Final = 30.0  # before it replies about slots, a node writes to its disk, which may be slow
 COUNTED_AT_ONCE: Final = 1000  # slots
+# To count one slot, a Gossamer node may visit 4,096 keys, and its clients wait for the whole pipeline.
+COUNTED_AMONG_MANY: Final = 64
+MANY_KEYS: Final = 50_000
 ABSENT_FLAGS: Final = frozenset(("noaddr", "handshake", "fail"))
 OTHER_CLUSTER: Final = "it is in another cluster than the one that this command began with"
 # The subcommands of CLUSTER that another cluster would accept, because they name no node.
@@ -205,10 +208,11 @@ class Member(ConnectedServer):
     def counts_by_database(self, slots: Sequence[int]) -> dict[int, dict[int, int]]:
         """`counts` for each database that has keys in the slots."""
         databases: dict[int, dict[int, int]] = {}
-        for database in sorted({0, *self.databases()}):
+        for database, keys in sorted({0: 0, **self.databases()}.items()):
+            at_once = COUNTED_AMONG_MANY if keys > MANY_KEYS else COUNTED_AT_ONCE
             with self.selected(database):
-                for begin in range(0, len(slots), COUNTED_AT_ONCE):
-                    part = slots[begin : begin + COUNTED_AT_ONCE]
+                for begin in range(0, len(slots), at_once):
+                    part = slots[begin : begin + at_once]
                     replies = self.cluster_each(("COUNTKEYSINSLOT", slot) for slot in part)
                     for slot, count in zip(part, replies, strict=True):
                         if isinstance(count, int) and count:

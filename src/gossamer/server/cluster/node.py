@@ -207,7 +207,7 @@ class SystemClusterBackend(ClusterBackend):
 
     def holds_keys(self, slot: i64) -> bool:
         for database in self.node.engine.keyspace.databases:
-            if database.count_in_slot(slot):
+            if database.has_keys_in_slot(slot):
                 return True
         return False
 
