@@ -12,7 +12,7 @@ import gossamer
 from gossamer.rdb.output import Output
 from sim.cluster.run import Run as ClusterRun
 from sim.quorum.campaign import run_simulation
-from sim.replication.guarded import run_of
+from sim.replication.seeds import run_of
 from sim.sentinel.run import Run as SentinelRun
 from support.cycles import leaked_cycles, without_imports
 from support.in_process.kit import call, connection_to, wait_s

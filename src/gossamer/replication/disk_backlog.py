@@ -12,6 +12,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.base.disk import Disk
 from gossamer.base.limits import REPLICA_HARD_BYTES, REPLICA_SOFT_BYTES, REPLICA_SOFT_S
 from gossamer.base.processes import Background
 from gossamer.config.config import REPLICA, bounded
@@ -53,6 +54,7 @@ class DiskBacklog:
         self.persistence: Persistence = persistence
         self.replicas: Replicas = replicas
         self.environment: ReplicationEnvironment = environment
+        self.disk: Disk = persistence.disk
         self.background: Background = persistence.background  # a server sets a thread of its own
         self.sizes: BacklogSizes = BacklogSizes(REPLICA_HARD_BYTES, REPLICA_SOFT_BYTES, REPLICA_SOFT_S)
         self.last_file: BacklogFile | None = None  # the backlog's, or one that is being closed
@@ -173,7 +175,7 @@ class DiskBacklog:
             file.append(backlog.pieces(file.end + 1, chunk_bytes))
 
     def open_file(self, backlog: Backlog, first: i64) -> None:
-        store = ChunkStore(self.persistence.disk, self.sizes.chunk_bytes)
+        store = ChunkStore(self.disk, self.sizes.chunk_bytes)
         self.reserve_space(store)
         self.last_file = BacklogFile(store, self.background, first)
         backlog.file = self.last_file

@@ -25,6 +25,7 @@ from sim.quorum.clone_run import CLONE_SCENARIOS, CloneRun, run_clones
 from sim.quorum.group_mutants import CLONE_MUTANTS, GROUP_MUTANTS
 from sim.quorum.group_run import run_group
 from sim.quorum.group_scenarios import GROUP_SCENARIOS, play_group
+from sim.quorum.lag_run import LAG_MUTANTS, LAG_SCENARIOS, run_lag
 from sim.quorum.mutants import QUORUM_MUTANTS
 from sim.quorum.name_mutants import NAME_MUTANTS
 from sim.quorum.name_run import NameRun
@@ -37,14 +38,23 @@ from sim.quorum.stack_scenarios import STACK_SCENARIOS, play_stack
 from sim.simulation import Detection, detect, patched, print_detections
 from support.cycles import reporting_cycles
 
-MUTANTS = QUORUM_MUTANTS | GROUP_MUTANTS | CLONE_MUTANTS | NAME_MUTANTS
-ALL_SCENARIOS = [*SCENARIOS, *GROUP_SCENARIOS, *STACK_SCENARIOS, *CLONE_SCENARIOS, *NAME_SCENARIOS]
+MUTANTS = QUORUM_MUTANTS | GROUP_MUTANTS | CLONE_MUTANTS | NAME_MUTANTS | LAG_MUTANTS
+ALL_SCENARIOS = [
+    *SCENARIOS,
+    *GROUP_SCENARIOS,
+    *STACK_SCENARIOS,
+    *CLONE_SCENARIOS,
+    *NAME_SCENARIOS,
+    *LAG_SCENARIOS,
+]
 MUTANT_SEEDS = 20  # of its scenario
 BATCH = 25
 
 
 def run_simulation(kind: str, seed: int) -> Network | CloneRun | NameRun:
-    """`kind` is "model", "group", "stack", "clones", "names" or the name of a scenario."""
+    """`kind` is "model", "group", "stack", "clones", "names", "lag" or the name of a scenario."""
+    if kind == "lag" or kind in LAG_SCENARIOS:
+        return run_lag(kind, seed)
     if kind == "names" or kind in NAME_SCENARIOS:
         return run_names(kind, seed)
     if kind == "clones" or kind in CLONE_SCENARIOS:
@@ -127,15 +137,18 @@ def main() -> int:
     parser.add_argument(
         "--clone-seeds", type=int, help="with cloned disks; default: as many as --stack-seeds"
     )
+    parser.add_argument(
+        "--lag-seeds", type=int, help="with lagging members; default: as many as --stack-seeds"
+    )
     parser.add_argument("--name-seeds", type=int, help="with DNS and NAT; default: as many as --stack-seeds")
     parser.add_argument("--scenario-seeds", type=int, default=10, help="of each scenario")
     parser.add_argument("--first", type=int, default=0, help="the first seed")
     parser.add_argument("--no-mutants", action="store_true")
     parser.add_argument("--only", nargs="+", choices=list(MUTANTS), metavar="NAME", help="of the mutants")
     parser.add_argument("--seed", type=int, help="replay one simulation")
-    kinds = ["model", "group", "stack", "clones", "names", *ALL_SCENARIOS]
+    kinds = ["model", "group", "stack", "clones", "names", "lag", *ALL_SCENARIOS]
     parser.add_argument(
-        "--kind", choices=kinds, metavar="model|group|stack|clones|names|SCENARIO", help="with --seed"
+        "--kind", choices=kinds, metavar="model|group|stack|clones|names|lag|SCENARIO", help="with --seed"
     )
     parser.add_argument("--mutant", "--variant", choices=list(MUTANTS), metavar="NAME", help="with --seed")
     parser.add_argument("--parallel", type=int, default=os.cpu_count() or 1)
@@ -150,6 +163,7 @@ def main() -> int:
     stack_seeds = options.seeds // 50 if options.stack_seeds is None else options.stack_seeds
     group_seeds = options.seeds if options.group_seeds is None else options.group_seeds
     clone_seeds = stack_seeds if options.clone_seeds is None else options.clone_seeds
+    lag_seeds = stack_seeds if options.lag_seeds is None else options.lag_seeds
     name_seeds = stack_seeds if options.name_seeds is None else options.name_seeds
     problems: list[str] = []
     with ProcessPoolExecutor(options.parallel) as pool:
@@ -159,6 +173,7 @@ def main() -> int:
             ("simulations of whole servers", ["stack"], stack_seeds),
             ("simulations with cloned disks", ["clones"], clone_seeds),
             ("simulations with DNS and NAT", ["names"], name_seeds),
+            ("simulations with lagging members", ["lag"], lag_seeds),
             ("scenarios", ALL_SCENARIOS, options.scenario_seeds),
         ):
             problems += run_all(pool, title, kinds, range(options.first, options.first + count))

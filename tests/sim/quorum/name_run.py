@@ -82,6 +82,8 @@ class Member(Node):
 
 
 class NameRun:
+    member_class = Member
+
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
         self.history = History()
@@ -166,7 +168,7 @@ class NameRun:
         for number, (name, setup) in enumerate(zip(hosts, setups, strict=True), 1):
             listed = [f"{LOCAL if each == name and setup == 'loopback' else each}:{PORT}" for each in hosts]
             options = self.group.options | {"group_members": ",".join(listed)}
-            member = Member(runtime, runtime.ports.reserve_port(), **options)
+            member = self.member_class(runtime, runtime.ports.reserve_port(), **options)
             member.run, member.name, member.ip, member.setup = self, name, f"10.0.0.{number}", setup
             self.members.append(member)
             self.counts[f"member: {setup}"] += 1

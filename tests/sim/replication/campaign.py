@@ -18,8 +18,8 @@ from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
 
 from gossamer.base import build
-from sim.replication.guarded import run_of
 from sim.replication.mutants import MUTANTS, detect
+from sim.replication.seeds import run_of
 from sim.simulation import patched, print_detections
 from support.cycles import reporting_cycles
 

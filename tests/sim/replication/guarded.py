@@ -22,11 +22,6 @@ DELAY_S = 3
 IN_TIME_MS = 700  # a replica that starts by then reports within the delay
 LATE_MS = 9000
 SETTLING_MS = 30_000
-ONE_IN = 5  # of the seeds
-
-
-def run_of(seed: int) -> Run:
-    return GuardedRun(seed) if seed % ONE_IN == ONE_IN - 1 else Run(seed)
 
 
 def keys_of(node: Node) -> set[bytes]:

@@ -13,6 +13,8 @@ from gossamer.base.copies import Copy
 from gossamer.engine.client import ClientTransport
 from gossamer.engine.engine import Engine
 from gossamer.replication.backlog import Backlog
+from gossamer.replication.backlog_file import BacklogFile, ChunkStore
+from gossamer.replication.disk_backlog import DiskBacklog
 from gossamer.replication.history import History
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
 from gossamer.replication.incoming_stream import IncomingStream
@@ -22,8 +24,8 @@ from gossamer.replication.safe_start import SafeStart
 from gossamer.replication.stream import ReplicationStream
 from gossamer.replication.sync_guard import SyncGuard
 from sim import simulation
-from sim.replication.guarded import run_of
-from sim.simulation import Detection, Make, Patch, patched
+from sim.replication.seeds import run_of
+from sim.simulation import Detection, Make, Patch, edit, patched
 
 
 def instead(function: Callable[..., Any]) -> Make:
@@ -253,6 +255,12 @@ MUTANTS: Final[dict[str, list[Patch]]] = {
     "a restart is taken for a failover": [(Copy, "add_ancestor", takes_a_restart_for_a_failover)],
     "a replica that refuses seems long disconnected": [(SyncGuard, "add_info_fields", instead(lambda *_: None))],
     "the operator's decision does not reach replicas": [(SafeStart, "confirm", instead(SafeStart.decide))],
+    "the backlog never uses the disk": edit(DiskBacklog, "usable_bytes", "self.has_failed", "True"),
+    "the backlog's file is not checked": edit(ChunkStore, "read", "crc32(data) != chunk.checksum", "False"),
+    "the backlog's file takes the last space": edit(ChunkStore, "check_space", "free is not None", "False"),
+    "the backlog's file stays open": edit(BacklogFile, "close", "self.submit(self.store.close, 0)", "pass"),
+    "a disk that has failed is never used again": edit(DiskBacklog, "spill", "self.has_failed = False", "pass"),
+    "memory waits for a slow disk without a limit": edit(DiskBacklog, "write_chunks", "self.fail(", "str("),
 }  # fmt: skip
 
 

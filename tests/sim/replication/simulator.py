@@ -155,6 +155,7 @@ class Wire(ClientTransport):
         self.primary_life.iterate(lambda: self.execute(data))
 
     def execute(self, data: bytes) -> None:
+        self.client.input_total_bytes += len(data)
         self.parser.feed(data)
         while self.alive:
             argv = self.parser.next()
@@ -225,10 +226,11 @@ class SlowProcesses(InlineProcesses):
     def __init__(self, simulator: Simulator) -> None:
         super().__init__()
         self.simulator = simulator
+        self.duration_ms = (1, 400)
         self.ends_at = 0
 
     def fork(self, job: Job) -> i64:
-        self.ends_at = self.simulator.now + self.simulator.random.randint(1, 400)
+        self.ends_at = self.simulator.now + self.simulator.random.randint(*self.duration_ms)
         return super().fork(job)
 
     def exit_status(self, process_id: i64) -> i64 | None:

@@ -1,0 +1,228 @@
+"""The backlog on disk, on real processes with the default buffer limits."""
+
+import contextlib
+import os
+import random
+import resource
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from gossamer.cli.main import main
+from replication.peers import follow, start
+from support.servers import wait_until
+from support.systems.groups import GroupOfProcesses
+from support.wire import connect, encode
+
+pytestmark = [pytest.mark.processes, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
+
+MB = 1 << 20
+PERSISTENT = ("--save", "3600 1")
+NOISE = random.Random(0).randbytes(MB)
+
+
+@pytest.fixture
+def stack():
+    with contextlib.ExitStack() as stack:
+        yield stack
+
+
+def request(number):
+    return ("SET", "value", b"%08d" % number + NOISE[8:])
+
+
+def write(server, megabytes, pause_s=0.0):
+    with server.client() as client:
+        for number in range(megabytes):
+            replies = client.pipeline([request(number), ("RPUSH", "order", number)])
+            assert not any(each.is_error for each in replies)
+            time.sleep(pause_s)
+            # On a busy machine, the writes must not outrun the disk.
+            wait_until(lambda: not is_disk_behind(client.info("memory", "replication")))
+
+
+def is_disk_behind(info):
+    return int(info.get("repl_backlog_disk_bytes", 0)) and int(info["mem_total_replication_buffers"]) > 128 * MB
+
+
+def disk_bytes(server):
+    return int(server.info("replication")["repl_backlog_disk_bytes"])
+
+
+def backlog_files(server):
+    return [each for each in Path(f"/proc/{server.pid}/fd").iterdir() if "temp-backlog" in target_of(each)]
+
+
+def target_of(link):
+    try:
+        return os.readlink(link)
+    except FileNotFoundError:
+        return ""
+
+
+def silent_replica(stack, primary):
+    """A connection that has asked for the stream from its present end."""
+    with connect("127.0.0.1", primary.port, 60) as first:
+        first.sendall(encode(["PSYNC", "?", "-1"]))
+        primary.wait_for_info(repl_backlog_active=1)
+    primary.wait_for_info(connected_slaves=0)
+    info = primary.info("replication")
+    link = stack.enter_context(connect("127.0.0.1", primary.port, 60))
+    link.settimeout(60)
+    link.sendall(encode(["PSYNC", info["master_replid"], int(info["master_repl_offset"]) + 1]))
+    assert link.recv(11) == b"+CONTINUE\r\n"
+    return link
+
+
+def quiet_primary(stack, *options):
+    return start(stack, "gossamer", "--repl-ping-replica-period", "3600", "--repl-timeout", "600", *options)
+
+
+def stream_of(megabytes):
+    writes = (encode(request(n)) + encode(["RPUSH", "order", n]) for n in range(megabytes))
+    return b"".join([encode(["SELECT", 0]), *writes])
+
+
+def assert_same_data(replica_value, primary):
+    order = primary.value("LRANGE", "order", 0, -1)
+    wait_until(lambda: replica_value("LRANGE", "order", 0, -1) == order, 120)
+    assert replica_value("DBSIZE") == primary.value("DBSIZE")
+    assert replica_value("GET", "value") == primary.value("GET", "value")
+
+
+@pytest.mark.long
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("diskless", ["yes", "no"])
+def test_one_full_sync_is_enough_for_a_snapshot_of_half_a_minute(stack, diskless):
+    kinds = ["gossamer", "redis-server-8.8", "valkey-server-9"]
+    primary = start(stack, "gossamer", *PERSISTENT, "--repl-diskless-sync", diskless)
+    primary.value("MSET", *[each for n in range(2000) for each in (n, n)])
+    replicas = [start(stack, kind) for kind in kinds]
+    primary.value("CONFIG", "SET", "rdb-key-save-delay", 12_000)
+    resident = primary.resident_bytes()
+    replicas[0].value("REPLICAOF", "127.0.0.1", primary.port)
+    primary.wait_for_log("Starting BGSAVE for SYNC")
+    write(primary, 400, 0.03)
+    assert primary.resident_bytes() - resident < 250 * MB
+    assert_same_data(replicas[0].value, primary)
+    assert primary.info()["sync_full"] == "1"
+    wait_until(lambda: not backlog_files(primary))
+
+
+def test_a_replica_may_load_for_longer_than_repl_timeout(stack):
+    primary = start(stack, "gossamer", "--repl-timeout", "5", "--rdbcompression", "no")
+    primary.value("MSET", *[each for n in range(800) for each in (n, bytes(256))])
+    slowly = ("--key-load-delay", "10000", "--loading-process-events-interval-bytes", "1024")
+    replica = start(stack, "gossamer", *slowly)
+    replica.value("REPLICAOF", "127.0.0.1", primary.port)
+    primary.wait_for_log("succeeded")
+    write(primary, 3)
+    assert_same_data(replica.value, primary)
+    assert primary.info()["sync_full"] == "1"
+
+
+def test_a_member_that_has_missed_more_than_the_memory_needs_no_full_sync():
+    patient = ["--quorum-timeout", "60", "--group-busy-timeout", "600000", "--group-election-timeout", "20000"]
+    with GroupOfProcesses(arguments=patient) as group:
+        primary, member = group.primary(), group.followers()[0]
+        before = primary.info()["sync_full"]
+        member.crash()
+        write(primary, 90)
+        member.start()
+        assert_same_data(lambda *words: group.own_value(member, *words), primary)
+        assert primary.info()["sync_full"] == before
+        wait_until(lambda: not any(map(backlog_files, group.members)))
+
+
+def test_the_stream_from_the_disk_is_exact_and_stat_shows_the_space(stack, capsys):
+    primary = quiet_primary(stack, "--repl-backlog-disk-size", "1gb")
+    link = silent_replica(stack, primary)
+    write(primary, 100)
+    assert disk_bytes(primary) >= 16 * MB
+    assert main(["stat", f"127.0.0.1:{primary.port}", "--count", "1"]) == 0
+    header, values = capsys.readouterr().out.splitlines()[-2:]
+    assert (header.split()[-1], values.split()[-1]) == ("repl-disk", str(disk_bytes(primary)))
+    assert not list(primary.directory.glob("*backlog*"))
+    expected = stream_of(100)
+    is_exact = link.makefile("rb").read(len(expected)) == expected
+    assert is_exact
+    wait_until(lambda: not backlog_files(primary))
+
+
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("fault", ["damaged", "full", "truncated", "switched off"])
+def test_a_bad_disk_costs_the_link_and_no_wrong_byte_is_sent(stack, fault):
+    primary = quiet_primary(stack, *PERSISTENT)
+    link = silent_replica(stack, primary)
+    if fault == "full":
+        resource.prlimit(primary.pid, resource.RLIMIT_FSIZE, (10 * MB, 10 * MB))
+    write(primary, 100)
+    if fault == "switched off":
+        primary.value("CONFIG", "SET", "repl-backlog-disk-size", 0)
+    elif fault != "full":
+        wait_until(lambda: [each.stat().st_size for each in backlog_files(primary)] == [disk_bytes(primary)])
+        with backlog_files(primary)[0].open("r+b") as file:
+            file.seek(-MB, os.SEEK_END)
+            file.write(b"damage") if fault == "damaged" else file.truncate()
+    received = link.makefile("rb").read()
+    is_prefix = stream_of(40).startswith(received)
+    assert is_prefix
+    assert ("repl_backlog_disk_error" in primary.info()) == (fault != "switched off")
+    wait_until(lambda: not backlog_files(primary))
+
+
+def test_a_replica_that_acknowledges_but_reads_nothing_is_dropped(stack):
+    primary = quiet_primary(stack, *PERSISTENT)
+    link = silent_replica(stack, primary)
+    write(primary, 90)
+
+    def is_dropped():
+        with contextlib.suppress(ConnectionError):
+            link.sendall(encode(["REPLCONF", "ACK", 0]))
+        return primary.info()["connected_slaves"] == "0"
+
+    assert not is_dropped()
+    primary.value("CONFIG", "SET", "repl-timeout", 4)
+    wait_until(is_dropped)
+    assert primary.info()["client_output_buffer_limit_disconnections"] == "1"
+    wait_until(lambda: not backlog_files(primary))
+
+
+@pytest.mark.parametrize(
+    ("options", "limit_mb", "disk_mb"),
+    [
+        ((), 256, 0),
+        ((*PERSISTENT, "--client-output-buffer-limit", "replica 110mb 0 0"), 110, 0),
+        (("--repl-backlog-disk-size", "230mb"), 294, 230),
+    ],
+    ids=["no persistence", "another buffer limit", "the bound"],
+)
+def test_a_replica_is_dropped_at_its_limit(stack, options, limit_mb, disk_mb):
+    primary = quiet_primary(stack, *options)
+    silent_replica(stack, primary)
+    write(primary, limit_mb - 5)
+    assert primary.info()["connected_slaves"] == "1"
+    assert disk_mb * MB // 2 <= disk_bytes(primary) <= disk_mb * MB
+    write(primary, 25)
+    assert primary.info()["connected_slaves"] == "0"
+    wait_until(lambda: not backlog_files(primary))
+
+
+def test_a_client_that_wants_only_a_snapshot_holds_no_writes(stack):
+    primary = quiet_primary(stack, "--rdb-key-save-delay", "60000000", "--repl-diskless-sync", "no")
+    primary.value("SET", "key", "value")
+    client = stack.enter_context(primary.client())
+    client.call("REPLCONF", "rdb-only", 1)
+    client.send("SYNC")
+    primary.wait_for_log("Starting BGSAVE for SYNC")
+    write(primary, 10)
+    assert int(primary.info()["repl_backlog_histlen"]) < 3 * MB
+    replica = start(stack, "gossamer")
+    primary.value("CONFIG", "SET", "rdb-key-save-delay", 0)
+    replica.value("REPLICAOF", "127.0.0.1", primary.port)
+    primary.wait_for_info(connected_slaves=2)
+    client.close()
+    assert_same_data(replica.value, primary)
+    assert primary.info()["sync_full"] == "2"
