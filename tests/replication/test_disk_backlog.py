@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from gossamer.cli.main import main
-from replication.peers import follow, start
+from replication.peers import start
 from support.servers import wait_until
 from support.systems.groups import GroupOfProcesses
 from support.wire import connect, encode
@@ -44,7 +44,9 @@ def write(server, megabytes, pause_s=0.0):
 
 
 def is_disk_behind(info):
-    return int(info.get("repl_backlog_disk_bytes", 0)) and int(info["mem_total_replication_buffers"]) > 128 * MB
+    return (
+        int(info.get("repl_backlog_disk_bytes", 0)) and int(info["mem_total_replication_buffers"]) > 128 * MB
+    )
 
 
 def disk_bytes(server):
@@ -94,19 +96,25 @@ def assert_same_data(replica_value, primary):
 
 @pytest.mark.long
 @pytest.mark.sample(1)
-@pytest.mark.parametrize("diskless", ["yes", "no"])
-def test_one_full_sync_is_enough_for_a_snapshot_of_half_a_minute(stack, diskless):
-    kinds = ["gossamer", "redis-server-8.8", "valkey-server-9"]
+@pytest.mark.parametrize(
+    ("kind", "diskless"),
+    [
+        ("gossamer", "yes"),
+        pytest.param("redis-server-8.8", "no", marks=pytest.mark.peers),
+        pytest.param("valkey-server-9", "yes", marks=pytest.mark.peers),
+    ],
+)
+def test_one_full_sync_is_enough_for_a_snapshot_of_half_a_minute(stack, kind, diskless):
     primary = start(stack, "gossamer", *PERSISTENT, "--repl-diskless-sync", diskless)
     primary.value("MSET", *[each for n in range(2000) for each in (n, n)])
-    replicas = [start(stack, kind) for kind in kinds]
+    replica = start(stack, kind)
     primary.value("CONFIG", "SET", "rdb-key-save-delay", 12_000)
     resident = primary.resident_bytes()
-    replicas[0].value("REPLICAOF", "127.0.0.1", primary.port)
+    replica.value("REPLICAOF", "127.0.0.1", primary.port)
     primary.wait_for_log("Starting BGSAVE for SYNC")
     write(primary, 400, 0.03)
     assert primary.resident_bytes() - resident < 250 * MB
-    assert_same_data(replicas[0].value, primary)
+    assert_same_data(replica.value, primary)
     assert primary.info()["sync_full"] == "1"
     wait_until(lambda: not backlog_files(primary))
 
@@ -124,7 +132,14 @@ def test_a_replica_may_load_for_longer_than_repl_timeout(stack):
 
 
 def test_a_member_that_has_missed_more_than_the_memory_needs_no_full_sync():
-    patient = ["--quorum-timeout", "60", "--group-busy-timeout", "600000", "--group-election-timeout", "20000"]
+    patient = [
+        "--quorum-timeout",
+        "60",
+        "--group-busy-timeout",
+        "600000",
+        "--group-election-timeout",
+        "20000",
+    ]
     with GroupOfProcesses(arguments=patient) as group:
         primary, member = group.primary(), group.followers()[0]
         before = primary.info()["sync_full"]

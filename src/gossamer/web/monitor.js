@@ -516,6 +516,7 @@ const COLUMNS = [
   ["Evictions/s", "evicted", (row) => short(row.evicted)],
   ["Hit rate", "hit_percent", (row) => percent(row.hit_percent)],
   ["Misses by eviction", "evicted_miss_percent", (row) => percent(row.evicted_miss_percent)],
+  ["Backlog on disk", "backlog_disk_bytes", (row) => bytes(row.backlog_disk_bytes)],
   [
     "Memory",
     "memory_bytes",
@@ -530,6 +531,7 @@ const COLUMNS = [
 ];
 const OPTIONAL_COLUMNS = {
   evicted_miss_percent: (row) => typeof row.evicted_misses === "number",
+  backlog_disk_bytes: (row) => row.backlog_disk_bytes > 0,
   quorum: (row) => row.quorum,
 };
 const TEXTS = new Set(["address", "role", "state", "slot_count", "version", "quorum"]);

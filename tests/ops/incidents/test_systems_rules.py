@@ -28,6 +28,9 @@ def problems(nodes_at, kind="replication"):
     return {alert.kind: alert for alert in alerts if alert.severity != "notice"}
 
 
+OVERFLOWED_DISK = {"client_output_buffer_limit_disconnections": 3, "repl_backlog_disk_limit": 1 << 30}
+
+
 @pytest.mark.parametrize(
     ("fields", "remedy"),
     [
@@ -36,6 +39,8 @@ def problems(nodes_at, kind="replication"):
             "repl-timeout 300",
         ),
         ({"client_output_buffer_limit_disconnections": 0}, "log says why"),
+        (OVERFLOWED_DISK, "repl-backlog-disk-size 4096mb"),
+        (OVERFLOWED_DISK | {"repl_backlog_disk_error": "Input/output error"}, "a working disk"),
     ],
 )
 def test_a_loop_of_full_synchronizations_gets_the_remedy_of_its_cause(fields, remedy):

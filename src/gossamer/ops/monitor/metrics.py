@@ -68,7 +68,7 @@ GAUGES: Final = names(
     sentinel_masters sentinel_tilt sentinel_running_scripts sentinel_scripts_queue_length
     sentinel_simulate_failure_flags slowlog_length replica_diverged
     quorum_is_member quorum_term quorum_members quorum_members_online quorum_failures_tolerated quorum_commit_offset
-    quorum_commit_lag_bytes
+    quorum_commit_lag_bytes repl_backlog_disk_bytes repl_backlog_disk_limit=repl_backlog_disk_limit_bytes
     """
 )
 COUNTERS: Final = names(

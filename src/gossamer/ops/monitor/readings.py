@@ -134,11 +134,13 @@ VERBOSE_COLUMNS: Final = tuple(
 )
 EVICTED_MISSES: Final = "keyspace_misses_evicted"
 EVICTED_MISS_COLUMN: Final = "mis-evt%"  # exists only while a server reports that field
+BACKLOG_DISK: Final = "repl_backlog_disk_bytes"
+BACKLOG_DISK_COLUMN: Final = "repl-disk"  # exists only while a server uses that space
 PROBES: Final = (*server_rules.PROBES, *system_rules.PROBES, ALL_SETTINGS)
 OWN_ERRORS: Final = OWN + "errorstat_"
 SLOWEST_S: Final = 10.0
 REDIRECTIONS: Final = ("errorstat_MOVED", "errorstat_ASK", "errorstat_REDIRECT")
-BYTES: Final = frozenset(("mem", "rss", "aofcs", "aofbs"))
+BYTES: Final = frozenset(("mem", "rss", "aofcs", "aofbs", BACKLOG_DISK_COLUMN))
 
 
 class Readings:
@@ -232,6 +234,8 @@ class Readings:
         columns["hit%/s"] = percent(columns["hit/s"], columns["mis/s"])
         if reporting := [node for node in nodes if EVICTED_MISSES in node.fields]:
             columns[EVICTED_MISS_COLUMN] = self.evicted_miss_percent(reporting)
+        if disk_bytes := total(node.number(BACKLOG_DISK) or 0 for node in nodes):
+            columns[BACKLOG_DISK_COLUMN] = disk_bytes
         sizes = [(node.number("mem_fragmentation_ratio"), node.number("used_memory")) for node in nodes]
         weighted = total(None if ratio is None or used is None else ratio * used for ratio, used in sizes)
         columns["frag"] = (
@@ -253,6 +257,7 @@ class Readings:
         row.hit_percent = percent(row.hits, row.misses)
         row.evicted_misses = self.rate(node, EVICTED_MISSES)
         row.evicted_miss_percent = self.evicted_miss_percent([node])
+        row.backlog_disk_bytes = node.number(BACKLOG_DISK)
         row.expired = self.rate(node, "expired_keys")
         row.evicted = self.rate(node, "evicted_keys")
         row.input_bytes = self.rate(node, "total_net_input_bytes")

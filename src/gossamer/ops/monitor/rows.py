@@ -49,3 +49,4 @@ class Row:
     # With a weighted policy: the misses per second that were for recently evicted keys, and their share of all.
     evicted_misses: Number = None
     evicted_miss_percent: Number = None
+    backlog_disk_bytes: Number = None  # the disk space that it uses for replicas that are behind

@@ -33,7 +33,14 @@ from gossamer.ops.monitor.alert import NOTICE
 from gossamer.ops.monitor.alert_groups import began, clock_text, culprits, grouped, listed, places
 from gossamer.ops.monitor.feed import Feed, StatOptions
 from gossamer.ops.monitor.plan import PlannedStep
-from gossamer.ops.monitor.readings import BYTES, COLUMNS, EVICTED_MISS_COLUMN, VERBOSE_COLUMNS, Reading
+from gossamer.ops.monitor.readings import (
+    BACKLOG_DISK_COLUMN,
+    BYTES,
+    COLUMNS,
+    EVICTED_MISS_COLUMN,
+    VERBOSE_COLUMNS,
+    Reading,
+)
 from gossamer.ops.monitor.rows import Number
 from gossamer.ops.monitor.standby_view import statuses, summaries
 from gossamer.ops.monitor.stat_views import hot_key_table, short, size, unabridged
@@ -152,9 +159,10 @@ class LinePrinter:
         self.stream.write(f"\033[{colour}m{text}\033[0m\n" if self.colours and colour else text + "\n")
 
     def show(self, reading: Reading, events: Sequence[Event] = ()) -> None:
-        if EVICTED_MISS_COLUMN in reading.columns and EVICTED_MISS_COLUMN not in self.names:
-            self.names += (EVICTED_MISS_COLUMN,)
-            self.lines = 0
+        for name in (EVICTED_MISS_COLUMN, BACKLOG_DISK_COLUMN):
+            if name in reading.columns and name not in self.names:
+                self.names += (name,)
+                self.lines = 0
         members = [(row.address, row.role + row.quorum.partition(", commit lag")[0]) for row in reading.rows]
         members += [(name, each["role"] + each["state"]) for name, each in statuses(reading.sample).items()]
         if members != self.members:

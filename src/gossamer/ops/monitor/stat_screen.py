@@ -94,6 +94,7 @@ COLUMNS: Final[tuple[tuple[str, Callable[[Row], str], Callable[[Row], Any]], ...
     ("slots", lambda row: row.slots, lambda row: -row.slot_count),
     ("version", lambda row: row.version or row.problem, lambda row: row.version),
     ("quorum", lambda row: row.quorum, lambda row: row.quorum),
+    ("repl-disk", lambda row: size(row.backlog_disk_bytes), lambda row: -(row.backlog_disk_bytes or 0)),
 )
 
 

@@ -8,8 +8,10 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.base.compat import RELEASES, series_of
+from gossamer.base.limits import REPLICA_HARD_BYTES, REPLICA_SOFT_BYTES, REPLICA_SOFT_S
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import LOGIN_REFUSED
+from gossamer.ops.common.console import printable
 from gossamer.ops.monitor.acl_log import denials
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command
 from gossamer.ops.monitor.samples import DEAD, PRIMARY, REPLICA, NodeSample, Sample, version_of
@@ -286,8 +288,10 @@ def loop_alert(node: NodeSample, upstream: NodeSample) -> Alert:
         cause = "The primary cannot save the snapshot to its disk."
         diskless = cli_command(upstream.address, "CONFIG", "SET", "repl-diskless-sync", "yes")
         steps = [Step("Send the snapshot without the disk", diskless)]
+    elif overflows and keeps_backlog_on_disk(upstream):
+        cause, steps = disk_backlog_remedy(upstream)
     elif overflows or (OVERFLOWS not in upstream.fields and not short):
-        limit = buffer_limit(upstream)
+        limit = max(replica_limits(upstream)[:2], default=0)
         wanted_mb = max(512, (4 * limit) >> 20)
         cause = (
             (
@@ -319,11 +323,30 @@ def loop_alert(node: NodeSample, upstream: NodeSample) -> Alert:
     )  # fmt: skip
 
 
-def buffer_limit(primary: NodeSample) -> int:
-    """The larger of the hard and the soft limit for replicas; 0 if it is unknown."""
+def replica_limits(primary: NodeSample) -> list[int]:
+    """The three numbers of `client-output-buffer-limit replica`; empty if they are unknown."""
     words = (settings_of(primary).get("client-output-buffer-limit") or "").replace("replica", "slave").split()
-    limits = words[words.index("slave") + 1 :][:2] if "slave" in words else []
-    return max((int(each) for each in limits if each.isdecimal()), default=0)
+    limits = words[words.index("slave") + 1 :][:3] if "slave" in words else []
+    return [int(each) for each in limits if each.isdecimal()]
+
+
+def keeps_backlog_on_disk(primary: NodeSample) -> bool:
+    """If so, a larger output buffer would take the place of the disk."""
+    is_default = replica_limits(primary) in ([], [REPLICA_HARD_BYTES, REPLICA_SOFT_BYTES, REPLICA_SOFT_S])
+    return is_default and bool(primary.number("repl_backlog_disk_limit"))
+
+
+def disk_backlog_remedy(primary: NodeSample) -> tuple[str, list[Step]]:
+    if error := primary.info.get("repl_backlog_disk_error"):
+        step = Step(f"Give {primary.address} a working disk with free space for twice its data and 2 GB")
+        return f"The primary could not keep the replica's writes on disk: {printable(error)}.", [step]
+    limit = int(primary.number("repl_backlog_disk_limit") or 0)
+    wanted_mb = max(1024, (4 * limit) >> 20)
+    raised = cli_command(primary.address, "CONFIG", "SET", "repl-backlog-disk-size", f"{wanted_mb}mb")
+    step = Step(
+        f"If the primary has {size_text(wanted_mb << 20)} of disk space to spare, raise the limit", raised
+    )
+    return f"The primary keeps at most {size_text(limit)} of writes on disk (repl-backlog-disk-size).", [step]
 
 
 def stalled(system: SystemWindow, node: NodeSample) -> Alert | None:
