@@ -29,8 +29,10 @@ EMPTY, OLD, NEW = [None, None], [b"old", b"valid"], [b"new", None]
 class MixedWorld(PeerWorld):
     """Gossamer primaries, and replicas of the world's kind."""
 
+    gossamer_nodes = ("0",)  # by their numbers in a shard
+
     def new_server(self, name, port):
-        return PeerServer(self, name, "gossamer" if name.endswith("0") else self.kind, port)
+        return PeerServer(self, name, "gossamer" if name.endswith(self.gossamer_nodes) else self.kind, port)
 
 
 def keys_of(slot):
@@ -148,6 +150,39 @@ def test_a_restart_with_replicas_of_another_make(make, persistence, order, right
 def test_restarted_redis_replicas_win_only_with_snapshots_of_their_own(persistence, order):
     with MixedWorld("redis-server-8.8") as world:
         check_restart(world, persistence, order, "restricted", False, 1, 150)
+
+
+@pytest.mark.peers
+def test_a_manual_failover_does_not_promote_a_leftover_sync_file():
+    with MixedWorld("valkey-server-9") as world:
+        cluster = Cluster(world, [16384], repl_diskless_sync_delay=0, **PERSISTENCE["none"])
+        primary, replica = cluster.servers
+        primary.value("SET", "token", "valid")
+        crash(replica)
+        assert world.until(lambda: replica.call("DBSIZE") == 1)
+        write(primary, [replica], ["DEL", "token"])
+        primary.value("CONFIG", "SET", "repl-diskless-sync-delay", 3)
+        primary.value("CONFIG", "REWRITE")
+        replica.kill()
+        crash(primary, replica)
+        assert world.until(lambda: replica.call("DBSIZE") == 1)
+        assert world.until(
+            lambda: replica.call("CLUSTER", "FAILOVER") and replica.info()["role"] == "master", pause_s=1
+        )
+        assert replica.value("DBSIZE") == 0
+
+
+def test_a_new_cluster_fails_over_before_its_first_sync():
+    with KitWorld() as world:
+        cluster = Cluster(world, [], repl_diskless_sync_delay=3600, repl_ping_replica_period=3600)
+        primary, replica = cluster.add_spare("a0"), cluster.add_spare("a1")
+        primary.value("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        primary.value("CLUSTER", "MEET", "127.0.0.1", replica.port)
+        assert world.until(lambda: replica.call("CLUSTER", "REPLICATE", primary.id) == b"OK")
+        world.sleep(3)
+        assert (primary.info()["master_repl_offset"], replica.info()["master_link_status"]) == ("0", "down")
+        replica.value("CLUSTER", "FAILOVER")
+        assert world.until(lambda: replica.info()["role"] == "master", 2)
 
 
 @pytest.mark.sample(2)
@@ -313,13 +348,121 @@ def test_a_primary_waits_for_a_running_replica_with_more_data_and_says_why(persi
         cluster = cluster_with_history(world, persistence, "restricted")
         primary, replica = cluster.shards[0]
         replica.value("CONFIG", "SET", "masterauth", "wrong")
+        replica.value("ACL", "SETUSER", "replica", "-replconf")  # so the primary cannot ask for its history
         crash(primary)
         world.sleep(6)
         assert primary.call("SET", keys_of(0)[0], "early").code() == b"CLUSTERDOWN"
         assert primary.info()["safe_start_reason"] in primary.log()
         assert primary.info()["safe_start_reason"] in world.run(f"doctor {primary}").text
         replica.value("CONFIG", "SET", "masterauth", "secret")
+        replica.value("ACL", "SETUSER", "replica", "+replconf")
         check_all_nodes(cluster, NEW)
+
+
+def check_replica_without_login(world, persistence, *rights):
+    cluster = cluster_with_history(world, persistence, "restricted")
+    primary, replica = cluster.shards[0]
+    replica.value("ACL", "SETUSER", "replica", *rights)
+    replica.value("CONFIG", "SET", "masterauth", "wrong")
+    crash(primary)
+    assert world.until(lambda: served(cluster), 50, 0.1) == [NEW] * 3
+    check_all_nodes(cluster, NEW)
+
+
+@pytest.mark.parametrize("persistence", ["none", "snapshots"])
+def test_a_replica_with_more_data_takes_over_although_it_cannot_log_in(persistence):
+    with KitWorld() as world:
+        check_replica_without_login(world, persistence)
+
+
+@pytest.mark.peers
+def test_a_redis_replica_with_more_data_takes_over_although_it_cannot_log_in():
+    with MixedWorld("redis-server-8.8") as world:
+        check_replica_without_login(world, "snapshots", "+info", "+cluster|failover")
+
+
+def test_a_reset_of_the_statistics_is_no_write():
+    with KitWorld() as world:
+        cluster = cluster_with_history(world, "snapshots")
+        primary, replica = cluster.shards[0]
+        replica.freeze()
+        crash(primary)
+        primary.value("FLUSHDB")  # a write command that runs while the cluster is down
+        world.sleep(3)
+        primary.value("CONFIG", "RESETSTAT")
+        world.sleep(0.5)
+        replica.freeze(False)
+        world.sleep(3)
+        check_all_nodes(cluster, NEW)
+
+
+def restart_with_slow_replica(world, has_more):
+    """Both nodes restart from snapshots. The replica loads for 400 s, unless its `key-load-delay` is reset."""
+    cluster = Cluster(world, [16384], repl_diskless_sync_delay=0, repl_ping_replica_period=3600)
+    primary, replica = cluster.servers
+    write(primary, [replica], *(["SET", key, world.random.randbytes(1100)] for key in range(4000)))
+    primary.value("SAVE")
+    write(primary, [replica], ["SET", "price", "new"])
+    replica.value("SAVE")
+    if not has_more:
+        primary.value("SAVE")
+    replica.value("CONFIG", "SET", "key-load-delay", 100_000, "loading-process-events-interval-bytes", 1024)
+    replica.value("CONFIG", "REWRITE")
+    primary.kill()
+    crash(replica, primary)
+    return cluster
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("make", ["gossamer", "redis-server-8.8", "valkey-server-9"])
+def test_a_primary_waits_for_as_long_as_a_replica_loads_more_data(make, all_cases):
+    with MixedWorld(make) as world:
+        cluster = restart_with_slow_replica(world, True)
+        primary, replica = cluster.servers
+        world.sleep(65 if all_cases else 3)
+        assert world.until(lambda: primary.info().get("safe_start_state") == "waiting")
+        assert primary.call("SET", "price", "early").code() == b"CLUSTERDOWN"
+        replica.value("CONFIG", "SET", "key-load-delay", 0)
+        assert cluster.wait_until_ok().call("GET", "price") == b"new"
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("has_more", [False, True], ids=["has no more", "crashes"])
+def test_a_primary_does_not_wait_for_a_load_that_saves_nothing(has_more):
+    with PeerWorld("gossamer") as world:
+        primary, replica = restart_with_slow_replica(world, has_more).servers
+        if has_more:
+            assert world.until(lambda: primary.info().get("safe_start_state") == "waiting")
+            replica.kill()
+            world.sleep(2)
+            replica.start()
+        assert world.until(lambda: primary.call("SET", "price", "latest") == b"OK", 50)
+        assert replica.info("persistence")["loading"] == "1"
+
+
+@pytest.mark.peers
+def test_a_loading_primary_does_not_hand_over_to_a_longer_history_that_a_failover_has_discarded():
+    settings = {"loading_process_events_interval_bytes": 1024, "key_load_delay": 10_000}
+    with MixedWorld("redis-server-8.8") as world:
+        world.gossamer_nodes = ("0", "1")
+        cluster = Cluster(
+            world, [16384], replicas=2, repl_diskless_sync_delay=0, **settings, **RIGHTS["restricted"]
+        )
+        former, primary, replica = cluster.servers
+        replica.value("ACL", "SETUSER", "replica", "+info", "+cluster|failover")
+        for server in (primary, replica):
+            server.value("CONFIG", "SET", "masterauth", "wrong")
+        primary.value("CLIENT", "KILL", "TYPE", "master")
+        write(former, [replica], ["SET", "discarded", bytes(1_000_000)])
+        former.kill()
+        primary.value("CLUSTER", "FAILOVER", "TAKEOVER")
+        assert world.until(lambda: primary.value("CLUSTER", "REPLICAS", primary.id))
+        assert world.until(lambda: primary.call("SET", 0, 0) == b"OK")
+        write(primary, [], *(["SET", key, world.random.randbytes(1100)] for key in range(300)))
+        primary.value("SAVE")
+        crash(primary)
+        assert world.until(lambda: primary.call("EXISTS", 299) == 1, 50)
+        assert replica.info()["role"] == "slave"
 
 
 @pytest.mark.parametrize("persistence", PERSISTENCE)

@@ -158,6 +158,17 @@ def has_stopped(thread_stat: Path) -> bool:
         return True
 
 
+def spawn(
+    fork_server: ForkServer | None, words: list[str], environment: dict[str, str], directory: Path, log
+):
+    """Start a server's process; by a fork, if that is possible."""
+    if fork_server is not None and fork_server.can_start(words, environment):
+        return fork_server.start(words, environment, directory, log.fileno())
+    return subprocess.Popen(
+        words, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=directory, env=environment
+    )
+
+
 class ServerProcess:
     """One running server. `port`, `directory` and `log` are where to find it."""
 
@@ -204,17 +215,7 @@ class ServerProcess:
             environment["PYTHONPATH"] += f"{os.pathsep}{CYCLE_REPORTS}"
         sys.audit(STARTS_SERVER, self.kind)
         with self.log.open("ab") as log:
-            if self.fork_server is not None and self.fork_server.can_start(words, environment):
-                self.process = self.fork_server.start(words, environment, self.directory, log.fileno())
-            else:
-                self.process = subprocess.Popen(
-                    words,
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=log,
-                    cwd=self.directory,
-                    env=environment,
-                )
+            self.process = spawn(self.fork_server, words, environment, self.directory, log)
         atexit.register(self._kill)
         deadline = time.monotonic() + self.start_timeout_s
         while not self.answers():

@@ -178,6 +178,10 @@ class ClusterBackend:
         """Rule out that lacks_data() comes to hold. False if it holds, or a former replica has yet to reconnect."""
         return not self.lacks_data()
 
+    def can_catch_up(self, replica: Node) -> bool:
+        """Whether a replica that reaches this primary's offset then has its data."""
+        return True
+
     def has_shard_data(self, node: Node) -> bool:
         """Whether this node, or one of its replicas, has completed a sync."""
         return True

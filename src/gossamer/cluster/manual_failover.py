@@ -5,7 +5,7 @@
 
 FORCE asks for votes at once (the primary is unreachable), TAKEOVER claims the slots without any vote. Either
 side gives up after `cluster-manual-failover-timeout`. A restarted primary does not pause until it knows that no other
-replica has more data.
+replica has more data, nor at offset 0 before the replica has synchronized.
 """
 
 from __future__ import annotations
@@ -94,14 +94,17 @@ def on_start(core: Core, link: Link, sender: Node) -> None:
     if not core.manual.is_paused:
         core.log(
             LOG_WARNING,
-            b"The manual failover waits: this node has restarted, and a replica may have more data.",
+            b"The manual failover waits: this node has restarted, and a replica may have other data.",
         )
     gossip.send_heartbeat(core, link, PING)
 
 
 def pause_if_confirmed(core: Core) -> None:
     """On the primary. A successor that has only this node's data would overwrite a replica that has more."""
-    if core.manual.replica is not None and not core.manual.is_paused and core.backend.confirm_data():
+    replica = core.manual.replica
+    if replica is None or core.manual.is_paused:
+        return
+    if core.backend.confirm_data() and core.backend.can_catch_up(replica):
         core.manual.is_paused = True
         core.backend.pause_writes(core.now_ms + core.state.settings.manual_failover_ms * PAUSE_TIMES)
 

@@ -4,6 +4,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
+from gossamer.base.copies import Copy
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.base.peers import is_host
@@ -14,10 +15,13 @@ from gossamer.engine.clients.listing import client_line
 from gossamer.engine.dispatch.forwarding import ROLE_IS_ELECTED
 from gossamer.engine.engine import Caller
 from gossamer.engine.interfaces import NO_REPLICATION
+from gossamer.engine.server_flags import SERVER_LOADING
+from gossamer.persistence.loading import SnapshotLoading
 from gossamer.replication.failover import NOTHING
 from gossamer.replication.group.hooks import GroupHooks
 from gossamer.replication.group.identity import IDENTITY_OPTION
-from gossamer.replication.history import COPY_OPTION
+from gossamer.replication.history import COPY_OPTION, POSITION_OPTION, copy_in_file, encode
+from gossamer.replication.incoming_snapshot import IncomingSnapshot
 from gossamer.replication.key_count import KEYS_MAX
 from gossamer.replication.primary_link import CONNECTED, STATE_NAMES
 from gossamer.replication.quorum.commands import quorum_command
@@ -207,6 +211,10 @@ def replconf(client: Caller, argv: list[bytes]) -> None:
     if n in (3, 4) and argv[1].lower() == PROTECTION_OPTION:
         write_protection(replicas, client, argv)
         return
+    if n == 3 and argv[1].lower() == POSITION_OPTION:
+        require_replica(client)
+        client.reply.simple(encode(replica_position(client)))
+        return
     shards = client.engine.backends.shards
     if n == 4 and shards is not None and argv[1].lower() == b"shard":
         require_own_user(client)
@@ -241,6 +249,21 @@ def replconf(client: Caller, argv: list[bytes]) -> None:
         client.reply.simple(SEND_KEY_COUNT)  # only Gossamer replicas announce STOPS_AT_ERRORS
     else:
         client.reply.ok()
+
+
+def replica_position(client: Caller) -> Copy:
+    """REPLCONF position ?: what this replica holds, or will hold once it has loaded its snapshot."""
+    copy: Copy | None = None
+    if client.engine.server_flags.bits & SERVER_LOADING:
+        sync = role_of(client).link.backend
+        loading = sync.persistence.loading if isinstance(sync, IncomingSnapshot) else None
+        if isinstance(loading, SnapshotLoading):
+            copy = copy_in_file(loading.report().aux)
+    elif client.engine.is_replica:
+        copy = replicas_of(client).safe_start.history.offered()
+    if copy is None:
+        raise CommandError(b"ERR This server is no replica, or does not know its position yet")
+    return copy
 
 
 def write_protection(replicas: Replicas, client: Caller, argv: list[bytes]) -> None:

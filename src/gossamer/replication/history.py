@@ -26,6 +26,7 @@ from gossamer.replication.position import NO_OFFSET, is_replication_id, offset_o
 from gossamer.replication.stream import ReplicationStream
 
 COPY_OPTION: Final = b"copy"  # a REPLCONF option
+POSITION_OPTION: Final = b"position"  # likewise
 REASSIGNED: Final = b" reassigned"  # suffix sent by a replica that a command pointed to this primary
 WORDS_MAX: Final = 64
 

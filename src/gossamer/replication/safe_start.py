@@ -59,9 +59,9 @@ OUTDATED: Final = b"NOMASTERLINK Safe start: another replica has more than this 
 WAITING: Final = b"NOMASTERLINK Safe start: this server waits for its replicas to report what they hold"
 
 
-def count_writes(engine: Engine) -> i64:
-    """A number that grows with clients' writes. A DEL that finds no key counts, since a replica may have that key."""
-    count: i64 = engine.state.total_changes()
+def count_write_calls(engine: Engine) -> i64:
+    """The successful write commands since the last CONFIG RESETSTAT."""
+    count: i64 = 0
     for command in engine.commands.requested():
         if command.flags & WRITE:
             count += command.calls - command.failed_calls
@@ -93,7 +93,9 @@ class SafeStart:
         self.since_us: i64 = engine.loop_state.now_us  # when the data was loaded
         self.deadline_us: i64 = 0  # for the reports of `expected`
         self.asked_us: i64 = 0  # when a refused replica last retried
-        self.changes_at_entry: i64 = 0  # count_writes() when it began to serve
+        self.loading_until_us: dict[bytes, i64] = {}  # by endpoint: when a loading replica counts as gone
+        self.seen_changes: i64 = 0  # as of the last take_writes()
+        self.seen_write_calls: i64 = 0
 
     # -- the state ----------------------------------------------------------------------------------------
 
@@ -111,7 +113,8 @@ class SafeStart:
         engine = self.engine
         self.state = name
         self.candidate = b""
-        self.changes_at_entry = count_writes(engine) if name == "unconfirmed" else i64(0)
+        if name == "unconfirmed":
+            self.take_writes()
         engine.server_flags.set(SERVER_GUARDED, self.restricts(REFUSES_WRITES))
         # After a failed PING, Redis and Valkey send no PSYNC, so a cluster node would take such a replica for gone.
         engine.server_flags.set(
@@ -133,12 +136,21 @@ class SafeStart:
         is_gone: bool = not self.asked or now_us - self.asked_us > ASKS_WITHIN_US
         if is_gone and self.engine.backends.cluster is not None and self.handle(REPLICA_GONE):
             self.log.notice("Safe start: the replica that may have more is gone; going on without it.")
-        if not self.expected or now_us > self.deadline_us:
+        if not self.expected or (now_us > self.deadline_us and not self.awaits_load()):
             self.handle(CONFIRMED)
-        elif self.state == "unconfirmed" and count_writes(self.engine) != self.changes_at_entry:
+        elif self.state == "unconfirmed" and self.take_writes():
             self.handle(WRITTEN)
         if not self.restricts(KEEPS_SLOTS) and not self.engine.config.settings.safe_start_guard:
             self.overruled = self.expected
+
+    def take_writes(self) -> bool:
+        """Whether a client has written since the last call. A DEL of a missing key counts: a replica may have it."""
+        changes: i64 = self.engine.state.total_changes()
+        calls: i64 = count_write_calls(self.engine)
+        has_written: bool = changes != self.seen_changes or calls > self.seen_write_calls
+        self.seen_changes = changes
+        self.seen_write_calls = calls
+        return has_written
 
     # -- the wait of safe-start-guard ---------------------------------------------------------------------
 
@@ -174,7 +186,7 @@ class SafeStart:
         """
         if self.engine.keyspace.size() > 0 or self.history.held().offset > 0:
             return False
-        if self.engine.config.settings.safe_start_replicas > 0:
+        if self.engine.config.settings.safe_start_replicas > 0 or self.awaits_load():
             return True
         if self.reported or waited_us > CLUSTER_GUARD_US:
             return False
@@ -347,16 +359,35 @@ class SafeStart:
         if not self.restricts(KEEPS_CLUSTER_DOWN):
             return False
         offsets = [offset for endpoint, offset in running.items() if endpoint in self.expected]
-        if offsets:
+        is_missing: bool = self.awaits_load()
+        if offsets and not is_missing:
             if self.engine.loop_state.now_us - self.since_us < REPORT_US:
                 return True
             has_loaded_nothing: bool = self.stream.second_offset <= 0 and self.engine.keyspace.size() == 0
-            if has_loaded_nothing or max(offsets) > self.stream.offset():
-                if self.handle(REPORT_MISSING):
-                    self.log.warning(f"Safe start: {STATES[self.state].reason}.")
-                return True
-        self.handle(WAIT_OVER)
-        return False
+            is_missing = has_loaded_nothing or max(offsets) > self.stream.offset()
+        if not is_missing:
+            self.handle(WAIT_OVER)
+        elif self.handle(REPORT_MISSING):
+            self.log.warning(f"Safe start: {STATES[self.state].reason}.")
+        return is_missing
+
+    def on_replica_loading(self, endpoint: bytes, copy: Copy | None) -> None:
+        """A replica has replied LOADING, which it does only between two steps of its load. It may not know `copy`."""
+        if copy is None or self.is_ahead(copy.replication_id.encode(), copy.offset + 1):
+            self.loading_until_us[endpoint] = self.engine.loop_state.now_us + ASKS_WITHIN_US
+        else:
+            self.loading_until_us.pop(endpoint, 0)
+
+    def awaits_load(self) -> bool:
+        now_us: i64 = self.engine.loop_state.now_us
+        return any([now_us < self.loading_until_us.get(endpoint, 0) for endpoint in self.expected])
+
+    def on_replica_position(self, endpoint: bytes, copy: Copy) -> None:
+        """The polled position of a replica that has had time to log in stands for its PSYNC."""
+        now_us: i64 = self.engine.loop_state.now_us
+        is_overdue: bool = self.since_us + REPORT_US <= now_us <= self.deadline_us
+        if is_overdue and not self.engine.config.settings.safe_start_guard:
+            self.refuses_for_cluster(endpoint, copy.replication_id.encode(), copy.offset + 1)
 
     def stop_expecting(self, endpoint: bytes) -> None:
         self.expected = frozenset([each for each in self.expected if each != endpoint])

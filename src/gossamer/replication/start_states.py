@@ -87,11 +87,11 @@ STATES: Final = {
             DECISION: "decided",
         },
     ),
-    # A cluster node whose replica answers on the bus, but still loads its data or cannot log in.
+    # A cluster node whose replica runs, but still loads its data or cannot log in.
     "awaiting": StartState(
         restrictions=KEEPS_CLUSTER_DOWN | KEEPS_SLOTS,
         shown_as=b"waiting",
-        reason="this shard stays down for up to a minute until a running replica that may have more data connects",
+        reason="this shard stays down for a replica that may have more data: while it loads, else up to a minute",
         transitions={
             WAIT_OVER: "unconfirmed",
             REPLICA_AHEAD: "outdated",

@@ -7,11 +7,10 @@ import errno
 import select
 import signal
 import socket
-import subprocess
 import time
 
 from sim.tools.world import CONFIG_FILE, HOST, NOT_SENT, Server, World
-from support.servers import free_port, program_of, server_environment
+from support.servers import ServerProcess, free_port, program_of, server_environment, spawn
 
 
 class RealSocket:
@@ -44,8 +43,8 @@ class PeerServer(Server):
                 *(["--sentinel"] if self.is_sentinel else []),
             ]
             with (self.directory / "log").open("ab") as log:
-                self.process = subprocess.Popen(
-                    words, cwd=self.directory, stdout=log, stderr=log, env=server_environment()
+                self.process = spawn(
+                    ServerProcess.fork_server, words, server_environment(), self.directory, log
                 )
             self.is_frozen = False
             self.world.until(lambda: not self.is_running or self.call("PING") != NOT_SENT, 60, 0.02)

@@ -174,6 +174,9 @@ class SystemClusterBackend(ClusterBackend):
     def confirm_data(self) -> bool:
         return self.node.restart.confirm_data()
 
+    def can_catch_up(self, replica: Node) -> bool:
+        return self.node.restart.can_catch_up(replica)
+
     def has_shard_data(self, node: Node) -> bool:
         link = self.node.replication
         myself = self.node.state.myself
@@ -305,7 +308,7 @@ class ClusterNode:
         myself = self.state.myself
         self.saved_address = (myself.ip, int(myself.port), int(myself.bus_port))
         self.machine = Cluster(self.state, SystemClusterBackend(self), log)
-        self.restart = Restart(self.machine.core, quorum.replicas, quorum.persistence)
+        self.restart = Restart(self.machine.core, loop, quorum.replicas, quorum.persistence)
         self.router = Router(self.machine.core, engine)
         self.group = ServerShardGroup(quorum, self.router, loop)
         self.machine.core.group = self.group
@@ -489,6 +492,7 @@ class ClusterNode:
         self.machine.run_periodic_steps(self.now_ms())
         self.machine.decide(self.now_ms())
         self.group.tick()
+        self.restart.poll_replicas()
         self.router.slot_jobs.tick()
         if self.shards is not None:
             self.shard_network.tick()
@@ -559,6 +563,7 @@ class ClusterNode:
         if self.file.take_error() is not None or self.machine.core.is_outdated:
             self.machine.core.save()
         self.bus.close()
+        self.restart.close()
         self.shard_network.close()
         self.file.unlock()
 

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
-from typing import final
+from typing import Final, final
 
+from gossamer.base.copies import CONTINUES, UNRELATED, relation
 from gossamer.cluster import replacement, stepping_down, unsynced
 from gossamer.cluster.core import Core
 from gossamer.cluster.migration.record import RELEASED
 from gossamer.cluster.nodes import Node, is_suspect
 from gossamer.persistence.loading import SnapshotLoading
 from gossamer.persistence.persistence import Persistence
-from gossamer.replication.position import position_of
+from gossamer.replication.history import copy_in_file
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.safe_start import SafeStart
-from gossamer.replication.start_states import KEEPS_SLOTS, STEPS_DOWN
+from gossamer.replication.start_states import DELAYS_SYNCS, KEEPS_CLUSTER_DOWN, KEEPS_SLOTS, STEPS_DOWN
+from gossamer.server.cluster.replica_poll import ReplicaPoll
+from gossamer.server.loop import Loop
+
+POLL_AFTER_MS: Final = 1200  # by then, a working replica has sent its PSYNC
 
 
 def endpoint_of(node: Node) -> bytes:
@@ -25,16 +30,23 @@ def endpoint_of(node: Node) -> bytes:
 class Restart:
     """Answers the questions of `ClusterBackend` about lost data."""
 
-    def __init__(self, core: Core, replicas: Replicas, persistence: Persistence) -> None:
+    def __init__(self, core: Core, loop: Loop, replicas: Replicas, persistence: Persistence) -> None:
         self.core: Core = core
         self.replicas: Replicas = replicas
         self.persistence: Persistence = persistence
         self.safe_start: SafeStart = replicas.safe_start
+        self.loop: Loop = loop
         self.had_backlog: bool = False
+        self.had_replicas: bool = False  # at its start
+        self.polls: dict[bytes, ReplicaPoll] = {}  # by node ID
 
     def on_loaded(self) -> None:
         """Begin the guard, unless this node is responsible for no keys, or its AOF has recorded its writes."""
         state, engine = self.core.state, self.replicas.engine
+        self.had_replicas = len(self.shard_peers()) > 0
+        for node in self.shard_peers():
+            if node.node_id in self.polls:
+                self.report_load(node, self.polls[node.node_id])
         has_written: bool = self.persistence.has_replayed_writes or engine.keyspace.size() > 0
         if engine.config.settings.appendonly and has_written:
             return
@@ -61,6 +73,39 @@ class Restart:
                 self.safe_start.expected = frozenset()
             self.safe_start.advance()
 
+    def poll_replicas(self) -> None:
+        """At every tick: while the shard is down, ask the replicas that have not reported."""
+        core, safe_start = self.core, self.safe_start
+        is_loading: bool = core.backend.is_loading()
+        if is_loading and not core.group.exists():
+            peers = list(core.state.myself.replicas)
+        elif not safe_start.restricts(KEEPS_CLUSTER_DOWN | DELAYS_SYNCS | STEPS_DOWN):
+            self.close()
+            return
+        elif core.now_ms - core.started_ms < POLL_AFTER_MS or core.group.exists():
+            return
+        else:
+            peers = [node for node in self.shard_peers() if endpoint_of(node) in safe_start.expected]
+        for node in peers:
+            if node.node_id not in self.polls:
+                self.polls[node.node_id] = ReplicaPoll(self.loop, self.replicas.engine.config)
+            poll = self.polls[node.node_id]
+            if poll.advance(node, core.now_ms) and not is_loading:
+                self.report_load(node, poll)
+                # After a failed full sync, only the bus shows that a replica has lost the data of its position.
+                if poll.copy is not None and not poll.is_loading and node.offset > 0:
+                    safe_start.on_replica_position(endpoint_of(node), poll.copy)
+
+    def report_load(self, node: Node, poll: ReplicaPoll) -> None:
+        """Only the first load counts: a replica that crashes in each one must not keep the shard down."""
+        if poll.is_loading and poll.loads == 1:
+            self.safe_start.on_replica_loading(endpoint_of(node), poll.copy)
+
+    def close(self) -> None:
+        for poll in self.polls.values():
+            poll.close()
+        self.polls.clear()
+
     def lacks_data(self) -> bool:
         if self.core.backend.is_loading():
             return self.may_hand_over_while_loading()
@@ -75,7 +120,17 @@ class Restart:
         if not isinstance(loading, SnapshotLoading) or not loading.report().aux:
             return False
         replica = stepping_down.successor(self.core, True)
-        return replica is not None and replica.offset >= position_of(loading.report().aux, 1).offset
+        if replica is None:
+            return False
+        own = copy_in_file(loading.report().aux)
+        if own is None:
+            return True
+        poll = self.polls.get(replica.node_id)
+        if poll is None or not poll.has_result:
+            return False
+        if poll.copy is None or relation(poll.copy, own) == UNRELATED:
+            return replica.offset >= own.offset
+        return relation(poll.copy, own) == CONTINUES
 
     def awaits_replicas(self) -> bool:
         if self.core.backend.is_loading():
@@ -89,6 +144,15 @@ class Restart:
             return False
         self.safe_start.expected = frozenset()
         return True
+
+    def can_catch_up(self, replica: Node) -> bool:
+        """A replica that has restarted shows offset 0 until its sync, whatever keys it has loaded."""
+        if not self.had_replicas or self.core.backend.offset() > 0:
+            return True
+        synced = [
+            each.endpoint() for each in self.replicas.attached() if each.is_server and each.has_acknowledged
+        ]
+        return endpoint_of(replica) in synced or len(synced) >= len(self.core.state.myself.replicas)
 
     def record_overruled(self) -> None:
         """Note in nodes.conf which replicas' data must not win after another restart.
