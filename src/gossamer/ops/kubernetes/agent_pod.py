@@ -60,7 +60,9 @@ class AgentPod:
     def __init__(self, release: Release, joining: JoinOptions, statefulset: str) -> None:
         self.release = release
         self.credentials = Credentials(release)
-        self.options = SessionOptions(access=self.credentials.access(), yes=True, journal="none")
+        self.options = SessionOptions(
+            access=self.credentials.access(), yes=True, journal="none", extends_wait=True
+        )
         self.agent = Agent(Session(self.options), joining)
         self.statefulset = statefulset
         self.api = Api()

@@ -121,6 +121,6 @@ class MemberPod(ServerPod):
 def convert(release: Release) -> int:
     """Make the running servers of a Sentinel release a group. Raises Stop, Unreachable and Refused."""
     access = Credentials(release).access()
-    session = Session(SessionOptions(yes=True, wait_s=CONVERT_WAIT_S))
+    session = Session(SessionOptions(yes=True, wait_s=CONVERT_WAIT_S, extends_wait=True))
     wanted = {"group-name": release.group(), GROUP_MEMBERS: member_list(release)}
     return run_set(session, Target(tuple(release.server_addresses()), access), wanted)
