@@ -156,7 +156,7 @@ def test_the_stream_from_the_disk_is_exact_and_stat_shows_the_space(stack, capsy
     link = silent_replica(stack, primary)
     write(primary, 100)
     assert disk_bytes(primary) >= 16 * MB
-    assert main(["stat", f"127.0.0.1:{primary.port}", "--count", "1"]) == 0
+    assert main(["stat", f"127.0.0.1:{primary.port}", "1", "1"]) == 0
     header, values = capsys.readouterr().out.splitlines()[-2:]
     assert (header.split()[-1], values.split()[-1]) == ("repl-disk", str(disk_bytes(primary)))
     assert not list(primary.directory.glob("*backlog*"))
