@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from gossamer.ops.backup.archiver import Receiver
 from sim.tools.kit import KitWorld
 from sim.tools.peers import PeerWorld
 from sim.tools.systems import Cluster, Replicated, keys_in
@@ -187,3 +188,22 @@ def test_a_switchover_under_heavy_writes_needs_no_new_copy(world):
     assert "gap" not in run.text + switchover.text
     assert [site.info()["repl_backlog_size"] for site in sites] == ["16384"] * 2
     stop(run)
+
+
+def test_a_backup_whose_stream_is_lost_does_not_end_the_previous_archive(world, monkeypatch):
+    def lose_link(receiver, *arguments):
+        store_snapshot(receiver, *arguments)
+        receiver.feed.connection.close()
+        source.value("SET", "missed", bytes(200_000))
+        world.sleep(0.5)
+
+    source, store_snapshot = single(world, "s", repl_backlog_size="16kb"), Receiver.store_first_snapshot
+    source.value("SET", "first", 1)
+    run = world.start(f"backup follow {source} store --backup-every 3s")
+    assert run.wait_for_text("is complete")
+    monkeypatch.setattr(Receiver, "store_first_snapshot", lose_link)
+    assert run.wait_for_text("is delayed", 15)
+    before = full_syncs(source)
+    world.sleep(5)
+    assert full_syncs(source) == before and source.info()["connected_slaves"] == "1"
+    stop(run)  # which fails unless every write is archived

@@ -24,6 +24,7 @@ from gossamer.ops.common.stalls import GaveUp, RetryLimit
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.data.live_source import check_followable
+from gossamer.ops.data.replica_feed import Gap
 from gossamer.ops.data.replica_snapshot import ReadTooSlowly, SnapshotRefused
 from gossamer.ops.data.sync_failures import SyncFailures, SyncLimited
 from gossamer.ops.stores.stores import Store, StoreError, WriteAgain
@@ -61,7 +62,10 @@ def follow(
             if not has_archived:
                 raise
             print_line(f"warning: the next backup is delayed: {limited}")
-            limited.await_change(target.access, stop.is_set)
+            was_archiving = is_archiving(archiver)
+            limited.await_change(
+                target.access, lambda: stop.is_set() or is_archiving(archiver) != was_archiving
+            )
 
     try:
         while not stop.is_set():
@@ -70,7 +74,7 @@ def follow(
                 if archiver is None:
                     check_followable(target, backup.system, print_line)
                 following = begin(Archiver(backup, open_store, every_s), stop, archiver)
-            except FAILURES as error:
+            except (Gap, *FAILURES) as error:
                 if archiver is None and not isinstance(error, (ReadTooSlowly, WriteAgain)):
                     raise
                 retry_limit.record(error)
@@ -104,6 +108,10 @@ def follow(
         archiver.check()
 
 
+def is_archiving(archiver: Archiver | None) -> bool:
+    return archiver is not None and archiver.problem is None and archiver.failure is None
+
+
 def stoppable(location: str, stop: threading.Event) -> Store:
     store = open_store(location)
     store.retries.stop = stop
@@ -113,6 +121,8 @@ def stoppable(location: str, stop: threading.Event) -> Store:
 def begin(archiver: Archiver, stop: threading.Event, previous: Archiver | None) -> Archiver:
     try:
         archiver.begin(stop, previous)
+        if is_archiving(previous) and isinstance(archiver.problem, Gap) and not archiver.is_live.is_set():
+            raise archiver.problem  # it must not replace an archive that works
     except BaseException:
         archiver.stop()
         with suppress(StoreError):  # retention removes it later
