@@ -86,6 +86,12 @@ class Group(System):
 
         self.wait(is_whole, "three members that vote", 0.25)
 
+    def is_healthy(self) -> bool:
+        return self.healthy_status("quorum", self.primary()) is not None
+
+    def recover(self) -> bool:
+        return all(map(is_ready, self.servers)) and self.writer.failure is None
+
     def restart(self, member: Server, is_crash: bool = False) -> tuple[float, float]:
         """Returns the seconds from the member's start until it has loaded its files, and until it votes."""
         stopped_s, offset = time.monotonic(), member.offset()
@@ -138,7 +144,7 @@ class Group(System):
         with self.measured():
             for member in [*self.followers(), self.primary()]:
                 self.restart_promptly(member)
-                self.run_tool("quorum", "status", member.address)
+                self.wait(self.is_healthy, "a healthy `quorum status`", 1)
         self.expect_full_syncs(0)
         self.expect_short_waits()
         self.compare_members()

@@ -23,6 +23,7 @@ from support.servers import ServerProcess, program_of, server_environment, wait_
 from support.systems.groups import is_running
 
 MARGIN_S: Final = 2.0  # of writes before and after a job
+UNHEALTHY: Final = 3  # an exit status
 LEAST_RATE: Final = 0.8  # of the wanted one; below it, the job has not had its load
 
 
@@ -217,6 +218,10 @@ class System:
     def run_tool(self, *words: str) -> str:
         return self.wait_for_success(self.start_tool(*words))
 
+    def healthy_status(self, command: str, server: Server) -> str | None:
+        tool = self.start_tool(command, "status", server.address, "--json")
+        return None if tool.process.wait(self.patience_s) == UNHEALTHY else self.wait_for_success(tool)
+
     def end_tool(self, tool: Tool) -> None:
         tool.process.terminate()
         self.wait_for_success(tool)
@@ -239,6 +244,9 @@ class System:
         began_s = time.monotonic()
         try:
             yield
+        except BaseException:
+            writer.patience_s = MARGIN_S  # there may be no server left to retry at
+            raise
         finally:
             result.duration_s = time.monotonic() - began_s
             time.sleep(MARGIN_S)

@@ -14,7 +14,6 @@ from campaigns.size.system import Server, System, kill_with_children
 from support.systems.groups import is_running
 
 KEY: Final = ("--key-file", "backup.key")
-UNHEALTHY: Final = 3
 
 
 class Tools(System):
@@ -62,10 +61,8 @@ class Tools(System):
 
         def is_complete() -> bool:
             assert self.copier.process.poll() is None, self.copier.ending()
-            status = self.start_tool("standby", "status", standby.address, "--json")
-            if status.process.wait(self.patience_s) == UNHEALTHY:
-                return False
-            return (json.loads(self.wait_for_success(status))["complete_until_ms"] or 0) > now_ms
+            status = self.healthy_status("standby", standby)
+            return status is not None and (json.loads(status)["complete_until_ms"] or 0) > now_ms
 
         self.wait(is_complete, "the standby to catch up", 3)
 

@@ -42,6 +42,7 @@ class Writer(threading.Thread):
         self.moved: dict[int, int] = {}  # ports by slot
         self.clients: dict[int, WireClient] = {}
         self.is_ending = False
+        self.patience_s = PATIENCE_S
 
     def run(self) -> None:
         began_s = time.monotonic()
@@ -80,7 +81,7 @@ class Writer(threading.Thread):
         self.last_error = ""
         is_in_doubt = False
         while pending:
-            assert time.monotonic() - began_s < PATIENCE_S, f"no write for {PATIENCE_S} s: {self.last_error}"
+            assert time.monotonic() - began_s < self.patience_s, f"no server takes writes: {self.last_error}"
             try:
                 if is_in_doubt:
                     self.drop_applied(pending)
