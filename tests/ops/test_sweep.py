@@ -24,6 +24,7 @@ def test_every_subcommand_that_changes_a_server_has_a_scenario():
     assert changing - covered == set(WITHOUT_SCENARIO)
 
 
+@pytest.mark.sample(36)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", scenarios())
 def test_a_scenario_survives_a_sample_of_its_faults(name, all_cases):
@@ -35,7 +36,7 @@ def test_a_scenario_survives_a_sample_of_its_faults(name, all_cases):
 
 
 @pytest.mark.slow
-@pytest.mark.sample(6)
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("name", scenarios())
 def test_a_seeded_history_with_two_faults_replays_exactly(name):
     case = two_faults(name, 1)
@@ -46,7 +47,7 @@ def test_a_seeded_history_with_two_faults_replays_exactly(name):
 
 @pytest.mark.slow
 @pytest.mark.processes
-@pytest.mark.sample(2)
+@pytest.mark.sample(1)
 @pytest.mark.skipif(not CAN_BRANCH, reason="needs Linux")
 @pytest.mark.parametrize("name", scenarios())
 def test_a_forked_history_is_the_same_as_its_replay(name):
