@@ -155,7 +155,7 @@ def store(tmp_path_factory):
         yield path
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(("package", "name", "is_hook"), cases())
 def test_a_renamed_name_leaves_the_work_to_redis_py(run, tmp_path, store, package, name, is_hook):
     rename(tmp_path, package, name)

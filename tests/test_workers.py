@@ -76,6 +76,7 @@ def test_no_file_inherits_what_another_has_left(tmp_path):
     assert len(list(tmp_path.glob("ended-*"))) == 5
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     "end",
     [

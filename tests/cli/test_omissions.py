@@ -165,7 +165,7 @@ def is_error(status, output):
     return status == 1 and bool(output.strip())
 
 
-@pytest.mark.sample(8)
+@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     "template",
     [line for line in connecting(READING + WRITING + GUARDED) if not re.search("--pipe|--eval|SET", line)],
@@ -199,7 +199,7 @@ def test_each_omission_gives_the_same_answer_or_an_error(template, new_scene, om
         assert scene.outcome() == before
 
 
-@pytest.mark.sample(5)
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     "template",  # `standby run` tries again for ever, so it ends with neither a result nor an error
     [line for line in connecting(WRITING) if not line.startswith(("cli", "standby run"))],

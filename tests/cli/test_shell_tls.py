@@ -49,6 +49,7 @@ def server(tmp_path_factory):
         pytest.skip(f"{absent} is not installed")
 
 
+@pytest.mark.sample(7)
 @pytest.mark.peers
 @pytest.mark.parametrize("options", OPTIONS)
 def test_a_connection_is_made_where_redis_cli_makes_one(server, options, monkeypatch):

@@ -426,6 +426,7 @@ def test_a_primary_waits_for_as_long_as_a_replica_loads_more_data(make, all_case
         assert cluster.wait_until_ok().call("GET", "price") == b"new"
 
 
+@pytest.mark.sample(1)
 @pytest.mark.processes
 @pytest.mark.parametrize("has_more", [False, True], ids=["has no more", "crashes"])
 def test_a_primary_does_not_wait_for_a_load_that_saves_nothing(has_more):

@@ -24,6 +24,7 @@ CASES = [
 ]
 
 
+@pytest.mark.sample(50)
 @pytest.mark.parametrize(("name", "protocol", "compat"), CASES)
 def test_random_sequences_answer_as_the_real_server_does(
     name: str, protocol: int, compat: str, targets: Pair

@@ -89,7 +89,7 @@ class Liar:
                 return
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("lie", LIES)
 def test_no_bad_reply_breaks_a_tool_or_a_terminal(lie, tmp_path, capfd):

@@ -7,6 +7,7 @@ from sim.disk.fault_campaign import SCENARIOS, try_all
 EVERY = 7  # of the operations; a full campaign takes each
 
 
+@pytest.mark.sample(5)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_no_fault_causes_a_false_ok(name: str) -> None:

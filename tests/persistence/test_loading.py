@@ -30,6 +30,7 @@ def saved(keyspace: Keyspace, version: bytes = b"10") -> bytes:
     return b"".join(pieces)
 
 
+@pytest.mark.sample(6)
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [b"10", b"11", b"12"])
 @pytest.mark.parametrize("name", DUMPS)

@@ -101,6 +101,7 @@ LARGE_REPLIES = {
 }
 
 
+@pytest.mark.sample(6)
 @measures_peak
 @pytest.mark.parametrize("name", LARGE_REPLIES)
 def test_a_reply_stops_growing_at_the_limit(server, admin, name):

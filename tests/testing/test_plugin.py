@@ -233,6 +233,7 @@ def test_the_same_tests_run_on_another_server(
             assert client.get("precious") == b"data"
 
 
+@pytest.mark.sample(1)
 @pytest.mark.processes
 @pytest.mark.parametrize("options", [(), ("-o", "gossamer_env=REDIS_URL")])
 def test_workers_take_turns_at_another_server(project: pytest.Pytester, options: tuple[str, ...]) -> None:

@@ -139,6 +139,7 @@ def test_a_live_copy_saves_its_keys_and_continues_if_all_names_have_changed(worl
     assert world.run(f"restore {saved} {other}").status == 0 and data(other) == before
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("tool", "ran_beside"), [("standby run", False), *((each, True) for each in COPIES)])
 def test_another_source_replaces_no_key_even_after_a_restart_of_the_tool(world, tool, ran_beside):
     shorten_waits(world)

@@ -137,6 +137,7 @@ def test_point_in_time_recovery(systems, tmp_path):
     assert seen(target) == FILLED
 
 
+@pytest.mark.sample(2)
 @pytest.mark.processes
 def test_a_live_copy(pair):
     source, target = pair

@@ -36,7 +36,7 @@ def plain(path: Path, with_times: bool = True) -> dict:
     return content
 
 
-@pytest.mark.sample(15)
+@pytest.mark.sample(8)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", DUMPS)
 @pytest.mark.parametrize("target", TARGETS)

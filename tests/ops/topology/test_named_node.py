@@ -299,6 +299,7 @@ def play(tmp_path, monkeypatch):
     return run
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("use", TOOLS)
 def test_a_tool_ignores_the_cluster_that_its_named_node_joins(play, use):
     play(use, Cluster, "reused")

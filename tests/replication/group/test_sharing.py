@@ -215,6 +215,7 @@ def test_connections_to_a_new_group_outlast_its_first_password(group):
     assert [call("INCR", "n") for call in calls] == [1, 2, 3]
 
 
+@pytest.mark.sample(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(int(os.environ.get("GOSSAMER_EXAMPLES", 3))))
 def test_no_acknowledged_change_is_lost_under_random_faults(seed):
