@@ -6,15 +6,17 @@ Each directory comes from `pip install --no-deps --target`. Unlike a time, the c
 load. Timers run by the clock, so `hz` is 1, and the smallest of several counts is taken.
 """
 
+import contextlib
 import os
 import re
 import subprocess
 import sys
 import tempfile
+import threading
 from pathlib import Path
 
 from support.servers import free_port, wait_until
-from support.wire import WireClient, encode
+from support.wire import WireClient, connect, encode
 
 BATCH = 100
 ROUNDS = 10
@@ -47,6 +49,26 @@ def blocking(request, write):
     return load
 
 
+def single_write(client, _):
+    for _ in range(BATCH):
+        client.call("SET", "key", "value")
+
+
+def attach_replica(port):
+    """One that reads everything at once, and sends nothing that would be counted."""
+    link = connect("127.0.0.1", port, 600)
+    link.settimeout(None)
+    link.sendall(encode(["SYNC"]))
+
+    def read():
+        with link, contextlib.suppress(ConnectionError):
+            while link.recv(1 << 20):
+                pass
+
+    threading.Thread(target=read, daemon=True).start()
+
+
+FIRST_WITH_REPLICA = "GET with a replica"
 LOADS = {
     "GET": single,
     "GET, pipelined": pipelined("GET", "key"),
@@ -57,6 +79,9 @@ LOADS = {
         ("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "NOACK", "STREAMS", "stream", ">"),
         ("XADD", "stream", "MAXLEN", 10, "*", "f", "v"),
     ),
+    FIRST_WITH_REPLICA: single,
+    "SET with a replica": single_write,
+    "the same, pipelined": pipelined("SET", "key", "value"),
 }
 
 
@@ -94,6 +119,11 @@ def count_all(install):
             client.call("XGROUP", "CREATE", "stream", "g", "$", "MKSTREAM")
             counts = {}
             for name, load in LOADS.items():
+                if name == FIRST_WITH_REPLICA:
+                    attach_replica(port)
+                    wait_until(lambda: "state=online" in client.info().get("slave0", ""), 600, "the replica")
+                    for dump in Path(directory).glob("out*"):  # of the forked child
+                        dump.unlink()
                 load(client, waiters)
                 count_since_last(server.pid, directory)
                 samples = []
