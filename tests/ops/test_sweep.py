@@ -24,7 +24,6 @@ def test_every_subcommand_that_changes_a_server_has_a_scenario():
     assert changing - covered == set(WITHOUT_SCENARIO)
 
 
-@pytest.mark.sample(36)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", scenarios())
 def test_a_scenario_survives_a_sample_of_its_faults(name, all_cases):
@@ -36,7 +35,7 @@ def test_a_scenario_survives_a_sample_of_its_faults(name, all_cases):
 
 
 @pytest.mark.slow
-@pytest.mark.sample(3)
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("name", scenarios())
 def test_a_seeded_history_with_two_faults_replays_exactly(name):
     case = two_faults(name, 1)
@@ -47,7 +46,7 @@ def test_a_seeded_history_with_two_faults_replays_exactly(name):
 
 @pytest.mark.slow
 @pytest.mark.processes
-@pytest.mark.sample(1)
+@pytest.mark.sample(2)
 @pytest.mark.skipif(not CAN_BRANCH, reason="needs Linux")
 @pytest.mark.parametrize("name", scenarios())
 def test_a_forked_history_is_the_same_as_its_replay(name):

@@ -6,7 +6,6 @@ from sim.tools.histories import check
 from sim.tools.mutants import mutants
 
 
-@pytest.mark.sample(20)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "mutant",
