@@ -91,7 +91,7 @@ def test_the_keys_that_change_during_the_comparison_are_read_before_the_pause(wo
     def on_request(sock, data):
         if sock.server is target and b"SCAN" in data and not keys:
             keys.extend(keys_in(range(300)))
-            source.call_each([["SET", key, key] for key in keys])
+            source.call_each([["APPEND", key, key] for key in keys])
         requests.append(data)
 
     (source,), (target,) = (Replicated(world, 0, name, hz=1, **AT_ONCE).servers for name in "st")

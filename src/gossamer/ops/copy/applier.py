@@ -197,6 +197,8 @@ class Applier:
             self.settling.update(names)
             if self.forwarder.touched is not None:
                 self.forwarder.touched.update(names)
+            for log in self.change_logs:
+                log.add_copied(names)
             return sorted(names)
 
     @contextmanager
@@ -225,6 +227,12 @@ class Applier:
         finally:
             with self.lock:
                 self.change_logs.remove(log)
+
+    def pop_changes(self, log: ChangeLog) -> ChangeLog:
+        """The changes since the last call; stale keys count as copied. The caller closes the result."""
+        with self.lock:
+            log.add_copied(self.stale)
+            return log.pop()
 
     def distribute_touched(self) -> None:
         for watcher in self.watchers:

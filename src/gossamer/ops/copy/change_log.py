@@ -7,7 +7,10 @@ overwritten or deleted are right in any case, whatever the target had before.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from copy import copy
+from itertools import groupby
+from operator import itemgetter
 from typing import Final
 
 from gossamer.ops.data.dataset import Name
@@ -24,6 +27,7 @@ class ChangeLog:
     def __init__(self, find_names: Callable[[int, list[bytes]], list[Name]]) -> None:
         self.find_names = find_names
         self.overwritten, self.modified = KeyLog(), KeyLog()
+        self.copied = KeyLog()  # by value, because they were stale
 
     def add(self, units: list[Unit]) -> None:
         overwritten: dict[int, list[bytes]] = defaultdict(list)
@@ -41,6 +45,16 @@ class ChangeLog:
             for db_index, keys in found.items():
                 log.append_keys(db_index, list(keys), [])
 
+    def add_copied(self, names: Iterable[Name]) -> None:
+        for db_index, group in groupby(sorted(names), itemgetter(0)):
+            self.copied.append_keys(db_index, [key for _, key in group], [])
+
+    def pop(self) -> ChangeLog:
+        """Move the entries into a new log, which the caller closes."""
+        earlier = copy(self)
+        self.overwritten, self.modified, self.copied = KeyLog(), KeyLog(), KeyLog()
+        return earlier
+
     def add_modified_to(self, table: KeyTable) -> None:
         for names in self.modified.batches(BATCH_KEYS):
             table.add_all((name, None) for name in names)
@@ -53,3 +67,4 @@ class ChangeLog:
     def close(self) -> None:
         self.overwritten.close()
         self.modified.close()
+        self.copied.close()

@@ -88,6 +88,13 @@ def is_data(unit: Unit) -> bool:
     )
 
 
+class Barrier:
+    """Stops a stream at an offset, with the applier's lock held, while another thread reads the target."""
+
+    def __init__(self) -> None:
+        self.is_reached, self.is_lifted = runtime.new_event(), runtime.new_event()
+
+
 @dataclass(order=True)
 class ReadKeys:
     """Keys that were read from the source at an offset that its stream has not reached here."""
@@ -96,6 +103,7 @@ class ReadKeys:
     names: list[Name] = field(compare=False)
     # The commands that give them those values, when it does. Without any, the target has the values already.
     writes: list[Unit] = field(compare=False)
+    barrier: Barrier | None = field(compare=False, default=None)
 
 
 class ShardCopy:
@@ -175,6 +183,10 @@ class ShardCopy:
                 applier.add(units[start:end] + keys.writes, self.origin, self.owned, self.is_defining)
                 if not keys.writes:
                     applier.ahead.difference_update(keys.names)
+                if keys.barrier is not None:
+                    applier.flush()
+                    keys.barrier.is_reached.set()
+                    keys.barrier.is_lifted.wait()
                 start = end
             applier.add(units[start:], self.origin, self.owned, self.is_defining)
             applier.flush()
@@ -204,12 +216,14 @@ class ShardCopy:
             heapq.heappush(self.read_keys, keys)
 
     def give_up_read_keys(self) -> None:
-        """The stream will not reach the offsets at which keys were read."""
+        """The stream will not reach the offsets at which keys were read. Only its own thread gives up a barrier."""
         with self.applier.lock:
-            while self.read_keys:
-                names = self.read_keys.pop().names
-                self.applier.ahead.difference_update(names)
-                self.applier.mark_stale(names)
+            for keys in self.read_keys:
+                self.applier.ahead.difference_update(keys.names)
+                self.applier.mark_stale(keys.names)
+            self.read_keys = sorted(
+                keys for keys in self.read_keys if keys.barrier and not keys.barrier.is_lifted.is_set()
+            )
 
     def stream(self) -> Stream | None:
         """What a checkpoint stores; None until the snapshot is loaded."""

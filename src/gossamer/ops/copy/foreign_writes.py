@@ -9,6 +9,8 @@ from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.copy.applier import Applier
 from gossamer.ops.copy.change_log import ChangeLog
 from gossamer.ops.copy.copy_job import CopyJob
+from gossamer.ops.copy.copy_shards import SourceShards
+from gossamer.ops.copy.large_keys import sift_large_keys
 from gossamer.ops.data.compare import OTHER_BOOKKEEPING, Comparison
 from gossamer.ops.data.dataset import Name
 
@@ -24,14 +26,16 @@ def compare_beside(job: CopyJob, applier: Applier) -> Comparison:
 
 
 def checked_differences(
-    comparison: Comparison, applier: Applier, synchronize: Callable[[], None]
+    comparison: Comparison, shards: SourceShards, synchronize: Callable[[], None]
 ) -> Iterator[tuple[Name, str, bool]]:
     """Each key that still differs when it is read again, how it differs, and whether the source cannot be the cause.
 
     `synchronize` returns once the target has the source's writes up to the time of its call.
     """
-    if not comparison.sift(reads_again=True):
+    sift_large_keys(comparison, shards, synchronize)
+    if not comparison.sift(reads_again=True, with_large=False):
         return
+    applier = shards.applier
     flushes = applier.flushes.copy()
     with applier.watching() as watcher:
         synchronize()

@@ -3,8 +3,8 @@
 Owns which targets are accepted, and the switch; `mirror.py` keeps the target up to date.
 
 A switch prepares for moving the clients to the target. It compares everything while the source still accepts writes.
-It then pauses the source's writes, and compares again only the keys that changed meanwhile. So the length of the
-pause does not depend on the size of the data set.
+It then pauses the source's writes, and compares again only the keys that changed last, except for large ones that were
+seen equal. So the length of the pause does not depend on the size of the data set.
 """
 
 from __future__ import annotations
@@ -23,13 +23,15 @@ from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.copy.applier import Applier, Watcher
+from gossamer.ops.copy.applier import Applier
+from gossamer.ops.copy.change_log import BATCH_KEYS, ChangeLog
 from gossamer.ops.copy.copy_checkpoint import Checkpoint, Recorder
 from gossamer.ops.copy.copy_job import CopyJob
 from gossamer.ops.copy.copy_leftovers import adopt_leftovers, own_names_record
 from gossamer.ops.copy.copy_marker import CopyMarker
 from gossamer.ops.copy.copy_shards import DISCOVERY_PERIOD_S, ITERATION_S, SourceShards
 from gossamer.ops.copy.foreign_writes import checked_differences, compare_beside
+from gossamer.ops.copy.large_keys import sift_large_keys
 from gossamer.ops.copy.mirror import Mirror
 from gossamer.ops.copy.source_guard import SourceGuard, SourceLostData, record_of, recorded
 from gossamer.ops.copy.source_pause import PAUSE_MS, TIMEOUT_S, HeldPause, Pause
@@ -268,7 +270,7 @@ class LiveCopy(CopyJob):
         with closing(compare_beside(self, self.applier)) as comparison:
             found = Losses()
             for name, what, is_foreign in checked_differences(
-                comparison, self.applier, self.mirror.synchronize
+                comparison, self.mirror.shards, self.mirror.synchronize
             ):
                 if is_foreign:
                     found.add(what, label(*name))
@@ -311,12 +313,14 @@ class LiveCopy(CopyJob):
         self.print_line(f"comparing {self.source} with {self.target}")
         self.applier.has_new_libraries = True
         with (
-            self.applier.watching() as watcher,
+            closing(ChangeLog(self.applier.finder.names)) as changes,
+            self.applier.logging(changes),
             closing(self.compare()) as comparison,
             ExitStack() as on_failure,
         ):
-            self.repair(comparison, set())
-            self.compare_changes(comparison, watcher)
+            sift_large_keys(comparison, self.mirror.shards, self.mirror.synchronize)
+            self.repair(comparison, set(), with_large=False)
+            self.compare_changes(comparison, changes)
             on_failure.callback(self.unpause)
             repaired: set[Name] = set()
             for attempt in range(SWITCH_ROUNDS):
@@ -326,7 +330,7 @@ class LiveCopy(CopyJob):
                 self.pause_successors(self.members())
                 self.reading.on_primaries(lambda link: link.call("CLIENT", "PAUSE", PAUSE_MS, "WRITE"))
                 self.mirror.synchronize()
-                touched = self.suspect_changes(comparison, watcher)
+                touched = self.suspect_changes(comparison, changes, is_paused=True)
                 if attempt and not touched and not self.applier.needs_repair and self.keeps_primaries(paused):
                     if runtime.monotonic() < deadline_s:
                         break
@@ -348,21 +352,33 @@ class LiveCopy(CopyJob):
             f"paused for {PAUSE_MS // 1000} s unless it restarts: it is safe to switch the clients now"
         )
 
-    def suspect_changes(self, comparison: Comparison, watcher: Watcher) -> int:
-        """Have the keys that changed since the last call read again. Returns their number."""
-        with self.applier.pop_touched(watcher) as touched:
-            for names in touched.batches():
-                comparison.suspect((self.scope.target_db(db_index), key) for db_index, key in names)
-            return touched.count()
+    def suspect_changes(self, comparison: Comparison, changes: ChangeLog, is_paused: bool = False) -> bool:
+        """Have the keys that changed since the last call read again. Returns whether there were any.
 
-    def compare_changes(self, comparison: Comparison, watcher: Watcher) -> None:
+        A large key that was seen equal is read again only if it was copied. Overwritten keys count only in the pause.
+        """
+        scope, has_changes = self.scope, False
+        with closing(self.applier.pop_changes(changes)) as last:
+            for log in (last.copied, last.modified, *([last.overwritten] if is_paused else [])):
+                for batch in log.batches(BATCH_KEYS):
+                    names = {(scope.target_db(db), key) for db, key in batch if scope.covers(db, key)}
+                    has_changes |= bool(names)
+                    comparison.suspect(names if log is last.copied else names - comparison.large)
+        return has_changes
+
+    def compare_changes(self, comparison: Comparison, changes: ChangeLog) -> None:
         """Compare the keys that change meanwhile for as long as they get fewer, so that few are left for the pause."""
-        most = math.inf
         self.mirror.synchronize()
-        while PAUSED_KEYS < (count := self.suspect_changes(comparison, watcher)) < most:
-            most = count * SHRINKING
-            comparison.sift(reads_again=True)
+        self.suspect_changes(comparison, changes)
+        sift_large_keys(comparison, self.mirror.shards, self.mirror.synchronize)  # those that were copied
+        most = math.inf
+        while True:
             self.mirror.synchronize()
+            self.suspect_changes(comparison, changes)
+            if not PAUSED_KEYS < (count := comparison.suspects.count()) < most:
+                return
+            most = count * SHRINKING
+            comparison.sift(reads_again=True, with_large=False)
 
     def confirm_switch(self, paused: InfoSnapshot, deadline_s: float) -> None:
         """The last check: nothing that waits or can fail may come between it and the message."""
@@ -408,12 +424,12 @@ class LiveCopy(CopyJob):
             raise DataError(f"not safe to switch: {error}") from None
         self.mirror.synchronize()
 
-    def repair(self, comparison: Comparison, repaired: set[Name]) -> None:
+    def repair(self, comparison: Comparison, repaired: set[Name], with_large: bool = True) -> None:
         """Recheck the keys that may differ, and copy the differing ones again.
 
         Keys that exist only in the target are not deleted: another client wrote them.
         """
-        comparison.sift(reads_again=True)
+        comparison.sift(reads_again=True, with_large=with_large)
         names = {name for name, what in comparison.differing_keys() if what != EXTRA} - repaired
         repaired |= names
         self.applier.mark_stale(map(self.scope.in_source, names))

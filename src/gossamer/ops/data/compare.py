@@ -48,6 +48,7 @@ SHORT_NAMES: Final = {
 }  # fmt: skip
 OTHER_LIBRARY: Final = "function libraries that are missing or different"
 OTHER_MODULE_DATA: Final = "module data outside keys that is missing or different"
+LARGE_BYTES: Final = 4 << 20  # reading such a value blocks a server noticeably
 SHIFT_SAMPLES: Final = 1001
 FIRST_PAUSE_S: Final = 0.1
 POLL_S: Final = 0.1
@@ -103,6 +104,7 @@ class SideReader:
         self.is_live = side.parts[0].is_live
         self.reader = DataReader(side.parts, scope, KeyTally(), progress)
         self.table = DigestTable()
+        self.large: set[Name] = set()
         self.leads_ms = [0] * len(side.parts)  # how far each part's times are ahead of the reference clock
         self.is_shift_unknown = False  # a restore may have given its keys their TTLs again at any time
         self.is_read = False
@@ -120,6 +122,10 @@ class SideReader:
                 if self.is_stopped:
                     return
                 self.table.add(prepare(batch) if prepare else batch, self.reader.index)
+                if self.is_live:
+                    self.large |= {
+                        (each.db_index, each.key) for each in batch if len(each.value) >= LARGE_BYTES
+                    }
                 del batch  # a large value is freed before the next one is read
         self.is_read = True
 
@@ -178,6 +184,7 @@ class Comparison:
         self.progress = progress
         self.compares_protection = True
         self.suspects = KeyTable()
+        self.large: set[Name] = set()  # the keys that had LARGE_BYTES on a live side
         self.clocks = [part.clock for part in (*source.parts, *target.parts) if part.clock]
         self.shift_ms = 0  # how much later a restore made keys expire in the target; negative: in the source
         self.maybe_expired = 0  # differing keys that would count as expired if no restore had shifted them
@@ -224,6 +231,7 @@ class Comparison:
         """Find the suspects, after both sides were read."""
         ours, theirs = self.source.table, self.target.table
         self.source_keys, self.target_keys = ours.count, theirs.count
+        self.large = self.source.large | self.target.large
         if any(PROTECTION in each.reader.extras.omitted for each in self.sides):
             self.compares_protection = False  # `differences` says so
         for each in self.sides:
@@ -301,8 +309,15 @@ class Comparison:
         """Add these keys to the suspects, so that they are read again."""
         self.suspects.add_all((name, Suspect(None, None).record()) for name in names)
 
-    def sift(self, reads_again: bool) -> int:
-        """Drop the suspects that are equal. Returns how many are left."""
+    def drop_if_equal(self, name: Name, source: Entry | None, target: Entry | None) -> None:
+        """For a suspect that the caller has read again."""
+        suspect = Suspect.of_record(self.suspects.pop(name))
+        suspect.source, suspect.target = (digest_of(each) if each else None for each in (source, target))
+        if self.verdict(suspect, self.moment_ms()):
+            self.suspects.add(name, suspect.record())
+
+    def sift(self, reads_again: bool, with_large: bool = True) -> int:
+        """Drop the suspects that are equal. Returns how many are left. Without `with_large`, large ones stay unread."""
         left = 0
         old, self.suspects = self.suspects, KeyTable()
         readers = [KeyReader(side.router) if side.router else None for side in self.sides]
@@ -310,11 +325,14 @@ class Comparison:
         with old, self.progress.showing(title, old.count(), "keys"):
             for records in old.batches():
                 batch = {name: Suspect.of_record(record) for name, record in records.items()}
+                large = batch.keys() & self.large
                 if reads_again:
-                    self.read_again(batch, *readers)
+                    self.read_again({name: batch[name] for name in batch if name not in large}, *readers)
+                    for name in sorted(large) if with_large else ():  # other clients get a turn in between
+                        self.read_again({name: batch[name]}, *readers)
                 at_ms, differing = self.moment_ms(), []
                 for name, suspect in batch.items():
-                    if self.verdict(suspect, at_ms):
+                    if (name in large and not with_large) or self.verdict(suspect, at_ms):
                         differing.append((name, suspect.record()))
                     elif reads_again:
                         self.settled += 1

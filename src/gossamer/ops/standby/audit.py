@@ -63,7 +63,7 @@ def audit_once(copy: StandbyCopy, job: CopyJob) -> tuple[int, str] | None:
         closing(KeyLog()) as foreign,
         closing(KeyLog()) as differing,
     ):
-        for batch in in_batches(checked_differences(comparison, copy.applier, copy.wait_for_checkpoint)):
+        for batch in in_batches(checked_differences(comparison, copy.shards, copy.wait_for_checkpoint)):
             log_names(differing, [name for name, _, _ in batch])
             log_names(foreign, [name for name, what, is_foreign in batch if is_foreign and what != MISSING])
             for name, what, is_foreign in batch:

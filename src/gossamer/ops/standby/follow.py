@@ -47,6 +47,7 @@ POLL_S: Final = 0.1
 RETRY_S: Final = 1.0
 RETRY_MAX_S: Final = 60.0  # for an error that each attempt may meet only after it has read all keys
 STOP_S: Final = 5.0
+SILENT_POLLS: Final = 20
 COUNTS_AS_REPLICA: Final = (
     "note: a primary that this tool reads from counts it for WAIT and min-replicas-to-write; it reads from a replica "
     "where there is one"
@@ -215,6 +216,13 @@ class Follower:
 
     def wait_for_turn(self, first: Site, second: Site) -> bool:
         """Wait while another process copies. Returns whether none did, so that the sites were read just now."""
+        if silent := next((site for site in (first, second) if site.has_silent_switchover()), None):
+            # A blocked site, as in the DUMP of a large key, stores no heartbeat. So count its answers, not the time.
+            for _ in range(SILENT_POLLS):
+                if self.stop.wait(POLL_S) or not (silent.read() and silent.has_silent_switchover()):
+                    return False
+            first.read_marks()
+            second.read_marks()
         sites = zip(self.keepers, (first, second), strict=True)
         owned = next((site for keeper, site in sites if keeper.has_other_owner(site)), None)
         if owned is None:

@@ -272,6 +272,13 @@ class Site:
         except Refused:  # then the heartbeat's age is the only evidence
             return True
 
+    def has_silent_switchover(self) -> bool:
+        """Whether a switchover owns this site and is connected, but its heartbeat is too old."""
+        heartbeat = self.anchor().heartbeat() if self.state else None
+        if heartbeat is None or not heartbeat.is_switching or heartbeat.owner != self.known_state.owner:
+            return False
+        return abs(self.read_ms() - heartbeat.at_ms) >= STALLED_MS and self.is_owner_connected()
+
     def clients(self) -> list[dict[str, str]]:
         """Of the anchor's node."""
         with self.lock:
