@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import json
+import re
 import secrets
+import shlex
 import shutil
 import signal
 import time
 from typing import ClassVar, Final
 
 from campaigns.size.contents import fill, transactions_in, whole
-from campaigns.size.system import Server, System, kill_with_children
+from campaigns.size.system import Server, System, Tool, kill_with_children
 from support.systems.groups import is_running
 
 KEY: Final = ("--key-file", "backup.key")
+ADVICE: Final = re.compile("`gossamer (config set [^`]+)`")
 
 
 class Tools(System):
@@ -54,6 +57,23 @@ class Tools(System):
 
     def start_target(self, name: str) -> Server:
         return self.start_server(name, *self.target_arguments)
+
+    def needs_setting(self, tool: Tool, text: str) -> bool:
+        """Wait until the tool prints the text, or names a setting that has ended its full sync; then change that."""
+
+        def has_answered() -> bool:
+            has_ended, printed = tool.process.poll() is not None, tool.printed()
+            is_found = text in printed or bool(ADVICE.search(printed))
+            assert is_found or not has_ended, tool.ending()
+            return is_found
+
+        self.wait(has_answered, f"{tool.log.stem} to print '{text}' or a setting")
+        if text in tool.printed() or not (advice := ADVICE.search(tool.printed())):
+            return False
+        self.result.notes.append(f"needed {advice[0]}")
+        self.expect(self.source_kind != "gossamer", "the default settings were not enough")
+        self.run_tool(*shlex.split(advice[1]), "--yes", "--allow-unsaved")
+        return True
 
     def wait_for_writes(self, standby: Server) -> None:
         """Until the standby is healthy, and claims to have every write that is acknowledged now."""
@@ -98,30 +118,41 @@ class Tools(System):
             backups = json.loads(self.run_tool("backup", "list", "archive", *KEY, "--json"))
             return max((last for each in backups for _, last in each["windows_ms"]), default=0) / 1000
 
+        words = "backup", "follow", self.source.address, "archive", *KEY
         with self.measured():
-            archiver = self.start_tool("backup", "follow", self.source.address, "archive", *KEY)
+            archiver = self.start_tool(*words)
+            if failed_syncs := self.needs_setting(archiver, "is complete"):
+                archiver.process.wait(self.patience_s)
+                archiver = self.start_tool(*words)
             self.wait_for_text(archiver, "is complete")
             complete_s = time.time()
             self.wait(lambda: restorable_until_s() > complete_s, "the archive to catch up", 3)
         self.end_tool(archiver)
         self.stored = range(self.transactions, self.transactions + 1)
-        self.expect_full_syncs(1)
+        self.expect_full_syncs(1 + failed_syncs)
 
     def restore_archive(self) -> None:
         self.restore_from("archive", "--to", "latest")
 
     def live_copy(self) -> None:
+        def start_copy() -> Tool:
+            return self.start_tool("restore", self.source.address, target.address, "--follow", "--hold")
+
         target = self.start_target("copy")
         with self.measured():
-            began_s, before = time.monotonic(), self.full_syncs()
-            copy = self.start_tool("restore", self.source.address, target.address, "--follow", "--hold")
+            began_s, copy = time.monotonic(), start_copy()
+            if failed_syncs := self.needs_setting(copy, " follows "):
+                kill_with_children(copy.process)
+                self.discard(target)
+                target = self.start_target("second-copy")
+                copy = start_copy()
             self.wait_for_text(copy, " follows ")
             self.result.notes.append(f"followed after {time.monotonic() - began_s:.0f} s")
-            self.expect(self.full_syncs() - before == 1, "the first copy needed more than one full sync")
             copy.process.send_signal(signal.SIGUSR1)
             self.wait_for_text(copy, "it is safe to switch")
             self.writer.switch_to(target.port)
             self.end_tool(copy)
+        self.expect_full_syncs(1 + failed_syncs)
         self.compare(whole(target))
         self.return_to_source()
 
@@ -129,19 +160,24 @@ class Tools(System):
         self.site = self.start_target("standby")
         with self.measured():
             self.copier = self.start_tool("standby", "run", self.source.address, self.site.address)
+            failed_syncs = self.needs_setting(self.copier, " follows ")
             self.wait_for_text(self.copier, " follows ")
             self.wait_for_writes(self.site)
-        self.expect_full_syncs(1)
+        self.expect_full_syncs(1 + failed_syncs)
         self.wait_for_writes(self.site)
         self.compare(whole(self.source, self.site))
 
     def switchover(self) -> None:
-        sites = self.source.address, self.site.address
+        sites, before = (self.source.address, self.site.address), self.source.full_syncs()
         with self.measured():
             report = json.loads(self.run_tool("standby", "switchover", *sites, "--to", sites[1], "--json"))
             self.writer.switch_to(self.site.port)
             self.result.notes.append(f"reported a write pause of {report['write_pause_s']:.2f} s")
         self.wait_for_writes(self.source)
+        self.expect(self.source.full_syncs() == before, "the switchover began with a full sync")
+        # The new site counts one for the request that creates its backlog.
+        self.expect(self.site.full_syncs() <= 1, "the opposite direction needed a full sync")
+        self.expect("cmdstat_restore" not in self.source.info("commandstats"), "keys were copied back")
         self.compare(whole(self.source, self.site))
         self.end_tool(self.copier)
 
