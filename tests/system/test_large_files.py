@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from gossamer.system.large_files import LARGE_BYTES, close_file, hold_large_file
+from gossamer.system.large_files import LARGE_BYTES, close_file, free_file, hold_large_file
 from support.servers import wait_until
 
 
@@ -29,3 +29,25 @@ def test_only_a_removed_large_file_is_closed_by_another_thread(
     close_file(held)
     wait_until(lambda: held in closers, 60)
     assert (closers[held] != threading.get_ident()) == is_removed
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs leases")
+@pytest.mark.parametrize("is_being_copied", [False, True])
+def test_a_removed_file_is_freed_in_steps_unless_it_is_open_elsewhere(tmp_path, monkeypatch, is_being_copied):
+    path = tmp_path / "dump.rdb"
+    with path.open("wb") as file:
+        file.truncate(3 * LARGE_BYTES)
+    sizes, truncate = [], os.ftruncate
+    monkeypatch.setattr(
+        os, "ftruncate", lambda descriptor, size: (sizes.append(size), truncate(descriptor, size))
+    )
+    with path.open("rb") as reader:
+        if not is_being_copied:
+            reader.close()
+        held = hold_large_file(str(path))
+        path.unlink()
+        free_file(held)
+        if is_being_copied:
+            assert len(reader.read()) == 3 * LARGE_BYTES
+    can_shrink = not is_being_copied and os.major(tmp_path.stat().st_dev) != 0
+    assert sizes == ([2 * LARGE_BYTES, LARGE_BYTES] if can_shrink else [])
