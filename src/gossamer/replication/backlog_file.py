@@ -21,8 +21,8 @@ from mypy_extensions import i64
 from gossamer.base.disk import Disk, ScratchFile
 from gossamer.base.processes import Background, BackgroundTask
 
-# Freeing gigabytes in one call could delay the syncs of the AOF.
-TRUNCATE_STEP_BYTES: Final = 64 << 20
+# Freeing gigabytes in one call would delay the syncs of the AOF, and this file's own reads.
+TRUNCATE_STEP_BYTES: Final = 16 << 20
 
 
 @final
@@ -41,8 +41,13 @@ class ChunkStore:
         self.chunk_bytes: i64 = chunk_bytes
         self.file: ScratchFile | None = None
         self.size_bytes: i64 = 0
-        self.reserved_bytes: i64 = 0  # the free space to leave; set by the event loop
-        self.available_bytes: i64 = -1  # the free space without this file, if that is known
+        # The free space to leave, as set by the event loop.
+        self.snapshot_bytes: i64 = 0
+        self.spare_bytes: i64 = 0
+        self.is_saving: bool = False  # a snapshot is using its part of that space
+        # The free space without this file: now, and before that snapshot.
+        self.available_bytes: i64 = 0
+        self.available_before_bytes: i64 = 0
 
     def opened(self) -> ScratchFile:
         file = self.file or self.disk.create_scratch("temp-backlog")
@@ -52,11 +57,18 @@ class ChunkStore:
     def check_space(self, size_bytes: i64) -> None:
         """Fail unless a file of this size leaves the reserved space free."""
         free = self.disk.free_bytes()
-        if free is not None:
-            self.available_bytes = free + self.size_bytes
-            if self.available_bytes - size_bytes < self.reserved_bytes:
-                reserved = f"{self.reserved_bytes >> 20} MB are reserved for snapshots and the AOF"
-                raise OSError(errno.ENOSPC, f"{free >> 20} MB are free, and {reserved}")
+        if free is None:
+            return
+        self.available_bytes = free + self.size_bytes
+        if not self.is_saving or self.available_bytes > self.available_before_bytes:
+            self.available_before_bytes = self.available_bytes
+        after_snapshot_bytes: i64 = min(
+            self.available_bytes, self.available_before_bytes - self.snapshot_bytes
+        )
+        if size_bytes + self.spare_bytes > after_snapshot_bytes:
+            reserved_mb: i64 = (self.snapshot_bytes + self.spare_bytes) >> 20
+            reason = f"{free >> 20} MB are free, and {reserved_mb} MB are reserved for snapshots and the AOF"
+            raise OSError(errno.ENOSPC, reason)
 
     def write(self, chunk: Chunk, pieces: list[bytes]) -> None:
         file = self.opened()
@@ -165,7 +177,8 @@ class BacklogFile:
             self.free_slots.add(self.chunks.pop(self.first).slot)
             self.first += self.chunk_bytes
         slots_before = self.slot_count
-        while self.slot_count - 1 in self.free_slots:
+        least_bytes: i64 = self.size_bytes() - TRUNCATE_STEP_BYTES
+        while self.slot_count - 1 in self.free_slots and self.size_bytes() > least_bytes and not self.tasks:
             self.slot_count -= 1
             self.free_slots.remove(self.slot_count)
         if self.slot_count < slots_before:

@@ -28,6 +28,7 @@ from gossamer.replication.replicas import Replicas
 
 QUEUED_CHUNKS_MAX: Final = 8  # a read waits behind this many writes at most
 POLL_MS: Final = 2
+FREEING_PAUSE_US: Final = 2_000_000  # without more free space for this long, a replaced file is gone
 WARNING_INTERVAL_US: Final = 60_000_000
 
 
@@ -66,7 +67,8 @@ class DiskBacklog:
         self.stalled_s: i64 = 0  # since the background thread last finished a task, or had none
         self.seen_end: i64 = 0  # the end of the stream in the previous iteration
         self.burst_bytes: i64 = 0  # the most that one iteration has added since the disk last kept up
-        self.available_before_job: i64 = -1  # the store's `available_bytes` before the running snapshot
+        self.saving_until_us: i64 = 0
+        self.seen_available_bytes: i64 = 0
 
     # -- limits -------------------------------------------------------------------------------------------
 
@@ -103,14 +105,16 @@ class DiskBacklog:
             or persistence.rewrites.in_progress()
             or self.replicas.backend.runs_to_disk()
         )
-        available: i64 = store.available_bytes
-        if not is_writing or available < 0 or available > self.available_before_job:
-            self.available_before_job = available
-        snapshot_bytes: i64 = self.engine.keyspace.used_bytes()
+        # Afterwards, the file that it has replaced is freed in steps.
+        is_freeing: bool = store.is_saving and store.available_bytes > self.seen_available_bytes
+        self.seen_available_bytes = store.available_bytes
+        if is_writing or is_freeing:
+            self.saving_until_us = self.engine.loop_state.now_us + FREEING_PAUSE_US
+        store.is_saving = self.engine.loop_state.now_us < self.saving_until_us
+        store.spare_bytes = self.sizes.spare_bytes
+        store.snapshot_bytes = self.engine.keyspace.used_bytes()
         if not self.engine.config.settings.aof_use_rdb_preamble:  # commands can be larger than the data
-            snapshot_bytes = max(snapshot_bytes, persistence.rewrites.current_bytes())
-        written_bytes: i64 = self.available_before_job - available
-        store.reserved_bytes = max(snapshot_bytes - written_bytes, i64(0)) + self.sizes.spare_bytes
+            store.snapshot_bytes = max(store.snapshot_bytes, persistence.rewrites.current_bytes())
 
     # -- each iteration -----------------------------------------------------------------------------------
 

@@ -257,7 +257,7 @@ MUTANTS: Final[dict[str, list[Patch]]] = {
     "the operator's decision does not reach replicas": [(SafeStart, "confirm", instead(SafeStart.decide))],
     "the backlog never uses the disk": edit(DiskBacklog, "usable_bytes", "self.has_failed", "True"),
     "the backlog's file is not checked": edit(ChunkStore, "read", "crc32(data) != chunk.checksum", "False"),
-    "the backlog's file takes the last space": edit(ChunkStore, "check_space", "free is not None", "False"),
+    "the backlog's file takes the last space": edit(ChunkStore, "check_space", "free is None", "True"),
     "the backlog's file stays open": edit(BacklogFile, "close", "self.submit(self.store.close, 0)", "pass"),
     "a disk that has failed is never used again": edit(DiskBacklog, "spill", "self.has_failed = False", "pass"),
     "memory waits for a slow disk without a limit": edit(DiskBacklog, "write_chunks", "self.fail(", "str("),
@@ -265,10 +265,7 @@ MUTANTS: Final[dict[str, list[Patch]]] = {
 
 
 def violations_of(seed: int) -> list[str]:
-    try:
-        return run_of(seed).violations
-    except IndexError as gone:  # asked for bytes that the backlog does not have
-        return [f"backlog: {gone}"]
+    return run_of(seed).violations
 
 
 def detect(name: str, seeds: range) -> Detection:

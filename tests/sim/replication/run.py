@@ -9,6 +9,7 @@ The rules:
   ack       no server acknowledges what it has not run
   wait      where WAIT answers n, so many other servers have held what the client wrote
   link      a replica without a link to its primary takes no replicas of its own
+  backlog   within the buffer limits, a replica is sent every byte that it was promised
   refusal   a replica never answers its primary with an error, and no command meets a bug
   healing   when all faults are over, every server follows the one primary and holds what it holds
 """
@@ -292,6 +293,11 @@ class Run:
         if served > node.served and node.link.state not in (NO_PRIMARY, CONNECTED):
             self.violate("link", f"node {node.number} took a replica without a link of its own")
         node.served = served
+        if (
+            statistics.output_buffer_limit_disconnections
+            and "client-output-buffer-limit" not in node.settings
+        ):
+            self.violate("backlog", f"node {node.number} lacks bytes that it has promised to a replica")
 
     def check_position(self, node: Node) -> None:
         if not node.has_history():

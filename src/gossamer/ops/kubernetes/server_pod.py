@@ -15,6 +15,7 @@ from gossamer.ops.cluster.host_loss import NODE_NAME, node_name_for
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import DiscoveredNode, parse_nodes
+from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.reports import Info
@@ -53,6 +54,7 @@ def remove_unfinished_snapshots(directory: Path) -> None:
     """A server that is killed, as at the end of its grace period, can leave a file of the size of its data."""
     for path in directory.glob("temp-*"):
         if re.fullmatch(r"temp-([\d.]+\.rdb|replication-\d+-\w+\.rdb|rewriteaof-bg-[\d.]+\.aof)", path.name):
+            check_change(f"remove {path}")
             log(f"removing the unfinished {path.name}")
             path.unlink()
 
