@@ -36,6 +36,17 @@ def test_keys_of_a_lost_slot_are_deleted_unless_they_were_imported_again(comes_b
     assert holds(replica, SLOT) == comes_back
 
 
+def test_a_failover_does_not_search_each_slot_for_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    simulator = Simulator(1, Observer(), shards=3, replicas=1)
+    simulator.start_converged()
+    primary, replica = (simulator.processes[number].machine.core for number in (0, 3))
+    searched: list[int] = []
+    monkeypatch.setattr(primary.backend, "holds_keys", searched.append)
+    manual_failover.take_over(replica)
+    simulator.run_until(simulator.now + 2000)
+    assert primary.state.myself.is_replica() and not searched
+
+
 def test_a_tick_checks_few_slots_and_eventually_all(monkeypatch: pytest.MonkeyPatch) -> None:
     simulator = Simulator(1, Observer(), shards=3, replicas=1)
     simulator.start_converged()

@@ -126,7 +126,7 @@ def apply_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> No
     losers: list[Node] = []
     from_us: i64 = 0
     reopened: bool = False
-    lost: list[int] = []  # slots that this shard loses although this node has keys of them
+    lost: list[int] = []  # slots that this shard loses, and whose keys must not stay here
     for slot in taken:
         owner = state.owners[slot]
         if owner is not None and owner is not myself and owner not in losers:
@@ -152,7 +152,7 @@ def apply_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> No
                     LOG_WARNING, b"Slot %d is open again: its new owner lacks keys that are here." % slot
                 )
         elif owner is my_primary:
-            if (owner is myself or slot not in state.not_claimed) and core.backend.holds_keys(slot):
+            if owner is myself or slot not in state.not_claimed:
                 lost.append(slot)
         elif node is my_primary and owner is not None and owner.shard_id != myself.shard_id:
             imported.record(core, owner, slot)  # this replica may have to defend the keys after a failover
@@ -225,7 +225,7 @@ def is_replaced(state: State, primary: Node, node: Node) -> bool:
 def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, lost: list[int]) -> None:
     """After slots went to `node`: become its replica if this shard has none left, otherwise delete the lost keys.
 
-    `from_us` counts the slots that this shard lost; `lost` lists those that have keys here.
+    `from_us` counts the slots that this shard lost; `lost` lists those that may have keys here.
     """
     state = core.state
     if core.group.exists():
@@ -245,7 +245,10 @@ def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, los
         and (successor is not None or state.settings.allow_replica_migration or node.slot_count == from_us)
     ):
         become_replica(core, node if successor is None else successor)
-    elif my_primary is not state.myself:
+        return
+    # Only now: this takes seconds for all slots of a large node, and a failover does not need it.
+    lost = [slot for slot in lost if core.backend.holds_keys(slot)]
+    if my_primary is not state.myself:
         core.left_slots.update(lost)
     elif lost:
         # Notify the replicas first. Otherwise one could be elected for these slots without their keys.
