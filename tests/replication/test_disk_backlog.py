@@ -225,6 +225,15 @@ def test_a_replica_is_dropped_at_its_limit(stack, options, limit_mb, disk_mb):
     wait_until(lambda: not backlog_files(primary))
 
 
+def test_the_directive_takes_a_size_or_auto(stack):
+    server, name = start(stack, "gossamer"), "repl-backlog-disk-size"
+    for value, shown in (("1kb", b"1024"), ("0", b"0"), ("AUTO", b"auto")):
+        server.value("CONFIG", "SET", name, value)
+        assert server.value("CONFIG", "GET", name)[1] == shown
+    for value in ("", "gb", "-1", "50%", "yes"):
+        assert server.call("CONFIG", "SET", name, value).is_error
+
+
 def test_a_client_that_wants_only_a_snapshot_holds_no_writes(stack):
     primary = quiet_primary(stack, "--rdb-key-save-delay", "60000000", "--repl-diskless-sync", "no")
     primary.value("SET", "key", "value")

@@ -227,11 +227,9 @@ class MemoryOrAuto(Memory):
     def parse_word(self, word: bytes, compat: Compat) -> object:
         if word.lower() == b"auto":
             return AUTO
-        try:
-            value = parse_memory(word)
-        except ValueError:
-            raise ConfigError("argument must be a memory value or 'auto'") from None
-        return self.bounded(value)
+        if not word[:1].isdigit():  # Redis's syntax takes a missing number for 0
+            raise ConfigError("argument must be a memory value or 'auto'")
+        return super().parse_word(word, compat)
 
     def spell(self, value: object) -> bytes:
         return b"auto" if value == AUTO else super().spell(value)

@@ -67,7 +67,7 @@ class ChunkStore:
         )
         if size_bytes + self.spare_bytes > after_snapshot_bytes:
             reserved_mb: i64 = (self.snapshot_bytes + self.spare_bytes) >> 20
-            reason = f"{free >> 20} MB are free, and {reserved_mb} MB are reserved for snapshots and the AOF"
+            reason = f"{free >> 20} MB are free and {reserved_mb} MB are reserved for snapshots and the AOF"
             raise OSError(errno.ENOSPC, reason)
 
     def write(self, chunk: Chunk, pieces: list[bytes]) -> None:

@@ -84,6 +84,9 @@ def test_a_group_keeps_more_than_its_backlog_but_only_for_members() -> None:
     assert "short-backlog" not in findings(primary, member, written_bytes=MB)
     assert findings(primary, member, written_bytes=8 * MB)["short-backlog"].text == "The backlog lasts 8 s"
     assert "short-backlog" in findings(primary, member, node("c:1", REPLICA), written_bytes=MB)
+    primary = node("a:1", PRIMARY, group_state="leading", repl_backlog_disk_limit=1024 * MB)
+    assert "short-backlog" not in findings(primary, member, written_bytes=8 * MB)
+    assert "disk-size 9000mb" in findings(primary, member, written_bytes=30 * MB)["short-backlog"].remedy
 
 
 @pytest.mark.parametrize(("sent_mb", "is_short"), [(1, False), (9000, True)])

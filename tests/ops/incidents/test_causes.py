@@ -104,6 +104,13 @@ def test_a_replica_that_cannot_read_the_snapshot(version, is_blamed):
     assert ("RDB version" in found["sync-loop"].why) == is_blamed
 
 
+def test_a_replica_that_was_dropped_for_a_full_disk_gets_no_larger_buffer():
+    disk = {"repl_backlog_disk_limit": 1 << 30, "repl_backlog_disk_error": "No space left on device"}
+    alert = over_time(lambda at: [node(sync_full=9, **{OVERFLOWS: at}, **disk)])["output-limit"]
+    assert "No space left" in alert.why and "working disk" in alert.remedy
+    assert "client-output-buffer-limit" not in alert.remedy
+
+
 def test_a_loop_is_found_without_its_replica():
     found = over_time(lambda at: [node(sync_full=9 + at, **{OVERFLOWS: 8 + at})])
     assert "replica 512mb" in found["sync-loop"].remedy and "replica" in found["output-limit"].who

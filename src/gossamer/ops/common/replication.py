@@ -134,13 +134,17 @@ class ReplicationStatus:
         """How much of this server's stream each of the replicas may miss without needing a full sync."""
         if (backlog_bytes := self.info.number("repl_backlog_size")) is None:
             return None
-        are_members = all(each.quorum.is_self_electing for each in (self, *replicas) if each.has_answered)
-        if not are_members:
+        if not self.is_in_group_with(*replicas):
             return backlog_bytes
-        disk_bytes = (
-            self.info.number("repl_backlog_disk_limit") if replicas else 0
-        )  # the disk is kept only for members
-        return max(backlog_bytes, REPLICA_SOFT_BYTES) + (disk_bytes or 0)
+        return max(backlog_bytes, REPLICA_SOFT_BYTES) + self.disk_bytes_for(*replicas)
+
+    def disk_bytes_for(self, *replicas: ReplicationStatus) -> int:
+        """The part of `kept_bytes_for` that is on disk. Only members have one."""
+        are_members = replicas and self.is_in_group_with(*replicas)
+        return (self.info.number("repl_backlog_disk_limit") or 0) if are_members else 0
+
+    def is_in_group_with(self, *replicas: ReplicationStatus) -> bool:
+        return all(each.quorum.is_self_electing for each in (self, *replicas) if each.has_answered)
 
 
 def stream_status(fields: Info) -> ReplicationStatus:

@@ -47,18 +47,21 @@ def backlog(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
     average = 0.0 if uptime_s is None or offset is None else min(offset, seen or offset) / max(1.0, uptime_s)
     rate = max(average, evidence.written_bytes.get(node.address, 0.0))
     shard = [n for n in evidence.reading.sample.nodes if (n.system, n.shard) == (node.system, node.shard)]
-    kept = node.status.kept_bytes_for(*(each.status for each in shard if each.role == REPLICA))
+    statuses = [each.status for each in shard if each.role == REPLICA]
+    kept = node.status.kept_bytes_for(*statuses)
     if not node.status.connected_replicas or not kept or rate * BACKLOG_MIN_S <= kept:
         return
     wanted = int(rate * BACKLOG_MIN_S * 5)
     limit = node.number("maxmemory") or 0
-    if limit:
+    is_on_disk = node.status.disk_bytes_for(*statuses) > 0
+    setting = "repl-backlog-disk-size" if is_on_disk else "repl-backlog-size"
+    if limit and not is_on_disk:
         wanted = min(wanted, int(limit * BACKLOG_MAX_SHARE))
     if wanted < rate * BACKLOG_MIN_S:
         remedy = f"Write less, or accept that: maxmemory ({size_text(limit)}) has no room for a sufficient backlog."
     else:
         minutes = round(wanted / rate / 60)
-        remedy = f"`gossamer config set TARGET repl-backlog-size {wanted >> 20 or 1}mb` lasts {minutes} min."
+        remedy = f"`gossamer config set TARGET {setting} {wanted >> 20 or 1}mb` lasts {minutes} min."
     yield Finding(
         WARNING, "short-backlog", node.address, f"The backlog lasts {kept / rate:.0f} s",
         f"It keeps {size_text(kept)}, and {size_text(rate)} are written a second: "

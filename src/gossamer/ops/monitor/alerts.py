@@ -197,13 +197,16 @@ class AlertEvaluator:
             del self.unlinked_since[node.address]
         if kept is None or missed <= kept:
             return
+        setting = (
+            "repl-backlog-disk-size" if primary.status.disk_bytes_for(node.status) else "repl-backlog-size"
+        )
         alert = Alert(
             WARNING, "backlog", node.address, "The backlog is too small for the last disconnection",
             f"In the {unlinked_s:.0f} s without its primary it missed {size_text(missed)}; {primary.address} "
             f"keeps {size_text(kept)}, so a full synchronisation is needed. "
-            f"A repl-backlog-size above {size_text(missed)} avoids that.",
+            f"A {setting} above {size_text(missed)} avoids that.",
             sample.at,
-            steps=Server(self.window, primary).config_set("repl-backlog-size", f"{(int(2 * missed) >> 20) + 1}mb"),
+            steps=Server(self.window, primary).config_set(setting, f"{(int(2 * missed) >> 20) + 1}mb"),
         )  # fmt: skip
         if is_linked:
             self.events.append(alert)

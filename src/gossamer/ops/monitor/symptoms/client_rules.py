@@ -18,6 +18,7 @@ from gossamer.ops.monitor.client_list import (
     clients_of,
 )
 from gossamer.ops.monitor.steps import PREVENT, Step
+from gossamer.ops.monitor.symptoms.replica_links import disk_backlog_remedy, keeps_backlog_on_disk
 from gossamer.ops.monitor.symptoms.server_view import NAMED, Server, command_text, duration
 
 KINDS: Final = (
@@ -277,13 +278,23 @@ def disconnection_alert(server: Server, limit: BufferLimit, severity: str, amoun
         suspects = "probably a replica"
     value, raised = limit.values(server, server.settings.get(limit.setting) or "")
     steps = server.config_set(limit.setting, raised, f"If the host has room, raise {limit.setting}")
+    if not raised:
+        steps = (Step(f"{limit.advice}, or raise {limit.setting}"),)
+    disk_cause = ""
+    if limit.kind == "output-limit" and has_lost_replicas(server) and keeps_backlog_on_disk(server.node):
+        disk_cause, disk_steps = disk_backlog_remedy(server.node)
+        steps = (*steps, *disk_steps) if raised else (Step(limit.advice), *disk_steps)
     return server.alert(
         severity, limit.kind, f"Clients are disconnected {limit.reason}",
         f"{amount} exceeded {limit.setting}{value and f', which is {value}'}. {IN_THE_LOG}"
-        + server.difference(limit.setting),
-        steps if raised else [Step(f"{limit.advice}, or raise {limit.setting}")],
+        + server.difference(limit.setting) + (disk_cause and f" {disk_cause}"),
+        steps,
         who="" if limit.kind == "query-limit" else suspects,
     )  # fmt: skip
+
+
+def has_lost_replicas(server: Server) -> bool:
+    return server.number("sync_full") + server.number("sync_partial_ok") > server.number("connected_slaves")
 
 
 def output_limits(server: Server, value: str) -> tuple[str, str]:
@@ -291,8 +302,7 @@ def output_limits(server: Server, value: str) -> tuple[str, str]:
     is_used = {
         "normal": True,
         "pubsub": server.total("subscribe", "psubscribe", "ssubscribe") > 0,
-        "slave": server.number("sync_full") + server.number("sync_partial_ok")
-        > server.number("connected_slaves"),
+        "slave": has_lost_replicas(server),
     }
     texts, raised = [], []
     for name, *numbers in re.findall(r"(\w+) (\d+) (\d+) (\d+)", value):
