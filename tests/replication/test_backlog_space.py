@@ -90,3 +90,18 @@ def test_one_write_may_exceed_every_buffer(pair):
     pair.wait(10_500)
     assert pair.wire.alive
     assert pair.replica.digest() == pair.primary.digest()
+
+
+@pytest.mark.parametrize("returns", [False, True])
+def test_a_replica_that_loses_its_link_while_it_catches_up_may_resume(pair, returns):
+    pair.write(6 * HARD_BYTES)
+    pair.wire.to_replica.hold(False)
+    pair.wait(100)
+    pair.wire.to_replica.hold(True)
+    pair.wait(1500)
+    assert pair.disk.files
+    pair.wire.cut("cut") if returns else pair.replica.crash()
+    pair.wait(30_000)
+    assert not pair.disk.files
+    assert pair.primary.engine.statistics.sync_full == 1
+    assert not returns or pair.replica.position() == pair.primary.position()

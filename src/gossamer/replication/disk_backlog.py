@@ -24,7 +24,7 @@ from gossamer.replication.backlog import Backlog
 from gossamer.replication.backlog_file import BacklogFile, ChunkStore
 from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.replica import Replica
-from gossamer.replication.replicas import Replicas
+from gossamer.replication.replicas import RECONNECT_US, Replicas
 
 QUEUED_CHUNKS_MAX: Final = 8  # a read waits behind this many writes at most
 POLL_MS: Final = 2
@@ -67,6 +67,7 @@ class DiskBacklog:
         self.stalled_s: i64 = 0  # since the background thread last finished a task, or had none
         self.seen_end: i64 = 0  # the end of the stream in the previous iteration
         self.burst_bytes: i64 = 0  # the most that one iteration has added since the disk last kept up
+        self.recent_readers: list[Replica] = []  # of the file; some may have lost their link
         self.saving_until_us: i64 = 0
         self.seen_available_bytes: i64 = 0
 
@@ -131,7 +132,7 @@ class DiskBacklog:
         self.collect()
         memory_first: i64 = backlog.end + 1 - max(backlog.size_bytes, self.sizes.memory_bytes)
         limit_bytes: i64 = self.usable_bytes()
-        needed: i64 = min(max(self.replicas.retained_from, memory_first - limit_bytes), backlog.end + 1)
+        needed: i64 = min(max(self.retained_from(backlog), memory_first - limit_bytes), backlog.end + 1)
         needed_in_memory: i64 = backlog.end + 1
         readers: list[int] = []
         for replica in self.replicas.by_client.values():
@@ -155,6 +156,24 @@ class DiskBacklog:
             self.has_timer = True
             self.environment.add_timer(POLL_MS, self.poll)
         return min(needed_in_memory, backlog.first_unwritten(needed))
+
+    def retained_from(self, backlog: Backlog) -> i64:
+        """The oldest offset that an absent member, or a replica that was catching up, may ask for."""
+        since_us: i64 = self.engine.loop_state.now_us - RECONNECT_US
+        lost = [
+            each
+            for each in self.recent_readers
+            if each.client.closed and backlog.holds(each.acknowledged + 1)
+        ]
+        self.recent_readers = [
+            each
+            for each in lost + self.replicas.attached()
+            if each.position < backlog.first and each.acknowledged > 0 and each.acknowledged_us > since_us
+        ]
+        oldest: i64 = self.replicas.retained_from
+        for replica in self.recent_readers:
+            oldest = min(oldest, replica.acknowledged + 1)
+        return oldest
 
     def write_chunks(self, backlog: Backlog, needed: i64, memory_first: i64, limit_bytes: i64) -> None:
         """Have the whole chunks between `needed` and `memory_first` written."""
