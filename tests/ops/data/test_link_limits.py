@@ -5,6 +5,7 @@ import re
 import pytest
 
 from gossamer.ops.backup.archiver import Receiver
+from gossamer.ops.data.replica_feed import ReplicaFeed
 from sim.tools.kit import KitWorld
 from sim.tools.peers import PeerWorld
 from sim.tools.systems import Cluster, Replicated, keys_in
@@ -187,6 +188,26 @@ def test_a_switchover_under_heavy_writes_needs_no_new_copy(world):
     assert world.until(lambda: old.call("GET", "after") == b"1")
     assert "gap" not in run.text + switchover.text
     assert [site.info()["repl_backlog_size"] for site in sites] == ["16384"] * 2
+    stop(run)
+
+
+def test_a_switchover_lets_a_standby_that_is_far_behind_catch_up_first(world, monkeypatch):
+    def read_slowly(feed, *arguments):
+        world.sleep(0.2)
+        return read(feed, *arguments)
+
+    monkeypatch.setattr("gossamer.ops.standby.backlogs.NEAR_BYTES", 100_000)
+    old, new = (single(world, name, repl_backlog_size=16384) for name in "ab")
+    run, read = world.start(f"standby run {old} {new}"), ReplicaFeed.read
+    assert run.wait_for_text(" follows ")
+    world.sleep(2)
+    monkeypatch.setattr(ReplicaFeed, "read", read_slowly)
+    for key in KEYS[:20]:
+        old.value("SET", key, bytes(300_000))
+    world.sleep(2)
+    switchover = world.succeed(f"standby switchover {old} {new} --yes")
+    assert full_syncs(old) == 1, switchover
+    assert new.value("EXISTS", *KEYS) == 20
     stop(run)
 
 

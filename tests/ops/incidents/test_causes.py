@@ -111,6 +111,16 @@ def test_a_replica_that_was_dropped_for_a_full_disk_gets_no_larger_buffer():
     assert "client-output-buffer-limit" not in alert.remedy
 
 
+@pytest.mark.parametrize("lag_mb", [20, 400])
+def test_a_replica_that_is_far_behind_is_reported_although_it_gains(lag_mb):
+    def nodes(at):
+        link = {"master_host": "a", "master_port": 1, "master_link_status": "up"}
+        offsets = dict.fromkeys(("master_repl_offset", "slave_repl_offset"), 1000 + at)
+        return node(master_repl_offset=lag_mb << 20), node("b:1", REPLICA, **link, **offsets)
+
+    assert ("lag" in over_time(nodes)) == (lag_mb == 400)
+
+
 def test_a_loop_is_found_without_its_replica():
     found = over_time(lambda at: [node(sync_full=9 + at, **{OVERFLOWS: 8 + at})])
     assert "replica 512mb" in found["sync-loop"].remedy and "replica" in found["output-limit"].who

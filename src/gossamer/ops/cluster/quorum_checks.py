@@ -74,9 +74,14 @@ def refuse_non_member(successor: ServerInfo, others: Iterable[ServerInfo]) -> No
     `others` is the successor's primary or, if that is down, the other replicas.
     """
     if not quorum_of(successor).is_member and any(quorum_of(other).group for other in others):
+        remedy = (
+            "wait until it has joined"
+            if quorum_of(successor).state
+            else "first run `gossamer config set TARGET durability async`"
+        )
         raise Stop(
             f"[ERR] {successor} is not a member of the shard's quorum, so it may lack acknowledged writes. "
-            "Promote a member, or first run `gossamer config set TARGET durability async`."
+            f"Promote a member, or {remedy}."
         )
 
 

@@ -15,6 +15,7 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import Final
 
+from gossamer.base.limits import REPLICA_HARD_BYTES
 from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.common.discovery import OTHER_SERVER
@@ -162,7 +163,7 @@ class AlertEvaluator:
             self.roles[node.address] = node.role
 
     def lag(self, row: Row) -> Iterator[Alert]:
-        """An alert if the replica has fallen further behind with each sample."""
+        """An alert if the replica is far behind, or has fallen further behind with each sample."""
         if row.lag_bytes is None:
             self.lags.pop(row.address, None)
             return
@@ -177,6 +178,10 @@ class AlertEvaluator:
             )
             steps = (Step(f"Give {row.address} as much bandwidth and CPU as its primary"),)
             yield Alert(WARNING, "lag", row.address, "Replication lag is growing", why, steps=steps)
+        elif row.state == "ok" and min(lags) >= REPLICA_HARD_BYTES:
+            why = f"It lacks {size_text(row.lag_bytes)}, so its reads are stale."
+            steps = (Step(f"Wait until {row.address} has caught up before you stop its primary"),)
+            yield Alert(WARNING, "lag", row.address, "The replica is far behind", why, steps=steps)
 
     def backlog(self, node: NodeSample, sample: Sample) -> Iterator[Alert]:
         """An alert if the primary's backlog is too short for what the replica missed without its link."""
