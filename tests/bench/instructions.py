@@ -109,6 +109,7 @@ def count_all(install):
             "1",
         ]
         options = ["--slowlog-log-slower-than", "100000000", "--logfile", "log"]
+        options += ["--bgsave-default-method", "forkless"]  # Valgrind fails in a forked child
         environment = os.environ | {"PYTHONPATH": install, "PYTHONHASHSEED": "0"}
         server = subprocess.Popen([*valgrind, sys.executable, *serve, *options], env=environment)
         try:
@@ -122,8 +123,6 @@ def count_all(install):
                 if name == FIRST_WITH_REPLICA:
                     attach_replica(port)
                     wait_until(lambda: "state=online" in client.info().get("slave0", ""), 600, "the replica")
-                    for dump in Path(directory).glob("out*"):  # of the forked child
-                        dump.unlink()
                 load(client, waiters)
                 count_since_last(server.pid, directory)
                 samples = []
