@@ -32,6 +32,7 @@ OURS = (
     "safe-start-",
     "quorum-",
     "group-",
+    "repl-backlog-disk-size",
 )
 # What would end the conversation, not the server: no more clients, no writes, other ports.
 NOT_HERE = {"port", "tls-port", "cluster-port", "maxclients", "min-replicas-to-write"}

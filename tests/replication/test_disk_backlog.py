@@ -152,13 +152,15 @@ def test_a_member_that_has_missed_more_than_the_memory_needs_no_full_sync():
 
 
 def test_the_stream_from_the_disk_is_exact_and_stat_shows_the_space(stack, capsys):
-    primary = quiet_primary(stack, "--repl-backlog-disk-size", "1gb")
+    primary = quiet_primary(stack, "--repl-backlog-disk-size", str(2**63 - 1))
     link = silent_replica(stack, primary)
     write(primary, 100)
+    # Less than one chunk of 4 MB still waits for the disk.
+    wait_until(lambda: int(primary.info("memory")["mem_total_replication_buffers"]) < 69 * MB)
     assert disk_bytes(primary) >= 16 * MB
     assert main(["stat", f"127.0.0.1:{primary.port}", "1", "1"]) == 0
     header, values = capsys.readouterr().out.splitlines()[-2:]
-    assert (header.split()[-1], values.split()[-1]) == ("repl-disk", str(disk_bytes(primary)))
+    assert (header.split()[-1], values.split()[-1]) == ("repl-disk", f"{disk_bytes(primary) // MB}M")
     assert not list(primary.directory.glob("*backlog*"))
     expected = stream_of(100)
     is_exact = link.makefile("rb").read(len(expected)) == expected
