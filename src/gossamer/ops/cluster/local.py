@@ -24,10 +24,13 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.common.link_limits import info_at
+from gossamer.ops.common.server_work import watch_work
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import PORT_MAX, Access, Address
-from gossamer.ops.common.waiting import wait_for
+from gossamer.ops.common.waiting import growth_of, wait_for
 from gossamer.ops.common.whole_file import WholeFile
+from gossamer.system.processes import is_running
 
 HOST: Final = "127.0.0.1"
 BUS_OFFSET: Final = 10000
@@ -70,9 +73,7 @@ def run_up(
     else:
         options.seeds, options.access, options.yes = addresses, logins[0], True
         layout = replace(layout, durability="")  # the nodes have it in their files
-        first = join_member(session, addresses[0])
-        first.connection.close()
-        status = run_create(session, layout) if len(first.known) == 1 else wait_until_ok(session)
+        status = run_create(session, layout) if is_alone(session, addresses[0]) else wait_until_ok(session)
     nodes = " ".join(map(str, addresses[:shards]))
     session.print_line(
         f"[OK] Up: {nodes}\nconnect:  gossamer cli -c -p {ports[0]}\nstop:     gossamer cluster down --dir {directory}"
@@ -176,15 +177,32 @@ def pid_in(directory: Path) -> str:
         return ""
 
 
+def is_loading(session: Session, address: Address) -> bool:
+    """If so, it refuses CLUSTER commands."""
+    return info_at(address, session.options.access, session.connect).get("loading") == "1"
+
+
+def is_alone(session: Session, address: Address) -> bool:
+    """Whether a node has not been joined to others yet."""
+    if is_loading(session, address):
+        return False
+    member = join_member(session, address)
+    member.connection.close()
+    return len(member.known) == 1
+
+
 def wait_until_ok(session: Session) -> int:
     """Wait until restarted nodes have found each other: they do so by themselves."""
 
     def is_whole() -> bool:
+        if any(is_loading(session, address) for address in session.options.seeds):
+            return False
         with open_view(session) as view:
             has_quorum = not any(quorum_of(each).is_unavailable for each in view.primaries() if each.me.slots)
             return not view.absent and view.agrees() and view.serves() and has_quorum
 
-    return 0 if wait_for(is_whole, HEAL_TIMEOUT_S) else 1
+    has_advanced = watch_work(session, session.options.access, session.options.seeds)
+    return 0 if wait_for(is_whole, HEAL_TIMEOUT_S, has_advanced=has_advanced) else 1
 
 
 def ask_to_end(address: Address, access: Access) -> None:
@@ -194,7 +212,24 @@ def ask_to_end(address: Address, access: Access) -> None:
             with suppress(Refused):
                 connection.call("SHUTDOWN")
             continue
-        return  # the connection ended: SHUTDOWN succeeded
+        return  # it has ended, or is still saving
+
+
+def saved_bytes(directory: Path) -> int:
+    """The size of the snapshot that a node is writing."""
+    with suppress(FileNotFoundError):  # it has just been renamed
+        return sum(path.stat().st_size for path in directory.glob("temp-*.rdb"))
+    return 0
+
+
+def wait_for_end(directory: Path, pid: int) -> None:
+    """A node does not answer while it writes its last snapshot, so silence alone does not show that it has ended."""
+
+    def has_ended() -> bool:
+        return not (pid_in(directory) and is_running(pid)) and not ask_node(directory)[0]
+
+    if not wait_for(has_ended, STOP_TIMEOUT_S, has_advanced=growth_of(lambda: saved_bytes(directory))):
+        raise Stop(f"[ERR] The node on port {directory.name} still runs; see {directory / 'log'}")
 
 
 def run_down(session: Session, directory: Path) -> int:
@@ -211,8 +246,7 @@ def run_down(session: Session, directory: Path) -> int:
         if access is None or pid != pid_in(node):
             continue
         ask_to_end(Address(HOST, port), access)
-        if not wait_for(lambda n=node: ask_node(n)[0] == "", STOP_TIMEOUT_S):  # type: ignore[misc]
-            raise Stop(f"[ERR] Port {port} still answers; see {directory / str(port) / 'log'}")
+        wait_for_end(node, int(pid))
         stopped += 1
     session.print_line(
         f"[OK] {stopped} of {number_of(len(ports), 'node')} stopped; their data stays in {directory}"
