@@ -163,6 +163,12 @@ def test_a_primary_without_persistence_is_more_severe_than_a_cache() -> None:
     assert alone["persistence-off"].severity == WARNING
 
 
+@pytest.mark.parametrize(("make", "severity"), [({}, CRITICAL), ({"gossamer_version": "0.8.0"}, WARNING)])
+def test_only_a_gossamer_cluster_primary_does_not_empty_its_replicas(make, severity) -> None:
+    found = findings(node("a:1", PRIMARY, cluster_enabled=1, **make), kind="cluster", settings={"save": ""})
+    assert found["persistence-off"].severity == severity
+
+
 def test_a_missing_password_is_severe_on_a_public_address() -> None:
     pair = node("a:1", PRIMARY), node("b:1", REPLICA)
     assert findings(*pair, is_open=True)["no-password"].severity == CRITICAL

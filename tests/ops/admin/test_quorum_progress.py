@@ -1,4 +1,4 @@
-"""`quorum status` while members load or sync."""
+"""`quorum status` and `doctor` while members load or sync."""
 
 import json
 
@@ -28,6 +28,14 @@ def shard_at(server):
     return json.loads(output)["shards"][0]
 
 
+def check_doctor(seed):
+    """A member that loads reports the role `master`, but is no second primary, and needs no repair."""
+    output = run_tool(["doctor", at(seed)])[1]
+    assert "[loading]" in output and output.count("  primary  ") == 1, output
+    for words in ("two-primaries", "quorum-off", "unreported", "is absent", "REPLICAOF", "quorum force"):
+        assert words not in output, output
+
+
 def test_members_that_load_are_shown_with_their_progress():
     with GroupOfProcesses(arguments=["--rdbcompression", "no"]) as group:
         primary, (restarted, replaced) = group.primary(), group.followers()
@@ -51,6 +59,7 @@ def test_members_that_load_are_shown_with_their_progress():
         output = run_tool(["quorum", "status", at(primary)])[1]
         assert output.count("syncing: loading, ") == 2
         assert not any(words in output for words in ("absent", "no answer", "no member", "quorum force"))
+        check_doctor(primary)
         primary.crash()
         replaced.crash()
         assert shard_at(restarted)["progress"][at(restarted)]["phase"] == "loading"

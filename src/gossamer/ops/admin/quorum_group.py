@@ -32,9 +32,7 @@ class Participant:
     status: QuorumStatus
 
     def is_starting(self) -> bool:
-        """Whether it is loading its own files, and so cannot say yet if it is a member."""
-        is_syncing = ReplicationStatus(self.status.info).is_replica
-        return self.status.recovery is not None and not self.status.state and not is_syncing
+        return ReplicationStatus(self.status.info).is_starting
 
 
 @dataclass

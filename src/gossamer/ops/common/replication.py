@@ -34,6 +34,8 @@ class ReplicationStatus:
         self.is_replica = self.role == "slave"
         self.is_loading = fields.get("loading") == "1"
         self.quorum = QuorumStatus(fields)
+        # A Gossamer server that is loading its own files. It cannot say yet if it is a member, and reports `master`.
+        self.is_starting = self.quorum.recovery is not None and not self.quorum.state and not self.is_replica
         self.replication_id = fields.identifier("master_replid")
         self.promoted_from = fields.identifier("master_replid2")  # its ID before its last promotion
         self.history_ids = {each for each in (self.replication_id, self.promoted_from) if each}

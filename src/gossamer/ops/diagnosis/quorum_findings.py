@@ -30,6 +30,8 @@ def quorum_findings(nodes: Sequence[NodeSample], settings: Mapping[str, Report])
             yield from self_electing(shard)
         if any(node.status.quorum.state for node in shard):
             for node in shard:
+                if node.status.is_starting:
+                    continue
                 if not node.status.quorum.state:
                     yield from without_directive(node, settings.get(node.address, NO_SETTINGS))
                     continue

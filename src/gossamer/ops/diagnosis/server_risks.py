@@ -13,6 +13,7 @@ from gossamer.ops.diagnosis.doctor_evidence import Evidence
 from gossamer.ops.diagnosis.finding import Finding
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, typed
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample
+from gossamer.ops.monitor.symptoms.role_steps import is_in_cluster
 
 SLOW_FORK_US: Final = 500_000
 # The fields of INFO that each check needs.
@@ -36,7 +37,7 @@ def unchecked(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
             "Use the user that `gossamer acl doctor` prints, or check the settings with your provider.",
         )  # fmt: skip
     needed = dict(CHECKED_FIELDS)
-    if node.role == REPLICA:
+    if node.role == REPLICA and not node.status.is_starting:
         needed["the link to its primary"] = ("master_link_status",)
     missing = {check: [name for name in names if name not in node.info] for check, names in needed.items()}
     if node.address in evidence.settings and persists(node, evidence) is None:
@@ -84,7 +85,9 @@ def persistence(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
     if persists(node, evidence) is not False:
         return
     has_replicas = node.status.connected_replicas > node.status.stream_readers
-    if node.role == PRIMARY and has_replicas and not node.status.guard:
+    # A Gossamer cluster node always has a replica with more data promoted.
+    is_guarded = node.status.guard or (is_in_cluster(node) and "gossamer_version" in node.fields)
+    if node.role == PRIMARY and has_replicas and not is_guarded:
         yield Finding(
             CRITICAL, "persistence-off", node.address, "A restart of this primary empties its replicas too",
             "Persistence is off: it restarts without data, and its replicas copy that.",

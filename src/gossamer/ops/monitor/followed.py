@@ -382,8 +382,12 @@ class FollowedSystem:
         """The samples of all members, sorted by shard, with the primary first."""
         samples = [self.node_sample(node, self.numbers[key_of(node)], answers) for node in self.nodes()]
         served = {sample.shard for sample in samples if sample.role == PRIMARY and sample.fields}
+        elected = {
+            sample.shard for sample in samples if sample.role == PRIMARY and sample.status.quorum.state
+        }
         for sample in samples:
-            if sample.role == PRIMARY and not sample.fields and sample.shard in served:
+            is_away = not sample.fields and sample.shard in served
+            if is_away or (sample.status.is_starting and sample.shard in elected):
                 sample.role = REPLICA  # it will be a replica when it comes back
         samples.sort(key=lambda sample: (sample.shard, sample.role != PRIMARY))
         sentinels = [self.node_sample(DiscoveredNode(each, SENTINEL), 0, answers) for each in self.sentinels]

@@ -52,10 +52,16 @@ class Membership:
     def node_at(self, address: str) -> NodeSample:
         return self.nodes.get(address) or NodeSample(address)
 
+    def activity(self, member: QuorumMember) -> str:
+        """Its state. The primary calls a server absent that is still loading, or has a new member ID."""
+        return str(self.node_at(address_of(member)).status.recovery or member.state)
+
     def is_missing(self, member: QuorumMember) -> bool:
         """Whether it does not answer, or has lost its log. A replica cannot tell that of an unseen server."""
         answering = (each.status.quorum for each in self.nodes.values())
         if any((each.member_id, each.group) == (member.member_id, self.status.group) for each in answering):
+            return False
+        if self.node_at(address_of(member)).status.is_starting:
             return False
         if not self.status.is_follower:
             return member.state == "absent"

@@ -83,13 +83,13 @@ def is_lasting(system: SystemWindow, link: BrokenLink) -> bool:
 
 def quorum(system: SystemWindow, node: NodeSample) -> Iterator[Alert]:
     status = node.status.quorum
-    offline = ", ".join(f"{member.address} is {member.state}" for member in status.offline())
+    membership = Membership(node, system.window.latest)
+    offline = ", ".join(f"{member.address} is {membership.activity(member)}" for member in status.offline())
     members = f"{status.online} of {number_of(len(status.members), 'member is', 'members are')} online" + (
         offline and f": {offline}"
     )
     silent = [each.address for each in system.shards[node.shard] if not each.fields]
     seed = min(each.address for each in system.shards[node.shard] if each.fields)
-    membership = Membership(node, system.window.latest)
     # In a handover and after a restart every member answers, and these states pass within a moment.
     is_passing = system.has_begun(
         node, lambda each: each.status.quorum.problem or each.status.quorum.offline()
@@ -216,6 +216,8 @@ def attaching(system: SystemWindow, members: Membership, address: str) -> list[S
         return []  # see departed_nodes.py
     if address in members.nodes and not node.fields:
         return []  # it has the alert `down`
+    if node.status.is_starting:
+        return []  # it has the alert `loading`
     if str(node.status.primary) == primary.address or node.status.quorum.is_self_electing:
         return [awaiting(node)] if node.status.quorum.state else enabling(node)
     if system.kind != "cluster":

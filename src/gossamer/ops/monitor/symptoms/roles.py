@@ -42,7 +42,8 @@ CHANGE_MIN_BYTES: Final = 7  # in the replication stream: one more argument of o
 
 
 def takes_writes(node: NodeSample) -> bool:
-    refuses = node.status.quorum.is_unavailable or node.status.guard_refuses_writes
+    status = node.status
+    refuses = status.is_loading or status.quorum.is_unavailable or status.guard_refuses_writes
     return (
         node.role == PRIMARY
         and bool(node.fields)
