@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from gossamer.base.limits import REPLICA_HARD_BYTES, REPLICA_SOFT_BYTES
+from gossamer.base.limits import REPLICA_HARD_BYTES, REPLICA_SOFT_BYTES, REPLICA_SOFT_S
 from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect
@@ -27,7 +27,7 @@ BACKLOG: Final = "repl-backlog-size"
 DISK: Final = "repl-backlog-disk-size"
 TIMEOUT: Final = "repl-timeout"
 OVERFLOWS: Final = "client_output_buffer_limit_disconnections"
-DEFAULT_BUFFER_BYTES: Final = (REPLICA_HARD_BYTES, REPLICA_SOFT_BYTES)
+DEFAULT_BUFFER_LIMITS: Final = (REPLICA_HARD_BYTES, REPLICA_SOFT_BYTES, REPLICA_SOFT_S)
 DEFAULT_TIMEOUT_S: Final = 60
 MARGIN: Final = 4  # a snapshot is also sent and loaded, and neither keys nor writes are uniform
 
@@ -50,6 +50,17 @@ class Limit:
 
 def megabytes(size_bytes: float) -> str:
     return f"{math.ceil(size_bytes / (1 << 20))}mb"
+
+
+def replica_limits_in(setting: str | None) -> tuple[int, ...]:
+    """The replicas' hard limit, soft limit and seconds in a `client-output-buffer-limit`; empty if it has none."""
+    found = re.search(r"(?:slave|replica) ([0-9]{1,20}) ([0-9]{1,20}) ([0-9]{1,20})", setting or "")
+    return tuple(map(int, found.groups())) if found else ()
+
+
+def allows_disk(replica_limits: tuple[int, ...]) -> bool:
+    """Gossamer keeps a connected replica's writes on disk only with the default limits, which we assume if unknown."""
+    return replica_limits in ((), DEFAULT_BUFFER_LIMITS)
 
 
 def setting_at(address: Address, access: Access, name: str, connect: Connect = Connection) -> str | None:
@@ -99,14 +110,14 @@ class LinkEvidence:
         if pending_bytes <= 0 or (overflows == 0 and not exceeds_disk):
             return None
         present = self.setting(BUFFER)
-        found = re.search(r"(?:slave|replica) ([0-9]{1,20}) ([0-9]{1,20})", present or "")
-        limits = (int(found[1]), int(found[2])) if found else DEFAULT_BUFFER_BYTES
+        found = replica_limits_in(present)
+        limits = (found or DEFAULT_BUFFER_LIMITS)[:2]
         lowest = min(filter(None, limits), default=math.inf)
         # The counter includes other clients, and the limit includes the overhead of the buffer.
         is_certain = bool(overflows) and pending_bytes >= lowest / 2
         needed_bytes = max(MARGIN * pending_bytes / min(self.share or 1, 1), *limits)
         text = f"{size_text(pending_bytes)} of waiting writes exceeded its"
-        if disk_bytes is not None and limits == DEFAULT_BUFFER_BYTES:  # then Gossamer may use its disk
+        if disk_bytes is not None and allows_disk(found):
             if exceeds_disk or (is_certain and found and not disk_bytes):
                 size = megabytes(max(needed_bytes, now.number("used_memory") or 0))
                 return Limit(self.address, DISK, size, f"{text} {DISK}", self.setting(DISK), is_certain)

@@ -145,6 +145,10 @@ class ReplicationStatus:
         are_members = replicas and self.is_in_group_with(*replicas)
         return (self.info.number("repl_backlog_disk_limit") or 0) if are_members else 0
 
+    def backlog_directive_for(self, *replicas: ReplicationStatus) -> str:
+        """The directive that raises `kept_bytes_for`."""
+        return "repl-backlog-disk-size" if self.disk_bytes_for(*replicas) else "repl-backlog-size"
+
     def is_in_group_with(self, *replicas: ReplicationStatus) -> bool:
         return all(each.quorum.is_self_electing for each in (self, *replicas) if each.has_answered)
 

@@ -54,7 +54,7 @@ def backlog(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
     wanted = int(rate * BACKLOG_MIN_S * 5)
     limit = node.number("maxmemory") or 0
     is_on_disk = node.status.disk_bytes_for(*statuses) > 0
-    setting = "repl-backlog-disk-size" if is_on_disk else "repl-backlog-size"
+    setting = node.status.backlog_directive_for(*statuses)
     if limit and not is_on_disk:
         wanted = min(wanted, int(limit * BACKLOG_MAX_SHARE))
     if wanted < rate * BACKLOG_MIN_S:

@@ -202,9 +202,7 @@ class AlertEvaluator:
             del self.unlinked_since[node.address]
         if kept is None or missed <= kept:
             return
-        setting = (
-            "repl-backlog-disk-size" if primary.status.disk_bytes_for(node.status) else "repl-backlog-size"
-        )
+        setting = primary.status.backlog_directive_for(node.status)
         alert = Alert(
             WARNING, "backlog", node.address, "The backlog is too small for the last disconnection",
             f"In the {unlinked_s:.0f} s without its primary it missed {size_text(missed)}; {primary.address} "

@@ -8,10 +8,10 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.base.compat import RELEASES, series_of
-from gossamer.base.limits import REPLICA_HARD_BYTES, REPLICA_SOFT_BYTES, REPLICA_SOFT_S
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.common.console import printable
+from gossamer.ops.common.link_limits import BUFFER, OVERFLOWS, allows_disk, replica_limits_in
 from gossamer.ops.monitor.acl_log import denials
 from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, Alert, cli_command
 from gossamer.ops.monitor.samples import DEAD, PRIMARY, REPLICA, NodeSample, Sample, version_of
@@ -36,7 +36,6 @@ STALL_MIN_S: Final = 1.5
 ATTEMPTS_MIN: Final = 3
 TIMEOUT_S: Final = 60  # the default repl-timeout
 VALKEY_READS: Final = 11  # the last RDB version that it shares with Redis
-OVERFLOWS: Final = "client_output_buffer_limit_disconnections"
 CONSEQUENCES: Final = ("min-replicas", "wait", "failover-stuck", "no-candidate", "lag", "backlog")
 LOGIN_ERRORS: Final = ("NOAUTH", "WRONGPASS", "NOPERM")
 DENIALS: Final = ("denied-logins", "denied-commands", "connection-churn")  # what refused logins lead to
@@ -323,17 +322,13 @@ def loop_alert(node: NodeSample, upstream: NodeSample) -> Alert:
     )  # fmt: skip
 
 
-def replica_limits(primary: NodeSample) -> list[int]:
-    """The three numbers of `client-output-buffer-limit replica`; empty if they are unknown."""
-    words = (settings_of(primary).get("client-output-buffer-limit") or "").replace("replica", "slave").split()
-    limits = words[words.index("slave") + 1 :][:3] if "slave" in words else []
-    return [int(each) for each in limits if each.isdecimal()]
+def replica_limits(primary: NodeSample) -> tuple[int, ...]:
+    return replica_limits_in(settings_of(primary).get(BUFFER))
 
 
 def keeps_backlog_on_disk(primary: NodeSample) -> bool:
     """If so, a larger output buffer would take the place of the disk."""
-    is_default = replica_limits(primary) in ([], [REPLICA_HARD_BYTES, REPLICA_SOFT_BYTES, REPLICA_SOFT_S])
-    return is_default and bool(primary.number("repl_backlog_disk_limit"))
+    return allows_disk(replica_limits(primary)) and bool(primary.number("repl_backlog_disk_limit"))
 
 
 def disk_backlog_remedy(primary: NodeSample) -> tuple[str, list[Step]]:
