@@ -3,12 +3,13 @@
 import os
 import sys
 import threading
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from gossamer.system.large_files import LARGE_BYTES, close_file, free_file, hold_large_file
-from support.servers import wait_until
+from support.servers import ServerProcess, wait_until
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="holds no file")
@@ -51,3 +52,28 @@ def test_a_removed_file_is_freed_in_steps_unless_it_is_open_elsewhere(tmp_path, 
             assert len(reader.read()) == 3 * LARGE_BYTES
     can_shrink = not is_being_copied and os.major(tmp_path.stat().st_dev) != 0
     assert sizes == ([2 * LARGE_BYTES, LARGE_BYTES] if can_shrink else [])
+
+
+def open_files(server):
+    found = []
+    for link in Path(f"/proc/{server.pid}/fd").iterdir():
+        with suppress(OSError):
+            found.append(os.readlink(link))
+    return " ".join(found)
+
+
+@pytest.mark.processes
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_the_server_and_not_its_child_frees_the_replaced_snapshot():
+    with ServerProcess("gossamer", ["--rdbcompression", "no", "--bgsave-default-method", "fork"]) as server:
+        server.value("SETRANGE", "large", LARGE_BYTES, "x")
+        server.value("SAVE")
+        server.value("BGSAVE")
+        server.wait_for_info(rdb_bgsave_in_progress=0)
+        wait_until(lambda: "dump.rdb" not in open_files(server))
+
+        server.value("CONFIG", "SET", "rdb-key-save-delay", 300_000_000)
+        server.value("BGSAVE")
+        assert "dump.rdb" in open_files(server)
+        server.value("FLUSHALL")  # cancels the save
+        wait_until(lambda: "dump.rdb" not in open_files(server))

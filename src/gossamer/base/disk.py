@@ -5,7 +5,13 @@ may raise OSError without undoing its partial work: a failed write may have left
 a failed sync the content on disk is unknown.
 """
 
+from collections.abc import Callable
+
 from mypy_extensions import i64, mypyc_attr
+
+
+def release_nothing() -> None:
+    pass
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -105,6 +111,13 @@ class Disk:
     def open(self, name: str) -> InputFile | None:
         """Open a file for reading; None if it does not exist."""
         raise NotImplementedError
+
+    def hold(self, name: str) -> Callable[[], None]:
+        """Keep a large file's space in use, even if another process replaces it, until the result is called.
+
+        This process then frees it without delaying other writes. Neither call fails.
+        """
+        return release_nothing
 
     def make_directory(self, name: str) -> None:
         """Create a directory unless it exists."""

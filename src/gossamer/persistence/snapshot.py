@@ -14,7 +14,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.clock import Clock
-from gossamer.base.disk import Disk, OutputFile
+from gossamer.base.disk import Disk, OutputFile, release_nothing
 from gossamer.base.errors import CommandError
 from gossamer.base.event_log import EventLog
 from gossamer.base.processes import CANCELLED_STATUS, Job, Processes
@@ -87,6 +87,7 @@ class Snapshots(SnapshotBackend):
         self.last_method: bytes = NO_METHOD  # of the last background save or full sync that ended
         self.temporary: str = ""  # the file that the running save writes
         self.directory: bytes = b""  # in which that file is
+        self.release_last_file: Callable[[], None] = release_nothing
         self.dirty_at_start: i64 = 0
         self.last_background_try_s: i64 = 0
         self.last_copied_bytes: i64 = 0  # copy-on-write size of the last child
@@ -249,6 +250,8 @@ class Snapshots(SnapshotBackend):
     def fork_child(self) -> i64:
         process_id: i64 = self.processes.fork(Job(b"rdb-bgsave", self.run_child))
         self.temporary = temporary_name(int(process_id))
+        # The child's exit would free the file that it replaces all at once, which delays the syncs of the AOF.
+        self.release_last_file = self.disk.hold(self.file_name())
         return process_id
 
     def run_child(self) -> i64:
@@ -278,8 +281,14 @@ class Snapshots(SnapshotBackend):
         if self.last_method == FORK:
             self.log.notice(f"Fork CoW for RDB: {self.last_copied_bytes >> 20} MB")
         self.last_bgsave_duration_s = self.now_s() - self.background_since_s
+        self.end_background()
+
+    def end_background(self) -> None:
         self.background_since_s = -1
         self.child_id = -1
+        release = self.release_last_file
+        self.release_last_file = release_nothing
+        release()
 
     def on_flushed_all(self) -> None:
         """Abort a snapshot in progress. If save points are configured, save the empty data set immediately."""
@@ -310,8 +319,7 @@ class Snapshots(SnapshotBackend):
 
     def forget_child(self) -> None:
         self.remove_child_output()
-        self.background_since_s = -1
-        self.child_id = -1
+        self.end_background()
 
     def cancel(self) -> bytes:
         if self.in_background():

@@ -4,6 +4,8 @@ import errno
 import os
 import socket
 import time
+from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, final
 
 from mypy_extensions import i64
@@ -157,6 +159,9 @@ class SystemDisk(Disk):
             return SystemInputFile(name)
         except FileNotFoundError:
             return None
+
+    def hold(self, name: str) -> Callable[[], None]:
+        return partial(close_file, hold_large_file(name))
 
     def rename(self, name: str, new_name: str) -> None:
         held = hold_large_file(new_name)
