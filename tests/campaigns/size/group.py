@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import tempfile
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from typing import ClassVar, Final
 
 from campaigns.size.contents import fill, whole
@@ -159,8 +161,15 @@ class Group(System):
 
     def replace_member(self) -> None:
         follower = self.followers()[0]
-        with self.measured(), self.bounded_memory(follower):
-            self.discard(follower)
+        # Its files are deleted after the job, because that would stall the disk that it shares with the others here.
+        with (
+            tempfile.TemporaryDirectory(dir=self.logs) as lost,
+            self.measured(),
+            self.bounded_memory(follower),
+        ):
+            self.stop_server(follower, is_crash=True)
+            self.servers.remove(follower)
+            follower.directory.rename(Path(lost, "disk"))
             new = self.start_member(follower.port)
             self.wait_for_replica(new, self.primary())
             self.wait_until_whole()
