@@ -97,6 +97,20 @@ def test_a_bug_while_accepting_clients_keeps_the_listener_open() -> None:
     listening.close()
 
 
+def test_a_late_timer_is_not_counted_in_the_duration_of_the_next_command() -> None:
+    world = World()
+    peer, _ = world.connect()
+
+    def load_a_large_key() -> int:
+        world.clock.advance_ms(1000)
+        return -1
+
+    world.loop.add_timer(0, load_a_large_key)
+    world.clock.advance_ms(1000)
+    assert world.ask(peer) == b"+PONG\r\n"
+    assert world.ask(peer, b"SLOWLOG LEN\r\n") == b":0\r\n"
+
+
 def test_a_failing_timer_runs_again_later_and_the_others_run_now() -> None:
     world = World()
     turns: list[str] = []

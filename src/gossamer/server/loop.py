@@ -135,6 +135,7 @@ class Loop:
             self.woke_us = self.engine.loop_state.now_us
         if self.engine.loop_state.now_us - LATE_US > self.next_due_us:
             self.run_timers()  # the process was stalled: timers must detect that before clients are served
+            self.engine.loop_state.begin()  # or the first command's duration would include theirs
         if has_handshakes:
             self.run_handshakes()
             ready = self.poller.poll(0.0)
