@@ -79,6 +79,23 @@ def test_a_failover_is_reported_with_the_former_primary_for_ten_minutes() -> Non
     assert "failover" not in scenario.add_sample(replica("a:1"), primary("b:1"))
 
 
+def test_a_member_becomes_the_primary_only_by_an_election() -> None:
+    scenario, leader = Scenario(), primary("a:1", group_state="leading")
+    scenario.add_sample(leader, replica("b:1", group_state="following"))
+    assert "failover" not in scenario.add_sample(leader, primary("b:1", group_state="seeking"))
+    assert "failover" in scenario.add_sample(down(leader), primary("b:1", group_state="leading"))
+
+
+def test_a_member_that_loads_its_files_has_no_lag() -> None:
+    scenario = Scenario()
+    loading = {"role": "master", "master_repl_offset": 0, "recovery_progress": "phase=loading,done_bytes=1"}
+    for offset in range(2, 8):
+        member = NodeSample(
+            "b:1", "s", 1, REPLICA, fields={name: str(each) for name, each in loading.items()}
+        )
+        assert "lag" not in scenario.add_sample(primary(master_repl_offset=offset * MB), member)
+
+
 def test_two_primaries_of_one_shard_are_critical() -> None:
     scenario = Scenario()
     assert scenario.add_sample(primary("a:1"), primary("b:1"))["two-primaries"].severity == CRITICAL

@@ -151,6 +151,9 @@ class AlertEvaluator:
         for node in sample.nodes:
             if not node.fields or node.role not in (PRIMARY, REPLICA):
                 continue
+            quorum = node.status.quorum
+            if node.role == PRIMARY and quorum.is_self_electing and not quorum.is_leading:
+                continue  # a member that has not found its primary yet, or has not won its election
             shard = (node.system, node.shard)
             if node.role == PRIMARY:
                 former = self.primaries.get(shard)

@@ -354,6 +354,8 @@ def quorum_text(status: QuorumStatus) -> str:
 def lag_of(node: NodeSample, sample: Sample) -> Number:
     """The bytes that a replica lacks. Less than 0 counts as 0: the two were asked at different moments."""
     primary = sample.primary_of(node)
+    if node.status.is_starting:  # its offset is 0 until it has loaded its files
+        return None
     if primary is None or primary.status.known_offset is None or node.status.known_offset is None:
         return None
     return float(max(0, primary.status.offset - node.status.offset))

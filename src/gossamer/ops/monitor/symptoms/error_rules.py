@@ -39,8 +39,9 @@ TRIED: Final = {
 NEEDED: Final = frozenset(
     "config|set config|rewrite acl|setuser acl|save acl|load module|load client|setname client|tracking".split()
 )
+# Only a group's members get WRONGGROUP, also for a moment after each restart. `group-refused` reports a lasting one.
 EXPECTED: Final = frozenset(
-    ("BUSYGROUP", "NOPROTO", "NOTBUSY", "UNBLOCKED", "WRONGPASS", "ERRORSTATS_DISABLED")
+    ("BUSYGROUP", "NOPROTO", "NOTBUSY", "UNBLOCKED", "WRONGPASS", "WRONGGROUP", "ERRORSTATS_DISABLED")
 )
 SHARED: Final = ("NOAUTH", "NOPERM", "ERR")  # monitors and handshakes get these too
 # With these codes a command is refused before it runs.
