@@ -1,25 +1,30 @@
 """Every kind of store gives the same guarantees: a complete file or none, in folders that can be listed."""
 
 import getpass
+import json
 import os
 import random
 import urllib.request
 from collections.abc import Iterator
 from contextlib import closing
 from datetime import timedelta
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from urllib.parse import urlsplit
 
 import pytest
 
+import gossamer
 from gossamer.cli.main import main
+from gossamer.ops.backup.retention import remove_backup
 from gossamer.ops.data.sources import SourceError, sources_of
+from gossamer.ops.stores import stores
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter, read_key
-from gossamer.ops.stores.object_store import open_store
+from gossamer.ops.stores.object_store import open_store, provider_address
 from gossamer.ops.stores.stores import Absent, Store, StoreError, open_location
 from ops.backup.released import STORES
 from support.network.links import Link
 from support.servers import free_port, wait_until
+from support.tools.data_path import succeeds
 from support.tools.object_store import s3_server, seaweedfs_server, use_s3
 from support.tools.ssh import ssh_server
 
@@ -78,6 +83,8 @@ def test_what_was_written_is_listed_read_and_removed(store: Store) -> None:
     assert store.get("a/deep/two") == CONTENT
     assert store.get("a/one") == b"other"
     store.delete(["a/one", "a/deep/two", "a/absent"])
+    for folder in ("a", "b", "absent"):
+        store.remove_folder(folder)
     assert filled_folders(store) == ["b"]
     with pytest.raises(Absent):
         store.get("a/one")
@@ -92,8 +99,8 @@ def test_a_folder_is_claimed_once(store: Store) -> None:
         False,
     ]
     store.put("a/one", b"1")
-    store.delete(["a/one", *store.files("a")])
-    store.delete(["b/manifest", *store.files("b")])
+    remove_backup(store, "a")
+    remove_backup(store, "b")
     assert filled_folders(store) == [] and store.claim("a")
 
 
@@ -117,9 +124,54 @@ def test_an_aborted_file_never_appears(store: Store, part_bytes: int) -> None:
 def test_leftovers_of_a_killed_run_are_deleted_with_their_folder(store: Store) -> None:
     store.begin("a/deep/half").write(b"x")
     store.put("a/whole", b"x")
-    store.delete(["a/whole"])
-    store.delete(["a/deep/other"])
+    remove_backup(store, "a")
     assert filled_folders(store) == []
+
+
+class HierarchicalNamespace:
+    """A store of the library that keeps directories, and deletes one only if it is empty, as Azure documents it."""
+
+    def __init__(self, deletes_directories: bool) -> None:
+        self.library = pytest.importorskip("obstore", reason="obstore is not installed")
+        self.objects, self.deletes_directories = self.library.store.MemoryStore(), deletes_directories
+        self.directories: set[PurePosixPath] = set()
+
+    def __getattr__(self, name: str):
+        return getattr(self.objects, name)
+
+    def put(self, path, *arguments, **options):
+        self.directories.update(PurePosixPath(path).parents)
+        return self.objects.put(path, *arguments, **options)
+
+    def list_with_delimiter(self, prefix):
+        below = [str(each) for each in self.directories if each.name and each.parent == PurePosixPath(prefix)]
+        return {**self.objects.list_with_delimiter(prefix), "common_prefixes": below}
+
+    def delete(self, path):
+        if PurePosixPath(path) not in self.directories:
+            return self.objects.delete(path)
+        if any(self.list_with_delimiter(path).values()) or not self.deletes_directories:
+            raise self.library.exceptions.GenericError("status code: 409 Conflict: <Code>NotDeleted</Code>")
+        return self.directories.remove(PurePosixPath(path))
+
+
+@pytest.mark.parametrize("deletes_directories", [True, False])
+def test_retention_finishes_where_folders_outlive_their_files(deletes_directories, tmp_path, monkeypatch):
+    namespace = HierarchicalNamespace(deletes_directories)
+    monkeypatch.setattr(stores, "open_store", lambda *_, **__: (namespace, "redis"))
+    store = open_location("az://tests/backups/redis")
+    for name in ("20200101-000000/stream/shard-0/emptied", "20200102-000000/shard-0.rdb.zst"):
+        store.put(name, b"")
+        store.delete([name])
+    with gossamer.Server() as server:
+        server.listen()
+        server.execute("SET", "greeting", "hello")
+        outputs = [succeeds("backup", server, store.location, "--scan", "--keep", "last=1") for _ in range(2)]
+    if deletes_directories:
+        assert [each.count("removed 20") for each in outputs] == [2, 1] and len(store.folders()) == 1
+    assert [each.count("empty folders") for each in outputs] == [not deletes_directories] * 2
+    succeeds("restore", store.location, tmp_path / "out.rdb")
+    assert b"hello" in (tmp_path / "out.rdb").read_bytes()
 
 
 @pytest.mark.parametrize(
@@ -312,6 +364,8 @@ def test_an_aws_profile_gives_credentials_and_region(store: Store, tmp_path: Pat
         ("az://shop/nights/redis", "shop"),
         ("az://nights/redis", "shop"),
         ("abfss://nights@shop.dfs.core.windows.net/redis", ""),
+        ("https://shop.blob.core.windows.net/nights/redis", ""),
+        ("https://shop.dfs.core.windows.net/nights/redis/", "other"),
     ],
 )
 def test_an_azure_address_names_account_and_container(url: str, account: str, monkeypatch) -> None:
@@ -322,6 +376,45 @@ def test_an_azure_address_names_account_and_container(url: str, account: str, mo
     store, path = open_store(url)
     assert store.config.get("account_name", account) == "shop"
     assert urlsplit(obstore.sign(store, "GET", path, timedelta(hours=1))).path == "/nights/redis"
+
+
+@pytest.mark.parametrize(
+    ("url", "root", "settings"),
+    [
+        ("https://s3.eu-west-3.amazonaws.com/nights/a%20b", "s3://nights", {"region": "eu-west-3"}),
+        ("https://s3.amazonaws.com/nights/a%20b", "s3://nights", {}),
+        (
+            "https://my.nights.s3.us-gov-west-1.amazonaws.com/a%20b",
+            "s3://my.nights",
+            {"region": "us-gov-west-1"},
+        ),
+        ("https://nights.s3-eu-west-1.amazonaws.com/a%20b", "s3://nights", {"region": "eu-west-1"}),
+        ("https://nights.s3.amazonaws.com/a%20b", "s3://nights", {}),
+        (
+            "https://shop.r2.cloudflarestorage.com/nights/a%20b",
+            "s3://nights",
+            {"endpoint": "https://shop.r2.cloudflarestorage.com", "region": "auto"},
+        ),
+        ("https://nights.s3.amazonaws.com/a%20b?X-Amz-Signature=0", "https://nights.s3.amazonaws.com", {}),
+        ("https://web.compute.amazonaws.com/a%20b", "https://web.compute.amazonaws.com", {}),
+        ("https://nights.s3.amazonaws.com.example/a%20b", "https://nights.s3.amazonaws.com.example", {}),
+    ],
+)
+def test_an_unsigned_url_of_a_provider_names_its_bucket(
+    url: str, root: str, settings: dict[str, str]
+) -> None:
+    assert provider_address(url) == (root, "a b", settings)
+
+
+def test_google_s_federated_credentials_are_refused_by_name(tmp_path: Path, monkeypatch) -> None:
+    """The manual lists this limit of the library."""
+    pytest.importorskip("obstore", reason="obstore is not installed")
+    endpoint = f"http://127.0.0.1:{free_port()}"
+    (tmp_path / "key").write_text(json.dumps({"type": "external_account", "token_url": endpoint}))
+    monkeypatch.setenv("GOOGLE_APPLICATION_CREDENTIALS", str(tmp_path / "key"))
+    monkeypatch.setenv("GOOGLE_BASE_URL", endpoint)
+    with pytest.raises(StoreError, match="external_account"):
+        open_location("gs://nights/redis")
 
 
 @pytest.mark.processes

@@ -5,6 +5,7 @@ below is obstore.
 
     s3://bucket/folder/file    gs://bucket/file    az://account/container/file    https://host/file
 
+An unsigned https:// URL of Azure, Amazon S3 or Cloudflare R2 is another spelling of its az:// or s3:// address.
 Credentials come from the providers' environment variables and instance roles, and from ~/.aws if boto3 is
 installed. A transfer may take any time as long as it makes progress.
 """
@@ -34,6 +35,11 @@ from gossamer.ops.stores.retries import PAUSE_MAX_S, Retries, TemporaryFailure
 
 SCHEMES: Final = frozenset(("s3", "s3a", "gs", "az", "azure", "abfs", "abfss", "http", "https"))
 AZURE_SCHEMES: Final = frozenset(("az", "azure", "abfs", "abfss"))
+AZURE_HOST: Final = re.compile(r".+\.(blob|dfs)\.(core\.windows\.net|fabric\.microsoft\.com)")
+S3_HOST: Final = re.compile(
+    r"((?P<bucket>.+)\.)?s3(\.dualstack)?([.-](?P<region>[a-z]{2}(-[a-z]+)+-\d+))?\.amazonaws\.com"
+)
+R2_HOST: Final = re.compile(r".+\.r2\.cloudflarestorage\.com")
 PART_BYTES: Final = 32 << 20  # one part of an upload: object stores accept at most 10,000 parts
 PARTS_AT_ONCE: Final = 2
 SPOOL_MAX_BYTES: Final = 1 << 30  # of an upload's local copy; the temporary directory may be in memory
@@ -68,6 +74,35 @@ def is_signed(url: str) -> bool:
     return url.startswith("http") and bool(urlsplit(url).query)
 
 
+def is_web_url(text: str) -> bool:
+    """Whether an address is read by plain HTTP, which cannot list files. Raises ValueError."""
+    return is_object_url(text) and provider_address(text)[0].startswith("http")
+
+
+def provider_address(url: str) -> tuple[str, str, dict[str, str]]:
+    """An address as its root in the provider's own scheme, its path, and the S3 settings in its host name."""
+    parts = urlsplit(url)
+    if not parts.netloc:
+        raise ValueError(f"{url}: no bucket")
+    root, path = f"{parts.scheme}://{parts.netloc}", parts.path.strip("/")
+    if not parts.scheme.startswith("http"):
+        return root, path, {}
+    path = unquote(path)
+    host = parts.hostname or "" if parts.scheme == "https" and not is_signed(url) else ""
+    bucket, _, below = path.partition("/")
+    s3 = S3_HOST.fullmatch(host)
+    config = {"region": s3["region"]} if s3 and s3["region"] else {}
+    if s3 and s3["bucket"]:
+        return f"s3://{s3['bucket']}", path, config
+    if not (s3 or R2_HOST.fullmatch(host) or AZURE_HOST.fullmatch(host)):
+        return root, path, {}
+    if not bucket:
+        raise ValueError(f"{url}: no bucket or container")
+    if AZURE_HOST.fullmatch(host):
+        return f"abfss://{bucket}@{host}", below, {}
+    return f"s3://{bucket}", below, config if s3 else {"endpoint": root, "region": "auto"}
+
+
 def open_store(url: str, uploads: bool = False, retry_s: float = 0.0) -> tuple[Any, str]:
     """The store of an address, and the path inside it. Raises ExtraMissing, ValueError.
 
@@ -78,11 +113,8 @@ def open_store(url: str, uploads: bool = False, retry_s: float = 0.0) -> tuple[A
     except ImportError:
         raise ExtraMissing(url.partition("://")[0] + "://", "obstore") from None
     library: Any = obstore.store
-    parts = urlsplit(url)
-    if not parts.netloc:
-        raise ValueError(f"{url}: no bucket")
-    path = parts.path.strip("/")
-    root = f"{parts.scheme}://{parts.netloc}"
+    root, path, named = provider_address(url)
+    parts = urlsplit(root)
 
     def settings(prefix: str, endpoint: str) -> dict[str, Any]:
         return {
@@ -92,6 +124,7 @@ def open_store(url: str, uploads: bool = False, retry_s: float = 0.0) -> tuple[A
 
     if parts.scheme in ("s3", "s3a"):
         s3 = s3_settings()
+        s3["config"].update(named)
         return library.S3Store.from_url(root, **settings("AWS", s3["config"].get("endpoint", "")), **s3), path
     if parts.scheme == "gs":
         return library.from_url(root, **settings("GOOGLE", "")), path
@@ -105,7 +138,7 @@ def open_store(url: str, uploads: bool = False, retry_s: float = 0.0) -> tuple[A
         return library.AzureStore(container, account_name=parts.netloc, **azure), path
     if is_signed(url):
         return library.HTTPStore.from_url(url, **settings("HTTP", url)), ""
-    return library.from_url(root, **settings("HTTP", url)), unquote(path)
+    return library.HTTPStore.from_url(root, **settings("HTTP", url)), path
 
 
 def retry_config(retry_s: float) -> dict[str, Any]:

@@ -129,6 +129,8 @@ class Backend(Protocol):
 
     def delete(self, names: list[str]) -> None: ...
 
+    def remove_folder(self, folder: str) -> None: ...
+
 
 class GuardedUpload(AbstractContextManager["GuardedUpload"]):
     """An upload whose failures are StoreErrors. A `with` block that fails abandons it."""
@@ -207,6 +209,13 @@ class Store:
         with failures(self.location):
             self.backend.delete(names)
 
+    def remove_folder(self, folder: str) -> None:
+        """Remove a top-level folder with its subfolders and incomplete files, unless it has a complete file."""
+        check_change(f"delete {self.where(folder)}")
+        with failures(self.where(folder)):
+            if not self.backend.files(folder):
+                self.backend.remove_folder(folder)
+
 
 # -- a folder -----------------------------------------------------------------------------------------------
 
@@ -265,18 +274,16 @@ class Folder:
 
     def delete(self, names: list[str]) -> None:
         for name in names:
-            path = self.root / name
-            path.unlink(missing_ok=True)
-            for parent in path.parents:
-                if parent == self.root:
-                    break
-                left = list(parent.iterdir()) if parent.exists() else []
-                if not all(entry.name.endswith(INCOMPLETE) for entry in left):
-                    break
-                for entry in left:
-                    entry.unlink(missing_ok=True)
-                if parent.exists():
-                    parent.rmdir()
+            (self.root / name).unlink(missing_ok=True)
+
+    def remove_folder(self, folder: str) -> None:
+        for entry in self.entries(folder):
+            if entry.is_dir(follow_symlinks=False):
+                self.remove_folder(f"{folder}/{entry.name}")
+            elif entry.name.endswith(INCOMPLETE):
+                self.delete([f"{folder}/{entry.name}"])
+        with suppress(FileNotFoundError):
+            (self.root / folder).rmdir()
 
 
 # -- object stores ------------------------------------------------------------------------------------------
@@ -288,6 +295,7 @@ class Objects:
         self.retries = retries
         self.store, root = open_store(url)
         self.root = root + "/" if root else ""
+        self.keeps_folders = False  # it has refused to delete an empty one
 
     @cached_property
     def uploader(self) -> Any:
@@ -323,8 +331,8 @@ class Objects:
             request(self.retries, lambda: self.store.put(path, b""))
         return True
 
-    def folders(self) -> list[str]:
-        listed = request(self.retries, lambda: self.store.list_with_delimiter(self.root or None))
+    def folders(self, parent: str = "") -> list[str]:
+        listed = request(self.retries, lambda: self.store.list_with_delimiter(self.root + parent or None))
         return [prefix.rstrip("/").rpartition("/")[2] for prefix in listed["common_prefixes"]]
 
     def files(self, folder: str) -> dict[str, int]:
@@ -335,6 +343,23 @@ class Objects:
         for name in names:
             with suppress(FileNotFoundError):
                 request(self.retries, partial(self.store.delete, self.root + name))
+
+    def remove_folder(self, folder: str) -> None:
+        """Most stores have no folder without objects. Azure's hierarchical namespace keeps each until it is deleted."""
+        from obstore.exceptions import BaseError
+
+        if self.keeps_folders or folder not in self.folders():
+            return
+        try:
+            self.delete(self.folder_tree(folder))
+        except BaseError as error:
+            self.keeps_folders = True
+            self.retries.warn(f"empty folders such as {folder} remain; delete them yourself: {error}", True)
+
+    def folder_tree(self, folder: str) -> list[str]:
+        """A folder, after all folders below it."""
+        below = [each for name in self.folders(folder) for each in self.folder_tree(f"{folder}/{name}")]
+        return [*below, folder]
 
 
 # -- another machine ----------------------------------------------------------------------------------------
@@ -375,15 +400,15 @@ class Sftp:
 
     def delete(self, names: list[str]) -> None:
         for name in names:
-            path = f"{self.root}/{name}"
-            self.client.remove(path)
-            while (path := path.rpartition("/")[0]) != self.root:
-                left = [entry for entry, _, _ in self.client.entries(path)]
-                if not all(entry.endswith(INCOMPLETE) for entry in left):
-                    break
-                for entry in left:
-                    self.client.remove(f"{path}/{entry}")
-                self.client.remove(path, RMDIR)
+            self.client.remove(f"{self.root}/{name}")
+
+    def remove_folder(self, folder: str) -> None:
+        for name, _, is_folder in self.client.entries(f"{self.root}/{folder}"):
+            if is_folder:
+                self.remove_folder(f"{folder}/{name}")
+            elif name.endswith(INCOMPLETE):
+                self.delete([f"{folder}/{name}"])
+        self.client.remove(f"{self.root}/{folder}", RMDIR)
 
 
 def open_location(text: str) -> Store:
