@@ -206,6 +206,7 @@ def remove_backup(store: Store, name: str) -> None:
     """Remove a backup, the manifest first: what is left after an interruption then does not count as a backup."""
     files = [file for file in store.files(name) if file != f"{name}/{MANIFEST}"]
     store.delete([f"{name}/{MANIFEST}", *files])
+    store.remove_folder(name)
 
 
 def apply_retention(
