@@ -132,13 +132,14 @@ def find(arguments: Arguments, locations: list[str]) -> list[Source]:
 def folder_sources(arguments: Arguments, location: Location) -> list[Source]:
     """The snapshot files in a folder; without any, the newest backup in it."""
     from gossamer.ops.data.sources import NoSnapshotFound, SourceError, sources_at
+    from gossamer.ops.stores.object_store import is_web_url
 
     problem = SourceError(f"{location.text} is not a backup store, which --system and --key-file need")
     if not arguments.system and not arguments.key_file:
         try:
             return sources_at(location, None)
         except NoSnapshotFound as error:
-            if location.text.startswith(("http://", "https://")) or "*" in location.text:
+            if is_web_url(location.text) or "*" in location.text:
                 raise
             problem = error
     from gossamer.ops.backup.store_sources import store_sources

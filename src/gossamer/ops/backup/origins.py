@@ -51,7 +51,7 @@ from gossamer.ops.data.extras import UNREAD_AOF
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.locations import Kind, Location, locate
 from gossamer.ops.data.sources import NoSnapshotFound, sources_at
-from gossamer.ops.stores.object_store import is_object_url
+from gossamer.ops.stores.object_store import is_object_url, is_web_url
 from gossamer.ops.stores.stores import Absent, Store, open_location
 
 NEWEST_SNAPSHOT: Final = -1
@@ -166,7 +166,7 @@ def parts_of(
         if "://" not in word:
             # raises if the path only looks absent: a broken link, no permission
             open_location(word).folders()
-        elif is_object_url(word) and not is_folder and not word.startswith("http"):
+        elif is_object_url(word) and not is_folder and not is_web_url(word):
             if open_location(word.partition("?")[0]).folders():  # raises if the bucket is absent
                 raise DataError(f"{word} is no object; if it is a store, add a / at the end") from None
         if os.path.isfile(os.path.join(word, MANIFEST)):
