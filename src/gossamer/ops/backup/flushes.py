@@ -14,7 +14,7 @@ from typing import Final
 
 from gossamer.ops.backup.archive import NO_END_MS, Flush, Window, frames_of, moment_text
 from gossamer.ops.backup.flush_watch import FLUSH_REQUEST
-from gossamer.ops.backup.records import Manifest
+from gossamer.ops.backup.records import Manifest, has_other_key
 from gossamer.ops.stores.stores import Store, StoreError
 
 SEARCHED_BYTES: Final = 256 << 20  # of an archive without markers
@@ -60,7 +60,8 @@ class Recovery:
         else:
             words += ["--keys", "*"] if self.db_index < 0 else ["--db", str(self.db_index)]
         if backup.encrypted:
-            words += ["--key-file", os.path.abspath(request.key_file) if request.key_file else "KEY_FILE"]
+            fits = request.key_file and not has_other_key(store, backup, request.key)
+            words += ["--key-file", os.path.abspath(request.key_file) if fits else "KEY_FILE"]
         if to and (request.replay_server or (self.window and self.window.has_unknown_commands)):
             words += ["--replay-server", request.replay_server or "COMMAND"]
         return shlex.join(words)
