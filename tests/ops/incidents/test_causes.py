@@ -59,6 +59,12 @@ def test_a_disconnection_is_an_incident_while_it_is_recent_and_can_recur():
     assert logged({OVERFLOWS: 1, "uptime_in_seconds": 9}).severity == "warning"
 
 
+def test_the_log_shows_a_disconnection_that_the_server_does_not_count():
+    alert = logged({OVERFLOWS: ""}, CLOSED)
+    assert alert.severity == "warning" and "1 in the log" in alert.why and "10.0.0.7:9" in alert.who
+    assert not logged({OVERFLOWS: 0}, CLOSED)
+
+
 def test_plain_text_on_the_tls_port_is_told_from_health_checks():
     start = "Error accepting a client connection: error:0A00010B:SSL routines::"
     assert "plain text" in logged({}, start + "wrong version number").why

@@ -48,11 +48,15 @@ def limit_risks(nodes: Sequence[NodeSample], reading: Reading) -> Iterator[Findi
                     )
 
 
-def earlier_refusals(server: Server) -> Iterator[Alert]:
+def earlier_refusals(server: Server, logged: Mapping[str, int] | None = None) -> Iterator[Alert]:
+    """`logged` has the disconnections in the log, by kind. They stand in for the counters that Redis 7.0 lacks."""
     span = f"in the {duration(max(1, server.number('uptime_in_seconds')))} since the start"
     for limit in BUFFER_LIMITS:
-        if count := server.number(limit.counter):
-            alert = disconnection_alert(server, limit, NOTICE, f"{count:.0f} {span}")
+        counted = server.node.number(limit.counter)
+        if count := (logged or {}).get(limit.kind) if counted is None else counted:
+            alert = disconnection_alert(
+                server, limit, NOTICE, f"{count:.0f} {span if counted else 'in the log'}"
+            )
             yield replace(alert, text=f"Clients were disconnected {limit.reason}")
     if count := server.number("rejected_connections"):
         limit_count = server.number("maxclients")

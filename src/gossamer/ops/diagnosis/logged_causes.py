@@ -220,7 +220,7 @@ def exceeds_present_limit(server: Server, line: LogLine) -> bool:
 def recent_refusals(server: Server, lines: Sequence[LogLine]) -> Iterator[Alert]:
     """The counters that the log or the uptime dates. Only a notice if the limit may have been raised since."""
     uptime_s = server.node.number("uptime_in_seconds")
-    for alert in earlier_refusals(server):
+    for alert in earlier_refusals(server, {kind: len(closings(server, kind, lines)) for kind in CLOSINGS}):
         may_recur = not server.total("config|set", "config")
         if closed := closings(server, alert.kind, lines):
             alert, at = with_closed_client(alert, server, closed[0]), closed[0].at
