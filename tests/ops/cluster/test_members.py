@@ -86,6 +86,17 @@ def test_a_move_resumes_from_a_journal_of_0_6_0_after_a_failover(world):
     assert list(cluster.tables()) == [new] and not model.differences() and not journals(world)
 
 
+def test_a_move_resumes_without_the_named_node_and_one_of_the_new_nodes(world):
+    cluster = cluster_of(world, "a0 a1")
+    model, named = Model(cluster, KEYS), cluster.servers[1]
+    new, dead = cluster.add_spare("n0"), cluster.add_spare("n1")
+    kill_at(world, f"cluster move {named} --to {new} {dead} --yes", b"FAILOVER")
+    named.kill()
+    dead.kill()
+    world.succeed(f"cluster move {named} --to {new} --yes")
+    assert list(cluster.tables()) == [new] and not model.differences()
+
+
 def test_a_move_does_not_wait_for_gossip_to_tell_the_new_nodes_their_roles(world):
     cluster = cluster_of(
         world, "a0 a1, b0", cluster_node_timeout=60_000, cluster_allow_replica_migration="no"

@@ -2,14 +2,14 @@
 
 Owns the division of the slots, the choice of the roles, and the wait until all nodes know
 each other. This wait has a time limit; then the pairs of nodes that cannot reach each other are named. After
-a killed run, the same command finishes the work from its journal, a file with the plan (`plan.py`).
+a killed run, the same command keeps the roles that the nodes already have, and finishes the work.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import closing
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
@@ -19,7 +19,7 @@ from gossamer.ops.cluster.check import check, listing
 from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_members
 from gossamer.ops.cluster.spread import distribute, interleave
-from gossamer.ops.cluster.view import ClusterView, Member, ip_of, join_named, serving
+from gossamer.ops.cluster.view import ClusterView, Member, ip_of, join_named, replicas_of, serving
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.session import Session, Stop, stop_on
@@ -37,7 +37,7 @@ NOT_EMPTY: Final = (
 
 @dataclass
 class RolePlan:
-    """The role of each node in the new cluster. Journal files store the fields under these names."""
+    """The role of each node in the new cluster."""
 
     slots: dict[str, tuple[int, int]]  # first and last slot, by the primary's id
     primary_of: dict[str, str]  # the primary's id, by the replica's id
@@ -54,32 +54,30 @@ def run_create(session: Session, layout: CreateOptions) -> int:
     options = session.options
     journal = Journal("create", [*map(str, options.seeds), str(layout.replicas)], options.journal)
     with closing(ClusterView([])) as view:
-        journaled = journal.read()
-        known = recorded if isinstance(recorded := journaled.get("ids"), dict) else {}
         for seed in options.seeds:
             with stop_on(Refused):
-                member = join_named(session, [seed])
-            view.members.append(member)
-            is_ours = known.get(str(member)) == member.node_id and ids_in(member.known) <= set(known.values())
-            if not is_ours and not is_empty(member):
+                view.members.append(member := join_named(session, [seed]))
+            if len(ids_in(member.known)) > len(options.seeds):
                 raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
+        with stop_on(Refused, Unreachable):
+            await_handshakes(session, view.members)
+        ids = {str(member): member.node_id for member in view.members}
+        is_confirmed = journal.read().get("ids") == ids
+        refuse_used_nodes(view, slot_ranges(len(view.members) // (layout.replicas + 1)), is_confirmed)
         has_quorum = check_durability(layout, view)
-        role_plan = role_plan_of(journaled, view)
-        if role_plan is not None:
-            session.print_line(f">>> Resuming the run of {journaled.get('begun')}")
-        else:
-            role_plan = plan_roles(session, view, layout)
-            report_role_plan(session, view, role_plan)
-            if options.dry_run or not session.accepts("Can I set the above configuration?"):
-                return 0
-            ids = {str(member): member.node_id for member in view.members}
-            journal.write({"ids": ids, **asdict(role_plan)})
+        if is_confirmed or serving(view.members):
+            session.print_line(">>> Resuming an interrupted run")
+        role_plan = plan_roles(session, view, layout)
+        report_role_plan(session, view, role_plan)
+        if options.dry_run or not (is_confirmed or session.accepts("Can I set the above configuration?")):
+            return 0
+        journal.write({"ids": ids})
         cluster_ids = frozenset(member.node_id for member in view.members)
         for member in view.members:
             member.cluster_ids = cluster_ids
         wait_out_bans(session, view.members, view.members)
         for member in view.members if layout.durability else ():
-            set_durability(session, member, layout.durability, bool(journaled))
+            set_durability(session, member, layout.durability, is_confirmed)
         build(session, view, role_plan)
         for primary in view.primaries() if has_quorum else ():
             wait_for_members(session, primary, 1 + len(view.replicas_of(primary.node_id)))
@@ -113,7 +111,8 @@ def refuse_few_replicas(replicas: int) -> None:
 
 def set_durability(session: Session, member: Member, wanted: str, is_resumed: bool) -> None:
     """An interrupted run may have set the directive without saving it."""
-    if bool(quorum_of(member).state) == (wanted == "quorum") and not is_resumed:
+    quorum = quorum_of(member)
+    if bool(quorum.state) == (wanted == "quorum") and not (is_resumed or quorum.is_unsaved):
         return
     if wanted == "quorum":
         member.call("CONFIG", "SET", "appendonly", "yes")
@@ -125,19 +124,58 @@ def is_empty(member: Member) -> bool:
     return len(member.known) == 1 and not member.databases()
 
 
-def role_plan_of(journaled: dict[str, object], view: ClusterView) -> RolePlan | None:
-    """The planned roles from `journaled`, the journal of an earlier run, if that run had exactly the same nodes."""
-    slots, primary_of = journaled.get("slots"), journaled.get("primary_of")
-    if not isinstance(slots, dict) or not isinstance(primary_of, dict):
-        return None
-    if {*slots, *primary_of} != {member.node_id for member in view.members}:
-        return None
-    return RolePlan(
-        {node_id: (int(first), int(last)) for node_id, (first, last) in slots.items()}, primary_of
-    )
+def await_handshakes(session: Session, members: Sequence[Member]) -> None:
+    """A node that has only begun to meet others does not show yet which cluster it is joining."""
+
+    def has_met(member: Member) -> bool:
+        return len(member.known) == 1 or len(ids_in(member.known)) > 1
+
+    def have_met() -> bool:
+        for member in meeting:
+            member.read()
+        return all(map(has_met, meeting))
+
+    meeting = [member for member in members if not has_met(member)]
+    wait_for(have_met, session.options.wait_s)
+
+
+def refuse_used_nodes(view: ClusterView, ranges: Sequence[tuple[int, int]], is_confirmed: bool) -> None:
+    """Raise Stop unless the nodes are empty, or as an interrupted run leaves them. It assigns all slots first."""
+    ids = {member.node_id for member in view.members}
+    owned = [member.me.slots[0] for member in serving(view.members)]
+    for member in view.members:
+        slots, has_role = member.me.slots, bool(member.me.slots or member.me.primary)
+        has_planned_slots = not slots or (
+            len(slots) == 1 and slots[0] in ranges and owned.count(slots[0]) == 1
+        )
+        if len(member.known) == 1:
+            fits = not member.databases()
+        else:
+            fits = (
+                set(owned) == set(ranges)
+                and ids_in(member.known) <= ids
+                and (has_role or not member.databases())
+            )
+        if not (fits and has_planned_slots):
+            raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
+    if not is_confirmed and all(
+        (each.me.slots or each.me.primary) and len(view.members) > 1 and ids_in(each.known) == ids
+        for each in view.members
+    ):
+        raise Stop(
+            f"[ERR] Node {view.members[0]} {NOT_EMPTY}\n*** Nothing to do: these nodes form a cluster already."
+        )
 
 
 # -- the role plan ------------------------------------------------------------------------------------------
+
+
+def slot_ranges(count: int) -> list[tuple[int, int]]:
+    """The first and last slot of each of `count` shards."""
+    ends = [
+        SLOTS if index == count - 1 else round(SLOTS / count * (index + 1) - 1) + 1 for index in range(count)
+    ]
+    return [(first, end - 1) for first, end in zip([0, *ends], ends, strict=False)]
 
 
 def plan_roles(session: Session, view: ClusterView, layout: CreateOptions) -> RolePlan:
@@ -152,14 +190,16 @@ def plan_roles(session: Session, view: ClusterView, layout: CreateOptions) -> Ro
             f"*** At least {PRIMARIES_MIN * (replicas + 1)} nodes are required."
         )
     session.print_line(f">>> Performing hash slots allocation on {len(view.members)} nodes...")
-    primaries, attached = choose_roles(view.members, count, dict(layout.zones))
+    ranges, owners = slot_ranges(count), {member.me.slots[0]: member for member in serving(view.members)}
+    shards = [
+        [owners[each], *replicas_of(owners[each].node_id, view.members)] if each in owners else []
+        for each in ranges
+    ]
+    attached = fill_shards(shards, view.members, dict(layout.zones))
     role_plan = RolePlan({}, {})
-    first = 0
-    for index, member in enumerate(primaries):
-        last = SLOTS - 1 if index == count - 1 else round(SLOTS / count * (index + 1) - 1)
-        role_plan.slots[member.node_id] = (first, last)
+    for index, ((first, last), shard) in enumerate(zip(ranges, shards, strict=True)):
+        role_plan.slots[shard[0].node_id] = (first, last)
         session.print_line(f"{session.primary.capitalize()}[{index}] -> Slots {first} - {last}")
-        first = last + 1
     for replica, primary in attached:
         session.print_line(f"Adding replica {replica} to {primary}")
         role_plan.primary_of[replica.node_id] = primary.node_id
@@ -167,20 +207,29 @@ def plan_roles(session: Session, view: ClusterView, layout: CreateOptions) -> Ro
     return role_plan
 
 
-def choose_roles(
-    members: Sequence[Member], count: int, zones: dict[str, str]
-) -> tuple[list[Member], list[tuple[Member, Member]]]:
-    """Choose `count` primaries on as many hosts as possible. Returns them, and (replica, primary) pairs.
+def fill_shards(
+    shards: Sequence[list[Member]], members: Sequence[Member], zones: dict[str, str]
+) -> list[tuple[Member, Member]]:
+    """Add the members that are in no shard yet. Returns all (replica, primary) pairs.
 
+    A shard's first node is its primary. The primaries are on as many hosts as possible.
     `zones`, by address or host, override the zones that the nodes report.
     """
     for member in members:
         member.locate()
         member.zone = zones.get(str(member)) or zones.get(member.address.host) or member.zone
-    ordered = interleave(members)
-    primaries, replicas = ordered[:count], ordered[count:]
-    chosen = distribute([[primary] for primary in primaries], replicas)
-    return primaries, [(replica, primaries[index]) for replica, index in zip(replicas, chosen, strict=True)]
+    ordered, placed = interleave(members), {member.node_id for shard in shards for member in shard}
+    rank = {member.node_id: index for index, member in enumerate(ordered)}
+    free = [member for member in ordered if member.node_id not in placed]
+    for shard in shards:
+        shard.sort(key=lambda member: rank[member.node_id])
+        shard.sort(key=lambda member: -member.me.config_epoch if member.me.slots else 1)
+        if free and not shard:
+            shard.append(free.pop(0))
+    for member, index in zip(free, distribute(shards, free), strict=True):
+        shards[index].append(member)
+    attached = [(replica, shard[0]) for shard in shards for replica in shard[1:]]
+    return sorted(attached, key=lambda pair: rank[pair[0].node_id])
 
 
 def report_spread(session: Session, attached: Sequence[tuple[Member, Member]]) -> None:

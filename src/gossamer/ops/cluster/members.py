@@ -15,7 +15,15 @@ from typing import Final
 from gossamer.ops.cluster.bans import BAN_S, is_banned, renew_id
 from gossamer.ops.cluster.best_copy import refuse_last_copy
 from gossamer.ops.cluster.check import check, listing
-from gossamer.ops.cluster.create import NOT_EMPTY, is_empty, knows_all, meet_cluster, replicate, wait_to_join
+from gossamer.ops.cluster.create import (
+    NOT_EMPTY,
+    await_handshakes,
+    is_empty,
+    knows_all,
+    meet_cluster,
+    replicate,
+    wait_to_join,
+)
 from gossamer.ops.cluster.drained_shards import change_primary
 from gossamer.ops.cluster.move_checks import copy_functions
 from gossamer.ops.cluster.plan import RESUME, Journal
@@ -30,6 +38,7 @@ from gossamer.ops.cluster.resetting import reset_softly
 from gossamer.ops.cluster.search_warnings import warn_before_joining
 from gossamer.ops.cluster.spread import distribute
 from gossamer.ops.cluster.view import (
+    SETTLE_S,
     ClusterView,
     Member,
     NoCluster,
@@ -46,9 +55,10 @@ from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.system_nodes import address_named
 from gossamer.ops.common.targets import Address, parse_address
-from gossamer.ops.common.waiting import attempts
+from gossamer.ops.common.waiting import attempts, wait_for
 from gossamer.ops.data import mixed_releases
 from gossamer.ops.data.server_info import libraries_of
+from gossamer.ops.topology.identity import ids_in
 
 QUIET_S: Final = 2.0  # long enough for gossip that was already on its way
 WATCH_POLL_S: Final = 0.2
@@ -70,16 +80,16 @@ def run_add_node(session: Session, as_replica: bool, primary_id: str) -> int:
             return 1
         if uncovered := view.uncovered():
             raise view.lacks_primary(f"slots {ranges_text(uncovered)}")
-        others = [member for member in view.members if format_address(member.address) != format_address(new)]
         primary = resumed_primary(view, journaled, primary_id) if as_replica or primary_id else None
         if primary is None and primary_id:
             primary = named_primary(session, view, primary_id)
         member = connect_new(session, new)
         with member.connection, stop_on(Refused, Unreachable, suffix=RESUME):
-            if primary is None and as_replica:
+            others = [each for each in view.members if each.node_id != member.node_id and each.address != new]
+            if primary is None and as_replica and others:
                 primary = chosen_primary(session, others, member)
-            if not is_empty(member) and not is_half_added(view, journaled, member, primary):
-                raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
+            if not is_empty(member):
+                refuse_used_node(session, view, member, primary, journaled.get("id") == member.node_id)
             member.cluster_ids = view.members[0].cluster_ids
             session.document["node"] = {"id": member.node_id, "address": str(member)}
             warn_before_joining(session, view, [member], primary is None)
@@ -120,13 +130,46 @@ def resumed_primary(view: ClusterView, journaled: dict[str, object], named: str)
     return primary
 
 
-def is_half_added(
-    view: ClusterView, journaled: dict[str, object], new: Member, primary: Member | None
-) -> bool:
-    """Whether an interrupted run has introduced the node to this cluster, and it has no other role by now."""
-    if journaled.get("id") != new.node_id or is_in_other_cluster(view, new):
-        return False
-    return new.is_primary or (primary is not None and view.current_primary(new.me.primary) in (primary, None))
+def refuse_used_node(
+    session: Session, view: ClusterView, new: Member, primary: Member | None, is_journaled: bool
+) -> None:
+    """Raise Stop unless the node has begun to join this cluster, and has no other role by now."""
+    await_handshakes(session, [new])
+    if is_empty(new):  # its handshake has timed out
+        return
+    refusal = f"[ERR] Node {new} {NOT_EMPTY}"
+    if is_in_other_cluster(view, new) or not (is_journaled or has_joined(view, new)):
+        raise Stop(refusal)
+    if is_journaled:
+        is_unfinished = new.is_primary or (
+            primary is not None and view.current_primary(new.me.primary) in (primary, None)
+        )
+    else:
+        is_other_primary = primary is not None and primary.node_id != new.node_id
+        is_unfinished = is_spare(view, new) and (is_other_primary or not knows_all(new, view.members))
+    if not is_unfinished:
+        role = (
+            f"a replica of {view.find(new.me.primary) or new.me.primary}" if new.me.primary else "a primary"
+        )
+        raise Stop(f"{refusal}\n*** Nothing to do: it is in this cluster already, as {role}.")
+
+
+def has_joined(view: ClusterView, node: Member) -> bool:
+    """Whether the node and the cluster know each other. The cluster completes its handshake a moment later."""
+
+    def is_known() -> bool:
+        view.reread()
+        return view.entry_of(node.node_id) is not None
+
+    if node in view.members:
+        return True
+    knows_cluster = len(ids_in(node.known)) > 1 and not is_in_other_cluster(view, node)
+    return knows_cluster and wait_for(is_known, SETTLE_S)
+
+
+def is_spare(view: ClusterView, node: Member) -> bool:
+    """Whether a node is a primary without slots, keys or replicas."""
+    return node.is_primary and not (node.me.slots or node.databases() or view.replicas_of(node.node_id))
 
 
 def named_primary(session: Session, view: ClusterView, primary_id: str) -> Member:
@@ -225,6 +268,11 @@ def run_del_node(session: Session, node_id: str, stops_node: bool) -> int:
         if member is not None:
             refuse_last_copy(view, member)
             refuse_needed_member(session, view, member)
+        if member is not None and len(member.known) == 1 and len(view.members) == 1:
+            session.print_line(
+                f"[WARNING] {member} knows no other node. If an interrupted run has reset it, run the command "
+                "again with the address of a node that stays."
+            )
         session.document["removed"] = node_id
         if options.dry_run:
             return 0
@@ -264,8 +312,9 @@ def stop_removed(session: Session, node_id: str, address: str) -> None:
 def remove_node(session: Session, view: ClusterView, node_id: str, address: str) -> bool:
     """Forget and reset a node. Returns False if it had that address, but does not answer now."""
     member = view.find(node_id)
-    if member is not None and not member.is_primary:
-        # A replica could still be elected while the others forget it, and would take its shard's slots away.
+    if member is not None and not (member.is_primary and member.databases()):
+        # Once the others have forgotten it, no later run could find it. And a replica could still be elected
+        # meanwhile, and would take its shard's slots away.
         refuse_now_needed(view, member)
         reset_softly(member)
     forget_everywhere(view, node_id)

@@ -2,8 +2,9 @@
 
 Owns which new node replaces which old one, and the order of the steps. The new nodes join as replicas and get
 the data. In each shard, one of them takes over without losing a write. After the last shard, the old nodes
-are reset and forgotten; until then they redirect their clients. A journal records each shard's nodes, so the same
-command continues after a killed run or a failover.
+are reset and forgotten; until then they redirect their clients. Each run makes its plan from the roles that
+the nodes have, so the same command continues after a killed run or a failover. A journal only remembers the nodes'
+addresses: it finds the cluster after the named node has left, and old nodes that were forgotten while they were down.
 
 If the new nodes could not load the data, this is reported before anything changes.
 """
@@ -11,7 +12,7 @@ If the new nodes could not load the data, this is reported before anything chang
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import asdict, dataclass
 from functools import partial
 from typing import Any, Final
@@ -22,7 +23,8 @@ from gossamer.ops.cluster.best_copy import refuse_last_copy
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.create import (
     NOT_EMPTY,
-    choose_roles,
+    await_handshakes,
+    fill_shards,
     is_empty,
     meet_cluster,
     replicate,
@@ -32,6 +34,7 @@ from gossamer.ops.cluster.earlier_run import EarlierRun, resumed_view
 from gossamer.ops.cluster.members import (
     confirm_forgotten,
     forget_everywhere,
+    has_joined,
     refuse_now_needed,
     reset_removed,
 )
@@ -45,7 +48,6 @@ from gossamer.ops.cluster.quorum_checks import (
     wait_for_status,
 )
 from gossamer.ops.cluster.search_warnings import warn_before_joining
-from gossamer.ops.cluster.spread import distribute
 from gossamer.ops.cluster.takeover import (
     hand_over,
     knows_role,
@@ -56,7 +58,9 @@ from gossamer.ops.cluster.takeover import (
 from gossamer.ops.cluster.view import (
     ClusterView,
     Member,
+    NoCluster,
     address_at,
+    join_member,
     join_named,
     ranges_text,
     serving,
@@ -71,6 +75,7 @@ from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import attempts, wait_for
 from gossamer.ops.data.server_info import expiring_hashes
+from gossamer.ops.topology.identity import ids_in
 
 COMMON_RDB_VERSION: Final = 11  # the RDB version that Valkey sends to older replicas and to Redis
 SYNC_ATTEMPTS: Final = 5
@@ -104,45 +109,39 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
     with resumed_view(session, earlier) as view, closing(ClusterView([])) as opened:
         if earlier is None or earlier.node_ids.isdisjoint(view.members[0].cluster_ids):
             journaled = {}
-            if not any(node.slots for node in view.members[0].known):
-                raise Stop(
-                    f"[ERR] The cluster of {view.members[0]} has no slots, so there is nothing to move. If it has "
-                    f"moved already, run `gossamer cluster check {addresses[0]}`."
-                )
-            if not check(session, view, quiet=True).is_healthy():
-                session.print_line("*** Please fix your cluster problems before moving it")
-                return 1
-            view.refuse_absent()
+        if not journaled and not any(node.slots for node in view.members[0].known):
+            raise without_slots(session, view.members[0], addresses)
         known, new = {member.address: member for member in view.members}, opened.members
         for address in addresses:
-            message = f"[ERR] Sorry, can't connect to node {address}{REPLACE_NODE if journaled else ''}"
+            message = f"[ERR] Sorry, can't connect to node {address}{REPLACE_NODE}"
             ids = view.members[0].cluster_ids if journaled else frozenset[str]()
             new.append(known.get(address) or join_named(session, [address], message, ids))
         with stop_on(Refused, Unreachable, suffix=RESUME):
+            await_handshakes(session, new)
+            is_resumed = any([has_joined(view, member) for member in new]) or bool(journaled)
+            if not is_resumed or view.open_slots():
+                if not check(session, view, quiet=True).is_healthy():
+                    session.print_line("*** Please fix your cluster problems before moving it")
+                    return 1
+                view.refuse_absent()
             current = {member.node_id: str(member) for member in new}
-            if journaled:
-                session.print_line(">>> Resuming the interrupted move")
-                shards = resumed_plan(session, view, new, journaled)
-                old = {
-                    i: at
-                    for i, at in (journaled["old"] | planned_nodes(journaled)).items()
-                    if i not in current
-                }
-            else:
-                shards, old = (
-                    plan(session, view, new),
-                    {member.node_id: str(member) for member in view.members},
+            old = addresses_in(view, journaled)
+            old = {node_id: address for node_id, address in old.items() if node_id not in current}
+            if not old and not journaled:
+                raise Stop(
+                    f"[ERR] Node {new[0]} {NOT_EMPTY}\n*** Nothing to do: the cluster has no other nodes."
                 )
-            if current.keys() != planned_nodes(journaled).keys():
-                if options.dry_run or not session.accepts("Can I do this?"):
-                    return 0 if options.dry_run else 1
-            journaled.update(
-                seeds=seeds,
-                shards=[asdict(shard) for shard in shards],
-                members={shard.old: view.shard_of(shard.old) for shard in shards},
-                old=old,
-                new=current,
-            )
+            if is_resumed:
+                session.print_line(">>> Resuming the interrupted move")
+            shards = plan(session, view, new)
+            if is_resumed:
+                leaving = [address or node_id for node_id, address in old.items()]
+                session.print_line(f"  These nodes are reset and leave: {', '.join(leaving)}")
+            if options.dry_run:
+                return 0
+            if current.keys() != planned_nodes(journaled).keys() and not session.accepts("Can I do this?"):
+                return 1
+            journaled.update(seeds=seeds, shards=[asdict(shard) for shard in shards], old=old, new=current)
             journal.write(journaled)
             carry_out(session, view, new, shards)
             journal.write({**journaled, "is_retiring": True})
@@ -154,6 +153,31 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
             f"[OK] The cluster is at {', '.join(named)}. The {which} are empty and can be stopped."
         )
         return 0
+
+
+def without_slots(session: Session, named: Member, addresses: Sequence[Address]) -> Stop:
+    """The named node may be an old one that is reset already. It may also be mistyped, so the user decides."""
+    text = f"[ERR] The cluster of {named} has no slots, so there is nothing to move."
+    new: list[Member] = []
+    for address in addresses:
+        with suppress(Unreachable, Refused, NoCluster):  # the advised command reports it
+            new.append(join_member(session, address))
+    ClusterView(new).close()
+    joined = next((member for member in new if any(node.slots for node in member.known)), None)
+    if joined is None:
+        return Stop(text)
+    if len(new) == len(addresses) and ids_in(joined.known) == {member.node_id for member in new}:
+        return Stop(f"{text} If it has moved already, run `gossamer cluster check {joined}`.")
+    command = f"gossamer cluster move {joined} --to {' '.join(map(str, addresses))}"
+    return Stop(f"{text} To finish an interrupted move, run `{command}`.")
+
+
+def addresses_in(view: ClusterView, journaled: dict[str, Any]) -> dict[str, str]:
+    """The address of each node that a member or the journal knows, by ID. It is empty if another node answers there."""
+    nodes = [node for member in view.members for node in member.known if "handshake" not in node.flags]
+    listed = {node.node_id: "" if "noaddr" in node.flags else str(node.address) for node in nodes}
+    recorded: dict[str, str] = planned_nodes(journaled) | journaled.get("old", {})
+    return listed | recorded | {member.node_id: str(member) for member in view.members}
 
 
 # -- the journal --------------------------------------------------------------------------------------------
@@ -176,47 +200,33 @@ def planned_nodes(journaled: dict[str, Any]) -> dict[str, str]:
 def earlier_run(journaled: dict[str, Any], addresses: Sequence[Address], path: str) -> EarlierRun:
     old = {} if journaled.get("is_retiring") else journaled["old"]
     ids = frozenset([*old, *planned_nodes(journaled)])
-    return EarlierRun(ids, [*map(address_at, old.values()), *addresses], path)
+    return EarlierRun(ids, [*map(address_at, filter(None, old.values())), *addresses], path)
 
 
 # -- the plan -----------------------------------------------------------------------------------------------
 
 
 def plan(session: Session, view: ClusterView, new: Sequence[Member]) -> list[Shard]:
-    """Decide which new node replaces which old one. Raises Stop if that is impossible."""
-    primaries = serving(view.members)
-    check_newcomers(session, view, new)
+    """Decide which new node replaces which old one. One that is in a shard stays there. Raises Stop."""
+    if uncovered := view.uncovered():
+        raise view.lacks_primary(f"slots {ranges_text(uncovered)}")
+    primaries = [member for member in serving(view.members) if view.current_primary(member.node_id) is member]
+    groups: list[list[Member]] = [[] for _ in primaries]
+    newcomers = []
+    for member in new:
+        has_role = (member.me.slots or member.me.primary) and has_joined(view, member)
+        if has_role and (primary := view.current_primary(member.node_id)) in primaries:
+            groups[primaries.index(primary)].append(member)
+        elif not has_role:
+            newcomers.append(member)
+    if newcomers:
+        check_newcomers(session, view, newcomers)
     if len(new) < len(primaries):
         raise Stop(
             f"[ERR] {number_of(len(primaries), 'shard needs', 'shards need')} as many new nodes at least; "
             f"{number_of(len(new), 'was', 'were')} named."
         )
-    heirs, attached = choose_roles(new, len(primaries), {})
-    groups = [[heir, *(replica for replica, primary in attached if primary is heir)] for heir in heirs]
-    return report_plan(session, primaries, groups)
-
-
-def resumed_plan(
-    session: Session, view: ClusterView, new: Sequence[Member], journaled: dict[str, Any]
-) -> list[Shard]:
-    """The earlier plan, for each shard's current primary and the nodes that are named now."""
-    if uncovered := view.uncovered():
-        raise view.lacks_primary(f"slots {ranges_text(uncovered)}")
-    primaries = [member for member in serving(view.members) if view.current_primary(member.node_id) is member]
-    groups: list[list[Member]] = [[] for _ in primaries]
-    free = {member.node_id: member for member in new}
-    for shard in (Shard(**each) for each in journaled["shards"]):
-        former = journaled.get("members", {}).get(shard.old, [])
-        primary = view.current_primary(shard.old, [*shard.new_ids(), *former])
-        if primary is not None and primary in primaries:
-            ordered = [primary.node_id, *shard.new_ids()]  # a new node that has taken over stays the primary
-            groups[primaries.index(primary)] += [free.pop(node_id) for node_id in ordered if node_id in free]
-    if added := list(free.values()):
-        check_newcomers(session, view, added)
-        for member in new:
-            member.locate()
-        for member, index in zip(added, distribute(groups, added), strict=True):
-            groups[index].append(member)
+    fill_shards(groups, new, {})
     if not all(groups):
         raise Stop(
             f"[ERR] The shard of {primaries[groups.index([])]} has no new node: name another one in --to."
@@ -226,7 +236,7 @@ def resumed_plan(
 
 def check_newcomers(session: Session, view: ClusterView, new: Sequence[Member]) -> None:
     for member in new:
-        if member in view.members or not is_empty(member):
+        if member.databases() or member.me.slots or not (is_empty(member) or has_joined(view, member)):
             raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
         member.cluster_ids = view.members[0].cluster_ids
     problems = {problem for old in serving(view.members) for one in new if (problem := cannot_load(old, one))}

@@ -1,0 +1,130 @@
+"""A killed job is repeated on another machine, which does not have its journal."""
+
+import random
+import re
+import shutil
+
+import pytest
+
+from sim.tools.histories import check, scenarios, single_faults
+from sim.tools.kit import KitWorld
+from sim.tools.model import Model
+from sim.tools.scenarios.members import KEYS, cluster_of, shard_with
+from sim.tools.systems import Cluster, own_row, table_of
+
+pytestmark = pytest.mark.slow
+KILLED = 137
+# What a job says if the killed run had made its last change. The scenario's goal shows whether that is true.
+NOTHING_LEFT = re.compile("Nothing to do|has moved already|No such node|No dead node")
+
+
+@pytest.fixture
+def world():
+    with KitWorld() as running:
+        yield running
+
+
+def lose_journals(world):
+    shutil.rmtree(world.directory / "state", ignore_errors=True)
+
+
+def kill_at(world, line, word, count=1):
+    """Kill the command before a request, and delete its journal."""
+    seen = []
+
+    def kill(sock, data):
+        seen.extend([data] * (word in data))
+        if len(seen) == count:
+            sock.process.kill()
+
+    world.before_request.append(kill)
+    assert world.run(line).status == KILLED
+    world.before_request.remove(kill)
+    lose_journals(world)
+
+
+@pytest.mark.parametrize(
+    "name", ["create", "add-replica", "add-primary", "del-node", "forget", "move", "rolling"]
+)
+def test_a_job_resumes_from_the_cluster_after_a_kill_at_any_step(name, all_cases, monkeypatch):
+    kills = [case for case in single_faults(name) if case.faults[0].startswith("kill-tool")]
+    operate = scenarios()[name].operate
+
+    def operate_and_move_on(scenario):
+        operate(scenario)
+        if scenario.last.status == KILLED:
+            scenario.injector.wait_until_over()
+            lose_journals(scenario.world)
+            operate(scenario)
+            if "To finish an interrupted move" in scenario.last.text:
+                (words,) = scenario.advice_in(scenario.last)
+                scenario.last = scenario.world.run(words, "yes\n")
+            if NOTHING_LEFT.search(scenario.last.text):
+                scenario.last.status = 0
+
+    monkeypatch.setattr(scenarios()[name], "operate", operate_and_move_on)
+    for case in kills if all_cases else random.sample(kills, 1):
+        check(name, *case.faults)
+
+
+@pytest.mark.sample(2)
+@pytest.mark.parametrize(
+    ("word", "count"), [(b"MEET", 3), (b"REPLICATE", 2), (b"REPLICATE", 3), (b"FAILOVER", 2), (b"RESET", 3)]
+)
+def test_a_move_of_several_shards_keeps_the_roles_that_it_has_given(world, word, count):
+    cluster = cluster_of(world, "a0 a1, b0 b1")
+    model, old = Model(cluster, KEYS), list(cluster.servers)
+    new = [cluster.add_spare(f"n{number}") for number in range(4)]
+    model.start()
+    kill_at(world, f"cluster move {old[0]} --to {' '.join(map(str, new))} --yes", word, count)
+    placed = {server for server in shard_with(cluster) if server in new}
+    seed = next(server for server in reversed(old) if len(table_of(server)) > 1)
+    move = f"cluster move {seed} --to {' '.join(map(str, reversed(new)))}"
+    assert "Resuming" in world.succeed(f"{move} --dry-run").text
+    assert world.run(move, "no\n").status == 1
+    world.succeed(move, "yes\n")
+    model.stop()
+    assert list(cluster.tables()) == new and not model.differences()
+    assert placed <= set(shard_with(cluster)) and len(shard_with(cluster)) == 2
+    assert all(len(table_of(server)) == 4 for server in new)
+
+
+def test_create_keeps_the_keys_and_roles_of_a_cluster_that_serves_already(world):
+    cluster = Cluster(world, (), 0)
+    nodes = [cluster.add_spare(f"n{number}") for number in range(6)]
+    kill_at(world, f"cluster create {' '.join(map(str, nodes))} --replicas 1 --yes", b"REPLICATE", 2)
+    model = Model(cluster, KEYS)
+    world.sleep(3)
+    assert world.until(lambda: nodes[3].info().get("master_link_status") == "up")
+    world.succeed(f"failover {nodes[0]} --step-down --yes")
+    create = f"cluster create {' '.join(map(str, reversed(nodes)))} --yes --replicas"
+    assert "is not empty" in world.run(f"{create} 0").text
+    assert (
+        "is not empty" in world.run(f"{create} 1".replace(f"{nodes[5]} ", f"{cluster.add_spare('x')} ")).text
+    )
+    report = world.succeed(f"{create} 1").text
+    assert report.count("1 additional replica(s)") == 3 and shard_with(cluster) == [nodes[3], nodes[0]]
+    assert not model.differences()
+
+
+def test_a_node_that_is_in_use_is_not_taken_for_a_half_added_one(world):
+    cluster = cluster_of(world, "a0 a1, n0 n1", (16384, 0))
+    other = Cluster(world, (16384, 0), 0, "other-")
+    seed, before = cluster.servers[0], [own_row(each) for each in world.servers.values()]
+    for server in [*cluster.servers, *other.servers]:
+        run = world.run(f"cluster add-node {server} {seed} --replica")
+        assert run.status == 1 and "is not empty" in run.text
+        assert ("in this cluster already" in run.text) == (server in cluster.servers)
+    for server in other.servers:
+        run = world.run(f"cluster move {seed} --to {server} --yes")
+        assert run.status == 1 and "is not empty" in run.text
+    assert [own_row(each) for each in world.servers.values()] == before
+
+
+def test_an_empty_primary_is_reset_while_the_cluster_still_knows_it(world):
+    primary, leaving, other = cluster_of(world, "a0, n0, n1", (16384, 0, 0)).servers
+    kill_at(world, f"cluster del-node {leaving} {leaving.id}", b"FORGET")
+    assert len(table_of(leaving)) == 1
+    assert "a node that stays" in world.succeed(f"cluster del-node {leaving} {leaving.id}").text
+    world.succeed(f"cluster del-node {other} {leaving.id}")
+    assert [len(table_of(each)) for each in (primary, leaving, other)] == [2, 1, 2]
