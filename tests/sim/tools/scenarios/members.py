@@ -525,20 +525,9 @@ MUTANTS = [
         "lost",
     ),
     Mutant(
-        "move-names-old-primary",
-        edit(
-            replace_nodes,
-            "resumed_plan",
-            "view.current_primary(shard.old, [*shard.new_ids(), *former])",
-            "view.find(shard.old)",
-        ),
-        Case("move", ("destroy:a0@n0 CLUSTER REPLICATE#1",)),
-        "dead end",
-    ),
-    Mutant(
-        "move-needs-dead-new-node",
-        edit(replace_nodes, "is_same_move", "not earlier.isdisjoint(named)", "False"),
-        Case("move", ("destroy:n0@n0 CLUSTER FAILOVER#1",)),
+        "move-ignores-present-roles",
+        edit(replace_nodes, "plan", "member.me.slots or member.me.primary", "False"),
+        Case("move", ("kill-tool@n0 CLUSTER FAILOVER#1",)),
         "dead end",
     ),
     Mutant(
