@@ -158,10 +158,12 @@ def try_azure(source, target, directory):
     with azurite(directory) as environment:
         os.environ.update(environment)
         jobs.pass_all(roots)
+        jobs.root = roots[0]
+        jobs.passes(Jobs.wrong_container)
         os.environ["AZURE_STORAGE_SAS_KEY"] = container_sas()
         del os.environ["AZURE_STORAGE_ACCOUNT_KEY"]
         jobs.root = f"{roots[0]}/sas"
-        for step in (Jobs.check, Jobs.backup, Jobs.wrong_container):
+        for step in (Jobs.check, Jobs.backup):
             jobs.passes(step)
 
 

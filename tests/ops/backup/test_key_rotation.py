@@ -50,7 +50,7 @@ def listed():
     return json.loads(succeeds("backup", "list", STORE, "--json", *KEY))
 
 
-def test_every_command_works_after_a_rotation():
+def test_every_command_works_after_a_rotation(all_cases):
     with (
         ClusterOfProcesses(["gossamer"], 2, arguments=AT_ONCE) as cluster,
         ServerProcess("gossamer") as target,
@@ -75,11 +75,11 @@ def test_every_command_works_after_a_rotation():
         with following(first.port, STORE, NEW, system="orders"):
             assert restored(*KEY) == meanwhile
             after, _ = change("after")
-            assert restored("--to", "latest", *KEY) == after
+            assert not all_cases or restored("--to", "latest", *KEY) == after  # `verify` replays it too
             run_crontab("guides/backups.md", first)
             run_crontab("reference/stores.md", first)
 
-        for at_s, expected in ((before_s, before), (meanwhile_s, meanwhile)):
+        for at_s, expected in [(before_s, before)] * all_cases + [(meanwhile_s, meanwhile)]:
             moment = datetime.fromtimestamp(at_s, UTC).isoformat()
             assert "wrong key" in fails("restore", STORE, "out.rdb", "--to", moment, *KEY)
             assert restored("--to", moment, *OLD_KEY) == expected

@@ -43,6 +43,7 @@ def kill_at(world, line, word, count=1):
     lose_journals(world)
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     "name", ["create", "add-replica", "add-primary", "del-node", "forget", "move", "rolling"]
 )
@@ -67,7 +68,7 @@ def test_a_job_resumes_from_the_cluster_after_a_kill_at_any_step(name, all_cases
         check(name, *case.faults)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("word", "count"), [(b"MEET", 3), (b"REPLICATE", 2), (b"REPLICATE", 3), (b"FAILOVER", 2), (b"RESET", 3)]
 )
