@@ -9,7 +9,7 @@ import pytest
 from gossamer.base.copies import Copy
 from gossamer.ops.backup.archive import KeyCount, SegmentWriter, stream_folder
 from gossamer.ops.backup.records import NAME_FORM, Manifest, backups_in, write_manifest
-from gossamer.ops.backup.replay import ReplayedSnapshot
+from gossamer.ops.backup.replay import Replay
 from gossamer.ops.backup.states import State, in_order
 from gossamer.ops.stores.stores import open_location
 from gossamer.resp.requests import request_bytes
@@ -92,14 +92,14 @@ def archived_minutes(server, path, count):
 @pytest.mark.processes
 def test_a_replay_checks_each_minutes_key_count_without_waiting(server, tmp_path, monkeypatch):
     archived_minutes(server, tmp_path, 200)
-    receive, timeouts = ReplayedSnapshot.receive, []
+    receive, timeouts = Replay.receive, []
 
     def recording(replay):
         if replay.offset:  # the snapshot is loaded
             timeouts.append(replay.peer.gettimeout())
         return receive(replay)
 
-    monkeypatch.setattr(ReplayedSnapshot, "receive", recording)
+    monkeypatch.setattr(Replay, "receive", recording)
     succeeds("restore", tmp_path, server, "--to", "latest", "--replace")
     assert do(server, "DBSIZE") == 201
     assert len(timeouts) >= 200 and sum(map(bool, timeouts)) < 50

@@ -1,7 +1,9 @@
 """`restore --undo-flush` on the AOFs of running servers, and on made-up ones."""
 
+import errno
 import re
 import shutil
+from contextlib import closing
 from unittest import mock
 
 import pytest
@@ -10,6 +12,7 @@ from gossamer.ops.backup.restore import ServerRestore
 from gossamer.ops.common.client import encode
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.files.aof_flushes import FlushSearch
+from gossamer.ops.files.aof_reading import OpenAof
 from gossamer.persistence.aof_format import ChecksumState
 from support.servers import ServerProcess, wait_until
 from support.systems.quorum import Servers
@@ -126,7 +129,8 @@ def test_in_a_quorum_the_writes_of_the_same_batch_come_back(tmp_path):
 )
 def test_only_flushes_that_may_have_deleted_keys_are_found(tmp_path, commands, found):
     (path := tmp_path / "appendonly.aof").write_bytes(logged(*commands) + b"*3\r\n$3\r\nSE")
-    search = FlushSearch([str(path)], Progress())
+    with closing(OpenAof(str(path))) as aof:
+        search = FlushSearch(aof, Progress())
     assert [(each.databases, each.is_certain) for each in search.flushes] == found and not search.damage
 
 
@@ -136,3 +140,16 @@ def test_writes_that_fail_their_checksum_are_not_restored(tmp_path):
     (tmp_path / "appendonly.aof").write_bytes(content.replace(b"right", b"wrong") + sums.line())
     assert "before the damage" in fails("restore", tmp_path, tmp_path / "keys.rdb", "--undo-flush")
     assert not (tmp_path / "keys.rdb").exists()
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("can_link", [True, False])
+def test_the_aof_is_copied_only_to_keep_it_where_it_cannot_be_linked(tmp_path, state, monkeypatch, can_link):
+    (path := tmp_path / "appendonly.aof").write_bytes(content := logged("SET a 1", "FLUSHALL"))
+    if not can_link:
+        monkeypatch.setattr("os.link", mock.Mock(side_effect=OSError(errno.EXDEV, "another file system")))
+    with ServerProcess("gossamer") as server:
+        succeeds("restore", path, server, "--undo-flush")
+        assert do(server, "GET a") == b"1"
+    [kept] = state.rglob("*.aof")
+    assert kept.samefile(path) == can_link and kept.read_bytes() == path.read_bytes() == content

@@ -64,7 +64,6 @@ CHANGES = re.compile(
     r"|\b(fork|start_connected|link_program|make_private_directory|files\.replace)\("
 )
 EXEMPT = {
-    "ops/backup/aof_source.py": "a temporary copy",
     "ops/backup/scratch_watchdog.py": "removes the directory of a temporary server",
     "ops/backup/scratch.py": "a temporary server",
     "ops/common/console.py": "/dev/null",
@@ -73,7 +72,6 @@ EXEMPT = {
     "ops/common/tunnel.py": "ssh as a transport",
     "ops/data/growing_snapshot.py": "appends to a file that WholeFile has created",
     "ops/data/saved_keys.py": "merges and removes its own files, which WholeFile has created",
-    "ops/files/aof_flushes.py": "cuts a temporary copy",
     "ops/stores/sftp.py": "ssh as a transport",
     "ops/shell/terminal.py": "the history",
     "ops/shell/terminal_shell.py": "the pager",

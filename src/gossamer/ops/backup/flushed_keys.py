@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import os
 import shutil
-from tempfile import TemporaryDirectory
+from contextlib import closing, suppress
 from typing import Final
 
-from gossamer.ops.backup.aof_source import copy_aof, replayed
+from gossamer.ops.backup.aof_source import replayed
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
@@ -19,12 +19,14 @@ from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import without_passwords
-from gossamer.ops.common.whole_file import sync_directory
-from gossamer.ops.data.aof_files import PART_SUFFIXES, files_of, only_aof_at
+from gossamer.ops.common.whole_file import WholeFile, sync_directory
+from gossamer.ops.data.aof_files import PART_SUFFIXES, only_aof_at
 from gossamer.ops.data.dataset import DataError, Part, PrintLine
-from gossamer.ops.data.removed_keys import NOWHERE, default_directory, write_copy
+from gossamer.ops.data.removed_keys import NOWHERE, PRIVATE, default_directory
 from gossamer.ops.files.aof_flushes import AofFlush, FlushSearch
+from gossamer.ops.files.aof_reading import FilePrefix, OpenAof
 from gossamer.ops.files.check_rdb import time_text
+from gossamer.system.files import sync_file
 
 KEPT_PREFIX: Final = "flushed-aof-"
 LISTED: Final = 10  # of the latest flushes, and as many of the largest
@@ -34,24 +36,23 @@ def flushed_keys(
     path: str, options: BackupRestoreOptions, keeps_copy: bool, progress: Progress, print_line: PrintLine
 ) -> Part:
     """Raises DataError, LocationError and OSError."""
-    aof = aof_at(path)
-    with TemporaryDirectory(prefix="gossamer-", ignore_cleanup_errors=True) as directory:
-        copy = copy_aof(aof, directory)
-        search = FlushSearch(files_of(copy), progress)
+    with closing(OpenAof(aof_at(path))) as aof:
+        search = FlushSearch(aof, progress)
         flush = chosen_flush(path, search, options, print_line)
         print_line(f"{'would undo' if options.dry_run else 'undoing'} {flush}")
         if search.swapped_after >= flush.number:
             print_line(
                 "warning: SWAPDB has run since; the keys return to the database numbers that they had before"
             )
-        is_kept = os.path.basename(os.path.dirname(os.path.abspath(aof))).startswith(KEPT_PREFIX)
+        is_kept = os.path.basename(os.path.dirname(os.path.abspath(aof.path))).startswith(KEPT_PREFIX)
         if keeps_copy and not (is_kept or options.dry_run or options.removed_directory == NOWHERE):
-            kept = keep_copy(copy, options.removed_directory or default_directory())
+            kept = keep_copy(aof, options.removed_directory or default_directory())
             print_line(
                 f"if the server rewrites its AOF before you have all keys, restore from this copy: {kept}"
             )
-        search.reduce_to(flush)
-        return replayed(f"{os.path.abspath(aof)} before flush {flush.number}", copy).part()
+            print_line("note: do not edit that copy: its files may be hard links to those of the AOF")
+        name = f"{os.path.abspath(aof.path)} before flush {flush.number}"
+        return replayed(name, aof, options.replay_server, progress, search.cut_for(flush)).part()
 
 
 def aof_at(path: str) -> str:
@@ -73,7 +74,7 @@ def chosen_flush(
     """Nothing tells an intended flush from an accident, so the user chooses among several."""
     flushes = [each for each in search.flushes if options.db < 0 or options.db in each.databases]
     if search.damage:
-        print_line(f"warning: {search.damage} (see gossamer check-aof)")
+        print_line(f"warning: {search.damage}")
     if not flushes:
         where = f" in database {options.db}" if options.db >= 0 else ""
         when = f" at {time_text(search.rewritten_s)}" if search.rewritten_s >= 0 else ""
@@ -96,20 +97,36 @@ def chosen_flush(
     )
 
 
-def keep_copy(aof: str, directory: str) -> str:
-    """Copy an AOF durably into a new private folder. A manifest comes last, so a partial copy is no AOF."""
+def keep_copy(aof: OpenAof, directory: str) -> str:
+    """Keep an AOF durably in a new private folder. A manifest comes last, so a partial copy is no AOF."""
     name = f"{KEPT_PREFIX}{runtime.utc_now():%Y%m%d-%H%M%S}-{runtime.token_hex(4)}"
     folder = os.path.abspath(os.path.join(directory, name))
     check_change(f"write {folder}")
     try:
         os.makedirs(folder, 0o700)
         with cleanup_on_error(lambda: shutil.rmtree(folder, ignore_errors=True)):
-            for path in dict.fromkeys([*files_of(aof), aof]):
-                write_copy(path, os.path.join(folder, os.path.basename(path)))
+            for file in aof.files:
+                keep_file(file, os.path.join(folder, os.path.basename(file.path)))
+            if aof.manifest:
+                with WholeFile(os.path.join(folder, os.path.basename(aof.path)), PRIVATE) as manifest:
+                    manifest.write(aof.manifest)
             sync_directory(folder)
     except OSError as error:
         raise DataError(
             f"nothing was changed, because no copy of the AOF can be kept: {error}. "
             f"Pass --save-removed with another directory, or with {NOWHERE}"
         ) from None
-    return os.path.join(folder, os.path.basename(aof))
+    return os.path.join(folder, os.path.basename(aof.path))
+
+
+def keep_file(file: FilePrefix, path: str) -> None:
+    """A hard link needs no space, and suffices: a rewrite writes new files, and unlinks the old ones."""
+    with suppress(OSError):  # the link is on another file system or forbidden, or the file is gone
+        os.link(os.path.realpath(file.path), path)
+        if os.path.samestat(os.stat(path), os.fstat(file.fileno())):
+            sync_file(file.fileno())
+            sync_directory(path)
+            return
+    with WholeFile(path, PRIVATE) as copy:
+        for data in file.chunks(0, file.size_bytes):
+            copy.write(data)

@@ -66,7 +66,7 @@ class Choice:
     key: bytes | None = None
     to_ms: int = NEWEST_SNAPSHOT  # or LATEST, or a point in time
     system: str = ""
-    replay_server: str = ""  # the command that starts the server which replays an archive; empty: Gossamer
+    replay_server: str = ""  # the command that starts the server which replays writes; empty: Gossamer
     scans: bool = False  # read a live system by SCAN and DUMP even if replication is allowed
     allows_loss: bool = False
     allows_shrink: bool = False  # accept a source that was emptied, or lost writes in a restart
@@ -150,7 +150,7 @@ def parts_of(
         if location.kind is Kind.SERVER:
             parts = LiveSource(parse_target(word, access), print_line, choice.scans, scope).parts()
         elif location.kind is Kind.AOF:
-            parts = [aof_source(word).part()]
+            parts = [aof_source(word, choice.replay_server).part()]
         else:
             sources = sources_at(location, access)
             for source in sources:

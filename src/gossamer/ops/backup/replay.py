@@ -1,45 +1,244 @@
-"""Replays a replication stream that `backup follow` stored on top of its snapshot.
+"""Replays recorded writes on top of a snapshot: those of a backup's archive, and those of an append-only file (AOF).
 
 This process acts as the primary of a temporary server. As a replica, that server does not delete keys which
 have expired since. It is not a cluster node, so the commands of atomic slot migration are interpreted here.
-Redis before 7.0 replicates relative TTLs; they are counted from the arrival of the write.
+Redis before 7.0 records relative TTLs; they are counted from the time that the caller gives for the write.
+
+Invariant: if the server cannot apply a write, the replay fails.
 """
 
 from __future__ import annotations
 
 import itertools
 import socket
-from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, closing, suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
+from gossamer.base.errors import CorruptError
 from gossamer.ops.backup.archive import Frame, KeyCount
 from gossamer.ops.backup.migration_events import MigrationEvent, migration_event, slots_in
 from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.scratch import ANSWER_S, POLL_S, START_S, ScratchServer
-from gossamer.ops.backup.unknown_commands import remedy_for, unknown_among
+from gossamer.ops.backup.unknown_commands import INTERPRETED, remedy_for, unknown_among
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.replication import ReplicationStatus
-from gossamer.ops.data.dataset import TIME_MAX_MS, Part
+from gossamer.ops.data.dataset import TIME_MAX_MS, DataError, Part
 from gossamer.ops.data.reader import Discarding
+from gossamer.ops.data.recorded_writes import RELATIVE_TTL, Command, Piece, WriteScanner
 from gossamer.ops.data.write_stream import WriteStream, first_database
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES
 from gossamer.rdb.payload import with_footer
 from gossamer.rdb.transfer.entries import EntryReader
-from gossamer.resp.write_stream import StreamEncoder, relative_ttl_index
+from gossamer.resp.requests import request_bytes
 
 READ_BYTES: Final = 1 << 18
 PROMPT_CHECKS: Final = 8
 HISTORY: Final = b"b" * 40
-INTERPRETED: Final = frozenset(  # see `apply_write`
-    b"TRIMSLOTS SFLUSH CLUSTER RESTORE RESTORE-ASKING EXPIRE PEXPIRE SETEX PSETEX".split()
-)
+MEMORY_CHECK_BYTES: Final = 4 << 20
 ADVICE: Final = (
     "for data of modules, install their extras or name a server that has them with --replay-server"
 )
+
+
+class Replay:
+    """The link to the temporary server. Call `load`, and then `apply` with the pieces of `scanner`."""
+
+    def __init__(self, server: ScratchServer, peer: socket.socket, memory_limit_bytes: int) -> None:
+        self.server = server
+        self.peer = peer
+        self.memory_limit_bytes = memory_limit_bytes  # 0: none. A replica ignores maxmemory.
+        self.unchecked_bytes = 0
+        self.scanner = WriteScanner(INTERPRETED)
+        self.outgoing = bytearray()
+        self.offset = 0
+        self.drops_failed_imports = True  # whether to delete the keys of a failed slot import
+        self.imports: dict[bytes, set[int]] = {}  # the slots of each unfinished atomic import
+
+    def receive(self) -> bytes:
+        if data := self.peer.recv(READ_BYTES):
+            return data
+        raise ConnectionError
+
+    def load(self, snapshot: Readable, size_bytes: int, progress: Progress) -> None:
+        self.peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.peer.settimeout(ANSWER_S)
+        requests, name = WriteStream(), b""
+        while name != b"PSYNC":
+            for argv in requests.commands(self.receive()):
+                name = argv[0]
+                if name != b"PSYNC":
+                    self.peer.sendall(b"+PONG\r\n" if name == b"PING" else b"+OK\r\n")
+        self.peer.sendall(b"+FULLRESYNC %b 0\r\n$%d\r\n" % (HISTORY, size_bytes))
+
+        def pass_on(size: int) -> bytes:
+            data = snapshot.read(size)
+            self.transmit(data)
+            progress.advance(len(data))
+            return data
+
+        try:
+            reader = EntryReader(pass_on, False, Discarding())
+            reader.batch(1)
+            while pass_on(READ_BYTES):
+                pass
+        except ConnectionError:
+            while snapshot.read(READ_BYTES):  # if it is damaged, its own checksum gives the better message
+                pass
+            raise
+        self.scanner.db_index = first_database(dict(reader.aux()))
+        self.wait()
+
+    def apply(self, pieces: Iterable[Piece], at_ms: int) -> None:
+        """`at_ms` is when the source has made these writes, by its own clock."""
+        for piece in pieces:
+            if isinstance(piece, Command):
+                self.interpret(piece, at_ms)
+            else:
+                self.outgoing += piece
+        if len(self.outgoing) >= READ_BYTES:
+            self.flush()
+
+    def finish(self) -> None:
+        self.wait()
+        self.check_memory()
+        if self.server.info("stats").required_number("unexpected_error_replies"):
+            raise self.server.failure(f"could not replay some writes ({self.advice()})")
+
+    def advice(self) -> str:
+        unknown = unknown_among(self.scanner.names)
+        return remedy_for(unknown) if unknown else ADVICE
+
+    def interpret(self, command: Command, at_ms: int) -> None:
+        match argv := command.argv:
+            case [b"RESTORE" | b"RESTORE-ASKING" as name, key, ttl, payload, *options]:
+                if payload.endswith(bytes(8)):  # Redis omits the checksum in a migration
+                    version = int.from_bytes(payload[-10:-8], "little")
+                    payload = with_footer(payload[:-PAYLOAD_FOOTER_BYTES], version)
+                if ttl != b"0" and b"ABSTTL" not in map(bytes.upper, options):
+                    ttl, options = expiry_time(at_ms, ttl, False), [*options, b"ABSTTL"]
+                self.send([name, key, ttl, payload, *options])
+            case [b"EXPIRE" | b"PEXPIRE" as name, key, ttl, *options]:
+                self.send([b"PEXPIREAT", key, expiry_time(at_ms, ttl, name == b"EXPIRE"), *options])
+            case [b"SETEX" | b"PSETEX" as name, key, ttl, value]:
+                self.set_expiring(key, value, expiry_time(at_ms, ttl, name == b"SETEX"))
+            case [b"SET", key, value, *options]:
+                for option, ttl in itertools.pairwise(options):
+                    if option in RELATIVE_TTL and ttl.isdigit():
+                        return self.set_expiring(key, value, expiry_time(at_ms, ttl, option.upper() == b"EX"))
+                self.send(argv)
+            case [b"TRIMSLOTS", _, _, *bounds] | [b"SFLUSH", *bounds]:
+                self.delete_slots(slots_in(bounds), command)
+            case [b"CLUSTER", subcommand, slot, *_] if subcommand.upper() == b"FLUSHSLOT":
+                self.delete_slots(slots_in([slot, slot]), command)
+            case [b"CLUSTER", *_]:
+                if event := migration_event(argv):
+                    self.record_migration(event, command)
+            case [b"PING" | b"REPLCONF", *_]:
+                pass
+            case _:
+                self.send(argv)
+
+    def set_expiring(self, key: bytes, value: bytes, at_ms: bytes) -> None:
+        """Send two commands, because a --replay-server before Redis 6.2 has no PXAT."""
+        self.send([b"SET", key, value])
+        self.send([b"PEXPIREAT", key, at_ms])
+
+    def record_migration(self, event: MigrationEvent, command: Command) -> None:
+        if not event.is_over:
+            self.imports[event.name] = event.imported
+        elif (slots := self.imports.pop(event.name, None)) and event.drops_keys and self.drops_failed_imports:
+            self.delete_slots(slots, command)
+
+    def importing(self) -> set[int]:
+        return set().union(*self.imports.values())
+
+    def delete_slots(self, slots: set[int], command: Command) -> None:
+        if command.is_in_transaction:  # its earlier writes may have added keys
+            self.send([b"EXEC"])
+        self.wait()
+        for db_index, keys in itertools.groupby(list(self.keys_in(slots)), key=lambda name: name[0]):
+            self.send([b"SELECT", b"%d" % db_index])
+            for _, key in keys:
+                self.send([b"DEL", key])
+        self.send([b"SELECT", b"%d" % command.db_index])
+        if command.is_in_transaction:
+            self.send([b"MULTI"])
+
+    def keys_in(self, slots: set[int]) -> Iterator[tuple[int, bytes]]:
+        """Yield the keys in these slots. They are read from a snapshot, because SCAN would hide expired keys."""
+        with closing(self.server.snapshot()) as snapshot:
+            reader = EntryReader(snapshot.read, True, Discarding())
+            while batch := reader.batch(READ_BYTES):
+                yield from ((entry.db_index, entry.key) for entry in batch if key_slot(entry.key) in slots)
+
+    def send(self, argv: list[bytes]) -> None:
+        self.outgoing += request_bytes(argv)
+        if len(self.outgoing) >= READ_BYTES:
+            self.flush()
+
+    def flush(self) -> None:
+        self.transmit(self.outgoing)
+        self.offset += len(self.outgoing)
+        self.outgoing = bytearray()
+
+    def transmit(self, data: bytes | bytearray) -> None:
+        self.peer.sendall(data)
+        self.unchecked_bytes += len(data)
+        if self.unchecked_bytes >= MEMORY_CHECK_BYTES:
+            self.check_memory()
+
+    def check_memory(self) -> None:
+        self.unchecked_bytes, limit_bytes = 0, self.memory_limit_bytes
+        if limit_bytes and self.server.info("memory").required_number("used_memory") > limit_bytes:
+            raise DataError("it does not fit into memory")
+
+    def wait(self) -> None:
+        """Wait until the server has applied everything. It closes the connection if it cannot.
+
+        The server reads more of the stream whenever it answers, so the first checks need no pause.
+        """
+        self.flush()
+        for checks in itertools.count():
+            self.peer.settimeout(0 if checks < PROMPT_CHECKS else POLL_S)
+            with suppress(TimeoutError, BlockingIOError):
+                self.receive()
+            status = ReplicationStatus(self.server.info("replication"))
+            if status.is_linked and status.offset == self.offset:
+                break
+        self.peer.settimeout(ANSWER_S)
+
+
+def expiry_time(at_ms: int, ttl: bytes, is_in_seconds: bool) -> bytes:
+    """An invalid TTL is returned unchanged, for the server to reject."""
+    if not ttl.removeprefix(b"-").isdigit():
+        return ttl
+    return b"%d" % min(at_ms + int(ttl) * (1000 if is_in_seconds else 1), TIME_MAX_MS)
+
+
+@contextmanager
+def replaying(
+    name: str, start: Callable[[list[str]], ScratchServer], link: ExitStack, memory_limit_bytes: int = 0
+) -> Iterator[Replay]:
+    """When the block ends, the server has applied everything. Raises DataError.
+
+    `start` gets the server's directives. The server gives snapshots until `link` is closed.
+    """
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+        server = start(["--replicaof", "127.0.0.1", str(port), "--repl-diskless-load", "on-empty-db"])
+        listener.settimeout(START_S)
+        replay = None
+        try:
+            replay = Replay(server, link.enter_context(listener.accept()[0]), memory_limit_bytes)
+            yield replay
+            replay.finish()
+        except (ConnectionError, TimeoutError, Unreachable):
+            raise server.failure(f"cannot replay {name} ({replay.advice() if replay else ADVICE})") from None
 
 
 class ReplayedSnapshot:
@@ -58,171 +257,48 @@ class ReplayedSnapshot:
         program: str,
     ) -> None:
         self.part = part
-        # Whether to delete the keys of a failed slot import. Not for old Gossamer releases, whose backups have no
-        # checkpoints: they could keep such keys, and sent DEL for those they dropped.
-        self.drops_failed_imports = manifest.has_checkpoints or manifest.server.startswith("valkey 9")
-        self.offset = 0
-        self.arrived_ms = 0  # when the writes that are being replayed were received
-        self.clock_lead_ms = snapshot.clock_lead_ms
-        self.outgoing = StreamEncoder(0)
-        self.progress = progress
-        self.imports: dict[bytes, set[int]] = {}  # the slots of each unfinished atomic import
         with ExitStack() as resources:
-            with socket.create_server(("127.0.0.1", 0)) as listener:
-                arguments = ["--replicaof", "127.0.0.1", str(listener.getsockname()[1])]
-                self.server = resources.enter_context(ScratchServer(manifest.server, arguments, program))
-                listener.settimeout(START_S)
-                try:
-                    self.peer = resources.enter_context(listener.accept()[0])
-                    self.peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                    self.send_snapshot(snapshot)
-                    self.send_stream(stream)
-                except (ConnectionError, TimeoutError, Unreachable):
-                    raise self.server.failure(f"cannot replay {snapshot.name} ({self.advice()})") from None
-            part.key_estimate = self.server.key_count()
-            part.importing = self.importing()
-            self.read = resources.enter_context(closing(self.server.snapshot())).read
+
+            def start(directives: list[str]) -> ScratchServer:
+                return resources.enter_context(ScratchServer(manifest.server, directives, program))
+
+            with replaying(snapshot.name, start, resources) as replay:
+                # Old Gossamer releases, whose backups have no checkpoints, could keep the keys of a failed import.
+                # They sent DEL for those that they dropped.
+                replay.drops_failed_imports = manifest.has_checkpoints or manifest.server.startswith(
+                    "valkey 9"
+                )
+                with closing(snapshot.opener()) as source:
+                    replay.load(source, snapshot.size_bytes, progress)
+                self.send_stream(replay, stream, snapshot.clock_lead_ms, progress)
+            part.key_estimate = replay.server.key_count()
+            part.importing = replay.importing()
+            self.read = resources.enter_context(closing(replay.server.snapshot())).read
             self.close = resources.pop_all().close
 
-    def advice(self) -> str:
-        unknown = unknown_among(self.outgoing.names)
-        return remedy_for(unknown) if unknown else ADVICE
-
-    def receive(self) -> bytes:
-        if data := self.peer.recv(READ_BYTES):
-            return data
-        raise ConnectionError
-
-    def send_snapshot(self, snapshot: Part) -> None:
-        self.peer.settimeout(ANSWER_S)
-        requests, name = WriteStream(), b""
-        while name != b"PSYNC":
-            for argv in requests.commands(self.receive()):
-                name = argv[0]
-                if name != b"PSYNC":
-                    self.peer.sendall(b"+PONG\r\n" if name == b"PING" else b"+OK\r\n")
-        self.peer.sendall(b"+FULLRESYNC %b 0\r\n$%d\r\n" % (HISTORY, snapshot.size_bytes))
-        with closing(snapshot.opener()) as source:
-
-            def pass_on(size: int) -> bytes:
-                data = source.read(size)
-                self.peer.sendall(data)
-                self.progress.advance(len(data))
-                return data
-
-            reader = EntryReader(pass_on, True, Discarding())
-            while reader.batch(READ_BYTES):
-                pass
-            while pass_on(READ_BYTES):
-                pass
-        self.outgoing.db_index = first_database(dict(reader.aux()))
-        self.wait()
-
-    def send_stream(self, stream: Iterable[Frame | KeyCount]) -> None:
-        writes = WriteStream(self.outgoing.db_index)
+    def send_stream(
+        self, replay: Replay, stream: Iterable[Frame | KeyCount], clock_lead_ms: int, progress: Progress
+    ) -> None:
         for item in stream:
             if isinstance(item, KeyCount):
-                self.reconcile(item)
+                self.reconcile(replay, item)
                 continue
-            self.arrived_ms, data = item
-            self.outgoing.add_units(writes.units(data), INTERPRETED, self.apply_write)
-            self.progress.advance(len(data))
-            if self.outgoing.size_bytes() >= READ_BYTES:
-                self.flush()
-        self.wait()
-        if self.server.info("stats").required_number("unexpected_error_replies"):
-            raise self.server.failure(f"could not replay some writes ({self.advice()})")
+            arrived_ms, data = item
+            try:
+                replay.scanner.feed(data)
+            except CorruptError as error:
+                raise DataError(f"the replication stream is damaged: {error.reason}") from None
+            replay.apply(replay.scanner.pieces(), arrived_ms + clock_lead_ms)
+            progress.advance(len(data))
 
-    def reconcile(self, source: KeyCount) -> None:
+    def reconcile(self, replay: Replay, source: KeyCount) -> None:
         """Record the first offset at which the replay has fewer, or more, keys than the source had."""
-        self.wait()
-        keys = self.server.key_count()
+        replay.wait()
+        keys = replay.server.key_count()
         text = (
             f"at offset {source.offset} the source had {number_of(source.keys, 'key')} and the replay {keys}"
         )
         if keys < source.keys:
             self.part.missing = self.part.missing or text
-        elif keys > source.keys and not self.importing():  # a server does not count what it is importing
+        elif keys > source.keys and not replay.importing():  # a server does not count what it is importing
             self.part.surplus = self.part.surplus or text
-
-    def apply_write(self, db_index: int, argv: list[bytes]) -> None:
-        match argv:
-            case [b"TRIMSLOTS", _, _, *bounds] | [b"SFLUSH", *bounds]:
-                self.delete_slots(slots_in(bounds))
-            case [b"CLUSTER", subcommand, slot, *_] if subcommand.upper() == b"FLUSHSLOT":
-                self.delete_slots({int(slot)})
-            case [b"CLUSTER", *_]:
-                if event := migration_event(argv):
-                    self.record_migration(event)
-            case [b"RESTORE" | b"RESTORE-ASKING" as name, key, ttl, payload, *options]:
-                if payload.endswith(bytes(8)):  # Redis omits the checksum in a migration
-                    version = int.from_bytes(payload[-10:-8], "little")
-                    payload = with_footer(payload[:-PAYLOAD_FOOTER_BYTES], version)
-                if int(ttl) and b"ABSTTL" not in map(bytes.upper, options):
-                    ttl, options = self.expiry_time(ttl, False), [*options, b"ABSTTL"]
-                self.send(db_index, [name, key, ttl, payload, *options])
-            case [b"EXPIRE" | b"PEXPIRE" as name, key, ttl, *_]:
-                self.send(db_index, [b"PEXPIREAT", key, self.expiry_time(ttl, name == b"EXPIRE")])
-            case [b"SETEX" | b"PSETEX" as name, key, ttl, value]:
-                self.set_expiring(db_index, key, value, self.expiry_time(ttl, name == b"SETEX"))
-            case [b"SET", key, value, *_] if at := relative_ttl_index(argv):
-                self.set_expiring(
-                    db_index, key, value, self.expiry_time(argv[at + 1], argv[at].upper() == b"EX")
-                )
-            case _:
-                self.send(db_index, argv)
-
-    def expiry_time(self, ttl: bytes, is_in_seconds: bool) -> bytes:
-        ttl_ms = int(ttl) * (1000 if is_in_seconds else 1)
-        return b"%d" % min(self.arrived_ms + self.clock_lead_ms + ttl_ms, TIME_MAX_MS)
-
-    def set_expiring(self, db_index: int, key: bytes, value: bytes, at_ms: bytes) -> None:
-        """Send two commands, because a --replay-server before Redis 6.2 has no PXAT."""
-        self.send(db_index, [b"SET", key, value])
-        self.send(db_index, [b"PEXPIREAT", key, at_ms])
-
-    def record_migration(self, event: MigrationEvent) -> None:
-        if not event.is_over:
-            self.imports[event.name] = event.imported
-        elif (slots := self.imports.pop(event.name, None)) and event.drops_keys and self.drops_failed_imports:
-            self.delete_slots(slots)
-
-    def importing(self) -> set[int]:
-        return set().union(*self.imports.values())
-
-    def delete_slots(self, slots: set[int]) -> None:
-        self.wait()
-        for db_index, key in list(self.keys_in(slots)):
-            self.send(db_index, [b"DEL", key])
-
-    def keys_in(self, slots: set[int]) -> Iterator[tuple[int, bytes]]:
-        """Yield the keys in these slots. They are read from a snapshot, because SCAN would hide expired keys."""
-        with closing(self.server.snapshot()) as snapshot:
-            reader = EntryReader(snapshot.read, True, Discarding())
-            while batch := reader.batch(READ_BYTES):
-                yield from ((entry.db_index, entry.key) for entry in batch if key_slot(entry.key) in slots)
-
-    def send(self, db_index: int, argv: list[bytes]) -> None:
-        self.outgoing.add(db_index, argv)
-        if self.outgoing.size_bytes() >= READ_BYTES:
-            self.flush()
-
-    def flush(self) -> None:
-        data = self.outgoing.pop_bytes()
-        self.peer.sendall(data)
-        self.offset += len(data)
-
-    def wait(self) -> None:
-        """Wait until the server has applied everything. It closes the connection if it cannot.
-
-        The server reads more of the stream whenever it answers, so the first checks need no pause.
-        """
-        self.flush()
-        for checks in itertools.count():
-            self.peer.settimeout(0 if checks < PROMPT_CHECKS else POLL_S)
-            with suppress(TimeoutError, BlockingIOError):
-                self.receive()
-            status = ReplicationStatus(self.server.info("replication"))
-            if status.is_linked and status.offset == self.offset:
-                break
-        self.peer.settimeout(ANSWER_S)

@@ -142,7 +142,8 @@ def run_compare(
         def side(word: str, keys: Scope, choice: Choice) -> Side:
             if word in servers:
                 return resources.enter_context(live_side(servers[word], keys, print_error, shard=shard))
-            return Side(parts_of(word, access, choice if word in stores else Choice(), print_error))
+            choice = choice if word in stores else Choice(replay_server=choice.replay_server)
+            return Side(parts_of(word, access, choice, print_error))
 
         source = side(words[0], scope, options)
         choice = replace(options, to_ms=NEWEST_SNAPSHOT) if words[0] in stores else options

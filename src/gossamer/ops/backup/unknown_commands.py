@@ -1,7 +1,6 @@
-"""Finds the commands in a replication stream that the temporary server of a replay does not have.
+"""Finds the commands in an archive or an AOF that the temporary server of a replay (replay.py) does not have.
 
-A point-in-time restore replays the stream in a temporary Gossamer server (replay.py).
-A source replicates a command under the name that `rename-command` gave it.
+A source records a command under the name that `rename-command` gave it.
 """
 
 from __future__ import annotations
@@ -14,8 +13,10 @@ from gossamer.modules.catalog import COMMANDS
 from gossamer.ops.common.command_records import records
 from gossamer.ops.data.dataset import key_text
 
-# The replay interprets or drops these itself.
-INTERPRETED: Final = frozenset((b"TRIMSLOTS", b"SFLUSH", b"RESTORE-ASKING", b"REPLCONF"))
+# The commands that `Replay.interpret` translates or drops.
+INTERPRETED: Final = frozenset(
+    b"TRIMSLOTS SFLUSH CLUSTER RESTORE RESTORE-ASKING EXPIRE PEXPIRE SET SETEX PSETEX PING REPLCONF".split()
+)
 
 
 @cache

@@ -30,6 +30,7 @@ from gossamer.ops.data.indexes import carry_indexes
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.writer import KeyWriter, payload_of
+from gossamer.ops.files.aof_reading import OpenAof
 from gossamer.rdb.transfer.entries import Entry
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -121,7 +122,12 @@ class SnapshotSource(DataSource):
         return server
 
     def load_directory(self, path: str) -> ScratchServer:
-        server = load_aof(only_aof_at(path), lambda _, directives: self.start_server(now_ms(), *directives))
+        def start(directives: list[str]) -> ScratchServer:
+            return self.start_server(now_ms(), *directives)
+
+        with closing(OpenAof(only_aof_at(path))) as aof:
+            server = load_aof(aof, start, Progress(), memory_limit_bytes=memory_limit_bytes())
+        self.notes += [aof.torn] * bool(aof.torn)
         self.loaded_keys = server.key_count()
         return server
 
