@@ -186,7 +186,7 @@ REPLAY_SERVER: Final = Option(
     "--replay-server",
     default="",
     metavar="COMMAND",
-    help="the server that replays an archive, if it needs modules: 'redis-server --loadmodule ...'",
+    help="the server that replays an archive or AOF, if it needs modules: 'redis-server --loadmodule ...'",
     overridable=True,
 )
 SYSTEM: Final = Option(

@@ -194,7 +194,7 @@ OPTIONS: Final = (
     flag(
         "--undo-flush",
         help="the source is an append-only file: add the keys that a flush in it has deleted",
-        not_with="--follow --exact --to --system --key-file --replay-server --scan --ttl --if-backup-exists",
+        not_with="--follow --exact --to --system --key-file --scan --ttl --if-backup-exists",
     ),
     Option(
         "--flush-number",
