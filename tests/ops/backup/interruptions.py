@@ -1,6 +1,7 @@
 """An event in the middle of a restore."""
 
 from gossamer.ops.data.writer import KeyWriter
+from support.tools.data_path import fails
 
 REDIS = "redis-server-7.4"
 
@@ -14,3 +15,11 @@ def after_first_batch(monkeypatch, event):
             events.pop()()
 
     monkeypatch.setattr(KeyWriter, "submit", submit_then_event)
+
+
+def interrupted(monkeypatch, *words):
+    def interrupt():
+        raise KeyboardInterrupt
+
+    after_first_batch(monkeypatch, interrupt)
+    return fails(*words, status=130)

@@ -351,8 +351,7 @@ def test_if_empty_does_not_mistake_a_partial_older_restore_for_data(
     words = ["restore", tmp_path, target, "--if-empty", *options]
     fails(*words, status=130)
     succeeds("backup", source, tmp_path)
-    assert "interrupted" in fails(*words)
-    succeeds(*words, "--replace")
+    assert "resuming" in succeeds(*words)
     assert data(target) == data(source)
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from gossamer.ops.backup.restore import ServerRestore
-from ops.backup.interruptions import REDIS, after_first_batch
+from ops.backup.interruptions import REDIS, after_first_batch, interrupted
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.tools.data_path import AT_ONCE, at, data, do, fails, library, move_slot, succeeds
@@ -14,14 +14,6 @@ pytestmark = pytest.mark.peers
 def saved(server, command):
     wait_until(lambda: b"rdb_bgsave_in_progress:0" in do(server, "INFO persistence"), 60)
     do(server, command, "SAVE")
-
-
-def interrupted(monkeypatch, *words):
-    def interrupt():
-        raise KeyboardInterrupt
-
-    after_first_batch(monkeypatch, interrupt)
-    return fails(*words, status=130)
 
 
 def test_exact_makes_the_target_equal_with_the_generated_user(redis_pair):

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from typing import Final
 
@@ -41,6 +41,7 @@ from gossamer.ops.backup.records import (
 )
 from gossamer.ops.backup.replay import ReplayedSnapshot
 from gossamer.ops.backup.restarts import changes_across
+from gossamer.ops.backup.resumption import ChosenState
 from gossamer.ops.backup.states import State, end_of, newest_snapshot, restarts_before, states_of
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.progress import Progress
@@ -72,6 +73,7 @@ class Choice:
     allows_shrink: bool = False  # accept a source that was emptied, or lost writes in a restart
     db: int = -1  # only this database
     key_file: str = ""  # where `key` is from
+    interrupted: Callable[[], ChosenState | None] | None = None  # finds what an unfinished restore has chosen
 
     def request(self, has_written: bool) -> Request:
         """For the commands that notes about flushes recommend."""
@@ -139,7 +141,10 @@ def parts_of(
         if is_folder:
             store, backups = backups_at(word, choice.key, choice.system)
             if backups:
-                parts = parts_of_backups(store, backups, choice, print_line)
+                is_named = is_name(os.path.basename(word.rstrip("/"))) or os.path.isfile(
+                    os.path.join(word, MANIFEST)
+                )
+                parts = parts_of_backups(store, backups, is_named, choice, print_line)
                 used = frozenset(int(db) for each in backups for shard in each.shards for db in shard.keys)
                 for part in parts:
                     part.earlier_databases = used
@@ -266,13 +271,16 @@ def check_restarts(
 
 
 def parts_of_backups(
-    store: Store, backups: Sequence[Manifest], choice: Choice, print_line: PrintLine
+    store: Store, backups: Sequence[Manifest], is_named: bool, choice: Choice, print_line: PrintLine
 ) -> list[Part]:
     if isinstance(choice.to_ms, BackupName):
         if named := [backup for backup in backups if backup.name == choice.to_ms.name]:
-            backups, choice = named, replace(choice, to_ms=NEWEST_SNAPSHOT)
-    states = states_of(store, backups)
-    if choice.to_ms in (LATEST, NEWEST_SNAPSHOT):
+            backups, is_named, choice = named, True, replace(choice, to_ms=NEWEST_SNAPSHOT)
+    states, requested_ms = states_of(store, backups), int(choice.to_ms)
+    if resumed := resumed_state(store, states, is_named, choice, print_line):
+        chosen, to_ms = resumed
+        choice = replace(choice, to_ms=to_ms) if to_ms else choice
+    elif choice.to_ms in (LATEST, NEWEST_SNAPSHOT):
         chosen = states[-1] if choice.to_ms == LATEST else newest_snapshot(states)
         check_newest(store, backups, chosen.backup, choice.key, print_line)
         check_key_count(store, states, chosen, choice, print_line)
@@ -307,15 +315,45 @@ def parts_of_backups(
         print_line(
             f"backup {manifest.name} of {manifest.source}, replayed to {moment_text(parts[0].taken_ms)}"
         )
-        return parts
-    print_line(f"backup {manifest.name} of {manifest.source}: {number_of(manifest.key_count(), 'key')}")
-    if choice.to_ms == NEWEST_SNAPSHOT and (archive := states[-1].window) is not None:
-        advice = "They include a flush" if archive.has_flush else "Use --to latest to include them"
-        print_line(
-            f"note: this is the snapshot of {moment_text(manifest.begun_ms)}; the writes archived after it, up to "
-            f"{moment_text(states[-1].at_ms)}, are left out. {advice}"
+    else:
+        print_line(f"backup {manifest.name} of {manifest.source}: {number_of(manifest.key_count(), 'key')}")
+        if choice.to_ms == NEWEST_SNAPSHOT and (archive := states[-1].window) and archive.periods():
+            advice = "They include a flush" if archive.has_flush else "Use --to latest to include them"
+            print_line(
+                f"note: this is the snapshot of {moment_text(manifest.begun_ms)}; the writes archived after it, "
+                f"up to {moment_text(states[-1].at_ms)}, are left out. {advice}"
+            )
+        parts = snapshot_parts(store, manifest, choice.key)
+    to_ms = parts[0].taken_ms if window else 0
+    for part in parts:
+        part.state = asdict(
+            ChosenState(manifest.name, manifest.shards[0].sha256, to_ms, requested_ms, is_named)
         )
-    return snapshot_parts(store, manifest, choice.key)
+    return parts
+
+
+def resumed_state(
+    store: Store, states: Sequence[State], is_named: bool, choice: Choice, print_line: PrintLine
+) -> tuple[State, int] | None:
+    """What an interrupted run of the same command has chosen, if the store still has it: a state, and `to_ms`."""
+    recorded = choice.interrupted() if choice.interrupted else None
+    if recorded is None or (recorded.requested_ms, recorded.is_named) != (choice.to_ms, is_named):
+        return None
+    backup = recorded.backup_in([state.backup for state in states])
+    if backup is None or backup_damage(store, backup):
+        return None
+    window = window_of(store, backup) if recorded.to_ms else None
+    if recorded.to_ms and (window is None or end_of(backup, window) < recorded.to_ms):
+        return None
+    state = next(each for each in states if each.backup is backup and bool(each.window) == bool(window))
+    at_ms = recorded.to_ms or state.at_ms
+    latest = states[-1] if choice.to_ms == LATEST else newest_snapshot(states)
+    if choice.to_ms in (LATEST, NEWEST_SNAPSHOT) and latest.at_ms > at_ms:
+        print_line(
+            f"note: the interrupted restore continues with the data of {moment_text(at_ms)}, "
+            f"although the store now has that of {moment_text(latest.at_ms)}"
+        )
+    return state, recorded.to_ms
 
 
 def archive_with(

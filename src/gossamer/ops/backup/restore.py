@@ -17,7 +17,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cache, partial
 from itertools import chain
 from typing import Any, Final
 
@@ -33,6 +33,7 @@ from gossamer.ops.backup.restore_source import (
     marked,
     timed_batches,
 )
+from gossamer.ops.backup.resumption import ChosenState
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Reply, Unreachable, Word
 from gossamer.ops.common.progress import Progress
@@ -100,7 +101,7 @@ class ServerRestore:
 
     def __post_init__(self) -> None:
         self.target = self.router.target
-        scope = self.scope = self.options.scope()
+        self.scope = self.options.scope()
         self.replaces = self.options.replaces
         self.done = 0  # parts that an earlier run has written
         self.is_resumed = False
@@ -120,11 +121,11 @@ class ServerRestore:
         self.marks = not self.options.dry_run
         self.marker_db = max(self.scope.in_target().db, 0)
         self.own_key = OwnKey(self.marker_db, ["GET", MARKER], lambda value: value in self.markers)
-        is_whole = scope.is_whole() and not self.options.undoes_flush
+        self.has_listed_leftovers = False  # an earlier run has, so --replace is a decision to keep them
         self.plan: dict[str, object] = {
             "parts": [part.name for part in self.parts],
             "taken_ms": [part.taken_ms for part in self.parts],
-            "scope": None if is_whole else repr((scope.patterns, scope.db, scope.into_db)),
+            "scope": scope_text(self.options),
         }
 
     def on_marker(self, command: str, *words: Word) -> Reply:
@@ -140,6 +141,7 @@ class ServerRestore:
     def mark(self, done: int) -> None:
         if self.marks:
             state = {"done": done, "was_empty": self.was_empty, "version": self.version}
+            state |= {"state": self.parts[0].state, "has_listed_leftovers": self.has_listed_leftovers}
             value = json.dumps(self.plan | state | self.systems).encode()
             self.markers.add(value)
             self.on_marker("SET", value)
@@ -173,7 +175,7 @@ class ServerRestore:
         is_unfinished = False  # the target's keys are from a partial restore, so --if-empty ignores them
         if isinstance(marker, bytes):
             marker_state = marked(marker)
-            if {name: marker_state.get(name) for name in self.plan} == self.plan:
+            if self.is_same_restore(marker_state):
                 self.resume(marker_state)
                 if options.replaces:
                     self.check_source(info_snapshot)
@@ -182,12 +184,16 @@ class ServerRestore:
             if (
                 is_unfinished or not (marker_state.get("scope") or options.is_selective())
             ) and not options.replaces:
+                recorded = ChosenState.recorded_in(marker_state)
                 raise DataError(
                     f"{self.target}: another restore or copy is running there or was interrupted; "
-                    "finish that one, overwrite the existing keys with --replace, or empty it first"
+                    f"finish that one{f' (of backup {recorded.backup})' if recorded else ''}, or pass --exact, "
+                    "which overwrites the existing keys and deletes those that this source lacks"
                 )
             if options.is_selective() and not marker_state.get("scope"):
                 self.marks = False  # the other job still needs its marker
+            elif marker_state and not options.is_exact and not options.undoes_flush:
+                self.take_over(marker_state)
         if count and options.if_empty and not is_unfinished:
             self.print_line(f"{self.target} holds {number_of(count, 'key')}: nothing to do")
             return False
@@ -200,6 +206,23 @@ class ServerRestore:
         if marker is None:
             self.unmark()  # tests the permission: a user who may not delete the marker must not set it
         return True
+
+    def is_same_restore(self, marker_state: dict[str, Any]) -> bool:
+        recorded, own = map(ChosenState.recorded_in, (marker_state, {"state": self.parts[0].state}))
+        is_same_plan = {name: marker_state.get(name) for name in self.plan} == self.plan
+        return is_same_plan and (recorded is None or recorded.has_data_of(own))
+
+    def take_over(self, marker_state: dict[str, Any]) -> None:
+        """Continue after an interrupted restore of other data, whose keys this source may lack."""
+        self.is_resumed = True
+        if marker_state.get("was_empty") and marker_state.get("scope") == self.plan["scope"]:
+            self.was_empty = self.may_have_leftovers = True
+            self.version = None  # so that a later run also looks for them
+        else:
+            self.print_line(
+                f"warning: a restore of other data to {self.target} was interrupted. "
+                "The keys that it has written remain, even if this source lacks them"
+            )
 
     def resume(self, marker_state: dict[str, Any]) -> None:
         options = self.options
@@ -216,6 +239,7 @@ class ServerRestore:
         self.was_empty = bool(marker_state.get("was_empty", not options.is_selective()))
         current, self.version = self.version, marker_state.get("version", [])
         self.may_have_leftovers = self.was_empty and (current is None or current != self.version)
+        self.has_listed_leftovers = bool(marker_state.get("has_listed_leftovers"))
         self.print_line(
             f"{self.target}: resuming; "
             f"{self.done} of {number_of(len(self.parts), 'part is', 'parts are')} already written"
@@ -360,8 +384,11 @@ class ServerRestore:
         deleted = (
             "has begun to delete those that the source lacks" if self.has_deleted else "has deleted none"
         )
-        is_repeatable = self.marks or self.options.replaces or self.options.is_selective()
-        advice = "to resume" if is_repeatable else "with --replace to finish"
+        # Without a marker, only --exact removes the keys that the source loses before the next run.
+        needs_exact = (
+            not (self.marks or self.options.is_exact or self.options.is_selective()) and self.was_empty
+        )
+        advice = "with --exact to finish" if needs_exact else "to resume"
         return f"This run {written} to {self.target}, and {deleted}. Run the same command again {advice}."
 
     def run_passes(self, resources: ExitStack) -> KeyTally:
@@ -486,14 +513,16 @@ class ServerRestore:
 
     def report_leftovers(self, surplus: Iterable[Keys], tally: KeyTally) -> None:
         """Let the user decide about these keys: the interrupted run or a client may have written them."""
-        found = tally.notes if self.options.replaces else Losses()
+        keeps = self.options.replaces and self.has_listed_leftovers
+        found = tally.notes if keeps else Losses()
         for db_index, keys in surplus:
             for key in keys:
                 found.add("keys in the target are not, or no longer, in the source", label(db_index, key))
-        if found.counts and not self.options.replaces:
+        if found.counts and not keeps:
+            self.has_listed_leftovers = True
             raise DataError(
-                f"{'; '.join(loss_lines(found))}. To finish the restore, add --exact to delete them, "
-                "or --replace to keep them"
+                f"{'; '.join(loss_lines(found))}. To finish the restore, add --exact to delete them. "
+                "If clients have written all of them, run it again with --replace to keep them"
             )
 
     def write_keys(self, reader: DataReader, destination: Destination) -> None:
@@ -523,6 +552,25 @@ def source_version(parts: Sequence[Part]) -> list[list[int]] | None:
     return [[part.size_bytes, os.stat(part.name).st_ctime_ns] for part in files]
 
 
+def scope_text(options: BackupRestoreOptions) -> str | None:
+    """The scope, as the marker records it. None stands for everything."""
+    scope = options.scope()
+    is_whole = scope.is_whole() and not options.undoes_flush
+    return None if is_whole else repr((scope.patterns, scope.db, scope.into_db))
+
+
+def interrupted_state(router: SystemRouter, options: BackupRestoreOptions) -> ChosenState | None:
+    """The state of a store that an unfinished restore of the same keys has chosen."""
+    try:
+        marker = router.call(max(options.scope().in_target().db, 0), MARKER, "GET", MARKER)
+    except Refused as error:
+        if is_forbidden(error):  # `ServerRestore.on_marker` warns of it
+            return None
+        raise
+    marker_state = marked(marker) if isinstance(marker, bytes) else {}
+    return ChosenState.recorded_in(marker_state) if marker_state.get("scope") == scope_text(options) else None
+
+
 def holds_data(destination: Target | str, options: BackupRestoreOptions) -> bool:
     """Whether the destination has data, so that --if-empty has nothing to do. A partial restore does not count."""
     if isinstance(destination, str):
@@ -541,14 +589,51 @@ def restore(
     print_line: PrintLine,
 ) -> KeyTally | None:
     """Run the restore; a string as the destination is a path. Returns None if there was nothing to do."""
+    with ExitStack() as resources:
+
+        @cache
+        def router() -> SystemRouter:
+            """Connects when first needed: a missing backup may end the job without the target."""
+            assert not isinstance(destination, str)
+            opened = resources.enter_context(SystemRouter(destination))
+            if not options.dry_run:
+                opened.settle()
+            return opened
+
+        choice = options
+        if options.is_exact:  # it needs the whole source, and leaves nothing of an earlier run
+            choice = replace(options, allows_loss=False)
+        elif not isinstance(destination, str):
+            choice = replace(options, interrupted=lambda: interrupted_state(router(), options))
+        parts = chosen_parts(word, destination, access, choice, progress, print_line)
+        if parts is None:
+            return None
+        if isinstance(destination, str):
+            if options.if_empty and os.path.isfile(destination):
+                print_line(f"{destination} exists: nothing to do")
+                return None
+            return FileRestore(parts, destination, options, progress, print_line).run()
+        job = ServerRestore(parts, router(), options, progress, print_line)
+        if parts[0].is_live:  # the next run may read from other nodes
+            job.plan.update(parts=[without_passwords(word)], taken_ms=[0])
+        with tracker_of(job.target).recognizing_data(job.own_key):
+            return job.run() if job.admit() else None
+
+
+def chosen_parts(
+    word: str,
+    destination: Target | str,
+    access: Access,
+    options: BackupRestoreOptions,
+    progress: Progress,
+    print_line: PrintLine,
+) -> list[Part] | None:
+    """The parts of the source; None if there is nothing to do."""
     try:
-        choice = (
-            replace(options, allows_loss=False) if options.is_exact else options
-        )  # it needs the whole source
         if options.undoes_flush:
             parts = [flushed_keys(word, options, not isinstance(destination, str), progress, print_line)]
         else:
-            parts = parts_of(word, access, choice, print_line, options.scope())
+            parts = parts_of(word, access, options, print_line, options.scope())
     except NoBackup as error:
         if not options.if_backup_exists:
             raise
@@ -565,16 +650,4 @@ def restore(
             f"note: {number_of(len(parts), 'file is', 'files are')} read as one data set: "
             f"{parts[0].name} to {parts[-1].name}"
         )
-    if isinstance(destination, str):
-        if options.if_empty and os.path.isfile(destination):
-            print_line(f"{destination} exists: nothing to do")
-            return None
-        return FileRestore(parts, destination, options, progress, print_line).run()
-    with SystemRouter(destination) as router:
-        if not options.dry_run:
-            router.settle()
-        job = ServerRestore(parts, router, options, progress, print_line)
-        if parts[0].is_live:  # the next run may read from other nodes
-            job.plan.update(parts=[without_passwords(word)], taken_ms=[0])
-        with tracker_of(router.target).recognizing_data(job.own_key):
-            return job.run() if job.admit() else None
+    return parts

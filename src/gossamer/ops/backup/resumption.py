@@ -1,0 +1,37 @@
+"""Lets an interrupted restore from a store resume with the state that it began with.
+
+The newest backup and the end of an archive change while a store is in use. A later state would lack keys that the first
+run has written already, and they would remain in the target. So the restore's marker records the state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+from gossamer.ops.backup.records import Manifest
+
+
+@dataclass(frozen=True)
+class ChosenState:
+    backup: str  # its name
+    sha256: str  # of its first snapshot, because two stores may use the same name
+    to_ms: int  # the time to which its archive is replayed; 0 if only the snapshots are read
+    requested_ms: int  # `Choice.to_ms`
+    is_named: bool  # the command named this backup, rather than its store
+
+    @classmethod
+    def recorded_in(cls, marker_state: dict[str, Any]) -> ChosenState | None:
+        """None if the source was no store, or if a release up to 0.7.0 has written the marker."""
+        with suppress(KeyError, TypeError):
+            return cls(**marker_state["state"])
+        return None
+
+    def backup_in(self, backups: Sequence[Manifest]) -> Manifest | None:
+        wanted = self.backup, self.sha256
+        return next((each for each in backups if (each.name, each.shards[0].sha256) == wanted), None)
+
+    def has_data_of(self, other: ChosenState | None) -> bool:
+        return other is not None and (self.sha256, self.to_ms) == (other.sha256, other.to_ms)
