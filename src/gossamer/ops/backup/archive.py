@@ -26,6 +26,7 @@ SEGMENT_BYTES: Final = 32 << 20  # from this size on, a segment is not extended 
 PIECE_BYTES: Final = 1 << 20
 JOINED_S: Final = 60.0  # how often short segments are merged
 NO_END_MS: Final = 9999999999999  # a timestamp that stands for "no end"
+ARCHIVED: Final = "archived-"
 SEGMENT_NAME: Final = re.compile(r"/([0-9a-f]{16})-([0-9a-f]{16})-(\d+)-(\d+)\.zst(\.sealed)?$")
 FLUSH_NAME: Final = re.compile(r"/flush-(\d+)-(\d+)-(?:all|(\d+))$")
 
@@ -76,6 +77,7 @@ class SegmentWriter:
         self.stored_offset = offset  # the end of what was flushed
         self.now_ms = 0
         self.checkpoints: list[str] = []  # the names of the stored checkpoint files
+        self.is_marked = False  # whether the `archived_marker` is stored
         self.last_count: KeyCount | None = None
         self.recent_counts: list[str] = []
         self.lasting_count_s = runtime.monotonic() + JOINED_S
@@ -110,6 +112,9 @@ class SegmentWriter:
         if name not in self.checkpoints:
             self.store.put(name, b"")
             self.checkpoints.append(name)
+        if not self.is_marked:
+            self.store.put(archived_marker(self.folder), b"")
+            self.is_marked = True
         self.discard(self.checkpoints[:-2])
         del self.checkpoints[:-2]
 
@@ -165,6 +170,12 @@ def stream_folder(name: str, shard: int) -> str:
     return f"{name}/stream/{shard}"
 
 
+def archived_marker(folder: str) -> str:
+    """Shows that a shard's stream folder has had a checkpoint. It is outside `stream/`, to outlast its deletion."""
+    name, _, shard = folder.rpartition("/stream/")
+    return f"{name}/{ARCHIVED}{shard}"
+
+
 def stream_marker(name: str, kind: Marker) -> str:
     return f"{name}/stream/{kind}"
 
@@ -198,7 +209,7 @@ class Window:
     last_ms: int
     segments: list[list[Segment]]  # the segments of each shard
     late: list[tuple[int, int]]
-    damage: list[str] = field(default_factory=list)  # missing segments that shorten the window
+    damage: list[str] = field(default_factory=list)  # missing files that shorten the window
     counts: list[list[KeyCount]] = field(default_factory=list)  # each shard's key counts, by offset
     # Each shard's last checkpoint: time, offset.
     checkpoints: list[tuple[int, int]] = field(default_factory=list)
@@ -254,7 +265,7 @@ def late_in(files: list[str]) -> list[tuple[int, int]]:
 
 
 def listed_window(store: Store, manifest: Manifest) -> Window:
-    files = list(store.files(f"{manifest.name}/stream"))
+    files = list(store.files(manifest.name))
     first_ms = max((shard.taken_ms for shard in manifest.shards), default=0)
     window = Window(first_ms, NO_END_MS, [], late_in(files))
     window.is_closed = stream_marker(manifest.name, "closed") in files
@@ -271,14 +282,18 @@ def listed_window(store: Store, manifest: Manifest) -> Window:
         segments = chain(own, shard.offset)
         end, last_ms = (segments[-1].end, segments[-1].last_ms) if segments else (shard.offset, 0)
         checkpoint_ms, promised = max(notes_in(own, "checkpoint"), default=(0, 0))
-        stored = max([promised, *(each.end for each in filter(None, map(Segment.of_file, own)))])
-        if stored > end:
+        counts = [KeyCount(*note) for note in notes_in(own, "keys")]
+        ends = [each.end for each in filter(None, map(Segment.of_file, own))]
+        if not checkpoint_ms and archived_marker(stream_folder(manifest.name, index)) in files:
+            lack = "has lost its checkpoints" if own else "is missing"
+            window.damage.append(f"the archive of shard {index + 1} {lack}")
+        elif max([promised, *ends, *(count.offset for count in counts)]) > end:
             window.damage.append(f"the archive of shard {index + 1} lacks the segment after offset {end}")
         if manifest.has_checkpoints:
             last_ms = checkpoint_ms if promised <= end else min(last_ms, checkpoint_ms)
         window.segments.append(segments)
         window.checkpoints.append((checkpoint_ms, promised))
-        window.counts.append([KeyCount(*note) for note in notes_in(own, "keys")])
+        window.counts.append(counts)
         window.last_ms = min(window.last_ms, last_ms)
     return window
 

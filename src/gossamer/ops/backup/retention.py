@@ -16,7 +16,7 @@ from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
-from gossamer.ops.backup.archive import backup_damage, moment_text
+from gossamer.ops.backup.archive import ARCHIVED, backup_damage, moment_text
 from gossamer.ops.backup.drops import CENSUS, PIN_MS, Census, counted
 from gossamer.ops.backup.records import (
     MANIFEST,
@@ -180,7 +180,7 @@ def leftovers(store: Store, catalog: Catalog, now: datetime) -> list[str]:
         for name in catalog.unfinished
         if now - datetime.strptime(name, NAME_FORM).replace(tzinfo=UTC) > ABANDONED_AFTER
         and all(
-            file[len(name) + 1 :].startswith(("shard-", "stream/", CENSUS, CLAIMED))
+            file[len(name) + 1 :].startswith(("shard-", "stream/", ARCHIVED, CENSUS, CLAIMED))
             for file in store.files(name)
         )
     ]
