@@ -29,6 +29,12 @@ from gossamer.ops.backup.archive import (
 from gossamer.ops.backup.drops import FEW_KEYS, is_almost_empty, restorable_census
 from gossamer.ops.backup.flush_notes import notes, recoveries
 from gossamer.ops.backup.flushes import Request
+from gossamer.ops.backup.missing_archives import (
+    doubtful_archives,
+    has_lost_manifest,
+    is_archive_lost,
+    last_archived,
+)
 from gossamer.ops.backup.records import (
     MANIFEST,
     Manifest,
@@ -187,9 +193,8 @@ def parts_of(
 
 
 def check_no_manifest_is_lost(store: Store) -> None:
-    """Raise DataError if a folder has checkpoints but no manifest. Checkpoints come later, so it was lost."""
     for name in read_catalog(store).unfinished:
-        if any("/checkpoint-" in file for file in store.files(name)):
+        if has_lost_manifest(store, name):
             raise DataError(f"{store.where(name)} holds an archive, but its {MANIFEST} is missing")
 
 
@@ -205,6 +210,22 @@ def check_newest(
             print_line(
                 f"warning: {store.where(backup.name)} may be newer, but this key does not fit its manifest"
             )
+
+
+def check_latest_archive(store: Store, states: Sequence[State], print_line: PrintLine) -> None:
+    """Refuse the latest state if a part of its archive is missing, and warn if a missing archive may be later."""
+    latest = states[-1].backup
+    if latest.follows and (window := archive_of(store, latest)).damage:
+        remedy = (
+            "choose an earlier time with --to"
+            if window.periods()
+            else "without --to, its snapshot is restored"
+        )
+        raise DataError(f"backup {latest.name} is damaged: {window.damage[0]}; {remedy}")
+    if (archived := last_archived(states)) and is_archive_lost(store, archived):
+        print_line(f"warning: the archive of backup {archived.name} is lost, and may have had later writes")
+    for line in doubtful_archives(store, states):
+        print_line(line)
 
 
 def check_key_count(
@@ -288,11 +309,8 @@ def parts_of_backups(
             print_line(
                 f"warning: {chosen} is dated in the future, so it may not be the latest: a clock is wrong"
             )
-        if choice.to_ms == LATEST and chosen.backup.follows:
-            for damage in archive_of(store, chosen.backup).damage:
-                raise DataError(
-                    f"backup {chosen.backup.name} is damaged: {damage}; choose an earlier time with --to"
-                )
+        if choice.to_ms == LATEST:
+            check_latest_archive(store, states, print_line)
         if choice.to_ms == LATEST and not choice.allows_shrink:
             check_restarts(store, states, chosen, choice, print_line)
     else:
@@ -371,9 +389,14 @@ def archive_with(
                 where = store.where(other.backup.name)
                 print_line(f"note: {where} also covers this time, under another replication ID")
         return chosen
+    for line in doubtful_archives(store, states):
+        print_line(line)
     known = "; ".join(window_text(window) for _, window in archives)
     text = f"no archive covers {moment_text(at_ms)}; recovery windows: "
     text += known or "none (`gossamer backup follow` makes them)"
+    for state in states:
+        if state.window and state.window.damage and state.backup.begun_ms <= at_ms:
+            text += f"; backup {state.backup.name} is damaged: {state.window.damage[0]}"
     snapshots = [state for state in states if state.window is None]
     before = [state for state in snapshots if state.at_ms <= at_ms]
     after = [state for state in snapshots if state.at_ms > at_ms]

@@ -1,0 +1,61 @@
+"""Warns if a store may have had later writes than the latest state that it can restore.
+
+A missing part of an archive is damage (`Window.damage`) if other files show that it existed. This module covers what
+that leaves open: an archive whose end is unknown, one that may never have begun, and one without its manifest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from gossamer.ops.backup.archive import archive_of
+from gossamer.ops.backup.records import MANIFEST, Manifest, is_name
+from gossamer.ops.backup.states import State
+from gossamer.ops.data.dataset import now_ms
+from gossamer.ops.stores.stores import Absent, Store
+
+STARTING_MS: Final = 60_000  # an archiver stores its first checkpoint well within this time
+
+
+def last_archived(states: Sequence[State]) -> Manifest | None:
+    """The last backup of `backup follow`. Its archive may end after all later backups."""
+    return next((each.backup for each in reversed(states) if each.backup.follows and not each.window), None)
+
+
+def is_archive_lost(store: Store, backup: Manifest) -> bool:
+    """Whether a shard has certainly had checkpoints, and has none left to show where its archive ended."""
+    window = archive_of(store, backup)
+    return bool(window.damage) and not all(at_ms for at_ms, _ in window.checkpoints)
+
+
+def has_lost_manifest(store: Store, name: str) -> bool:
+    """Checkpoints are written after the manifest, so a folder that has only them has lost it."""
+    try:
+        store.get(f"{name}/{MANIFEST}")
+    except Absent:
+        return any("/checkpoint-" in file for file in store.files(name))
+    return False
+
+
+def doubtful_archives(store: Store, states: Sequence[State]) -> list[str]:
+    """Warnings of archives that may be missing, without proof that they had writes of this system."""
+    # Retention also removes a manifest first, but only from older backups.
+    newest = max(state.backup.name for state in states)
+    lines = [
+        f"warning: {store.where(name)} holds an archive that may have later writes, but its {MANIFEST} is missing"
+        for name in store.folders()
+        if is_name(name) and name > newest and has_lost_manifest(store, name)
+    ]
+    if (backup := last_archived(states)) and now_ms() - backup.ended_ms > STARTING_MS:
+        window = archive_of(store, backup)
+        has_begun = [at_ms > 0 for at_ms, _ in window.checkpoints]
+        if not backup.has_checkpoints:
+            has_begun = list(map(bool, window.segments))
+        was_stopped_early = window.is_closed and not any(has_begun) and not any(window.counts)
+        if not (all(has_begun) or was_stopped_early or window.damage):
+            lines.append(
+                f"warning: only the snapshot of {store.where(backup.name)} can be restored: "
+                "its archive was deleted, or `backup follow` has not stored one"
+            )
+    return lines
