@@ -17,6 +17,7 @@ from gossamer.ops.backup.archive import Window, archive_of, backup_damage, momen
 from gossamer.ops.backup.drops import Census, restorable_census
 from gossamer.ops.backup.flush_notes import notes, recoveries
 from gossamer.ops.backup.flushes import Recovery, Request
+from gossamer.ops.backup.missing_archives import doubtful_archives
 from gossamer.ops.backup.records import Manifest, check_key_fits_any, open_shard, read_catalog
 from gossamer.ops.backup.states import states_of
 from gossamer.ops.common import runtime
@@ -140,6 +141,8 @@ def list_backups(
         if newest.backup.stale:
             print_error(f"warning: backup {newest.backup.name} has stale data: {newest.backup.stale}")
         states = states_of(store, catalog.of_system(name))
+        for line in doubtful_archives(store, states):
+            print_error(line)
         censuses[name] = restorable_census(store, states, states[-1])
         for each in systems[name] if form != "metrics" else ():
             each.recoveries = recoveries(store, states, censuses[name], each.backup, request)
