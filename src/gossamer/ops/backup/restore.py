@@ -140,8 +140,13 @@ class ServerRestore:
 
     def mark(self, done: int) -> None:
         if self.marks:
-            state = {"done": done, "was_empty": self.was_empty, "version": self.version}
-            state |= {"state": self.parts[0].state, "has_listed_leftovers": self.has_listed_leftovers}
+            state: dict[str, object] = {
+                "done": done,
+                "was_empty": self.was_empty,
+                "version": self.version,
+                "state": self.parts[0].state,
+                "has_listed_leftovers": self.has_listed_leftovers,
+            }
             value = json.dumps(self.plan | state | self.systems).encode()
             self.markers.add(value)
             self.on_marker("SET", value)
