@@ -182,7 +182,7 @@ def test_an_aof_that_exceeds_the_memory_limit_is_refused(tmp_path):
             return resources.enter_context(ScratchServer("", directives))
 
         aof = resources.enter_context(closing(OpenAof(str(path))))
-        load_aof(aof, start, Progress(), memory_limit_bytes=8_000_000)
+        load_aof(aof, start, resources, Progress(), memory_limit_bytes=8_000_000)
 
 
 def test_the_pieces_do_not_depend_on_how_the_bytes_arrive():

@@ -42,23 +42,24 @@ def writer_of(aof: OpenAof) -> str:
 def load_aof(
     aof: OpenAof,
     start: Callable[[list[str]], ScratchServer],
+    link: ExitStack,
     progress: Progress,
     cut: AofCut | None = None,
     memory_limit_bytes: int = 0,
 ) -> ScratchServer:
-    """A server with the data that one would hold if it started on the AOF now.
+    """A replica with the data that a server would hold if it started on the AOF now.
 
-    `start` gets the directives. Its caller closes the server.
+    `start` and `link` are as for `replaying`. The caller closes the server.
     """
     size_bytes = aof.preamble.size_bytes
     snapshot = aof.files[0].chunks(0, size_bytes) if size_bytes else iter([EMPTY_SNAPSHOT])
-    with ExitStack() as link, progress.showing(f"replaying {os.path.basename(aof.path)}", aof.size_bytes()):
+    with progress.showing(f"replaying {os.path.basename(aof.path)}", aof.size_bytes()):
         with replaying(aof.path, start, link, memory_limit_bytes) as replay:
             replay.load(ChunkReader(snapshot), size_bytes or len(EMPTY_SNAPSHOT), progress)
             started_ms = now_ms()
             for _, pieces in aof.writes(replay.scanner, progress, cut):
                 replay.apply(pieces, started_ms)
-        replay.server.call("REPLICAOF", "NO", "ONE")  # so that keys expire
+            replay.delete_expired(started_ms)
     return replay.server
 
 
@@ -91,7 +92,7 @@ def replayed(name: str, aof: OpenAof, program: str, progress: Progress, cut: Aof
             resources.enter_context(server.connection)
             return server
 
-        server = load_aof(aof, start, progress, cut)
+        server = load_aof(aof, start, resources, progress, cut)
         if aof.torn and cut is None:
             print_error(f"warning: {aof.torn}")
         with closing(server.snapshot()) as snapshot:

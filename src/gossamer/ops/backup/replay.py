@@ -27,13 +27,13 @@ from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.replication import ReplicationStatus
-from gossamer.ops.data.dataset import TIME_MAX_MS, DataError, Part
+from gossamer.ops.data.dataset import TIME_MAX_MS, DataError, Name, Part
 from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.recorded_writes import RELATIVE_TTL, Command, Piece, WriteScanner
 from gossamer.ops.data.write_stream import WriteStream, first_database
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES
 from gossamer.rdb.payload import with_footer
-from gossamer.rdb.transfer.entries import EntryReader
+from gossamer.rdb.transfer.entries import Entry, EntryReader
 from gossamer.resp.requests import request_bytes
 
 READ_BYTES: Final = 1 << 18
@@ -160,21 +160,29 @@ class Replay:
     def delete_slots(self, slots: set[int], command: Command) -> None:
         if command.is_in_transaction:  # its earlier writes may have added keys
             self.send([b"EXEC"])
-        self.wait()
-        for db_index, keys in itertools.groupby(list(self.keys_in(slots)), key=lambda name: name[0]):
-            self.send([b"SELECT", b"%d" % db_index])
-            for _, key in keys:
-                self.send([b"DEL", key])
+        self.delete_keys(lambda batch: [entry for entry in batch if key_slot(entry.key) in slots])
         self.send([b"SELECT", b"%d" % command.db_index])
         if command.is_in_transaction:
             self.send([b"MULTI"])
 
-    def keys_in(self, slots: set[int]) -> Iterator[tuple[int, bytes]]:
-        """Yield the keys in these slots. They are read from a snapshot, because SCAN would hide expired keys."""
+    def delete_expired(self, at_ms: int) -> None:
+        """Call it after the last write."""
+        self.wait()
+        if any((self.server.info("keyspace").database_counts("expires") or {}).values()):
+            self.delete_keys(lambda batch: [entry for entry in batch if 0 <= entry.expire_at_ms <= at_ms])
+
+    def delete_keys(self, select: Callable[[list[Entry]], list[Entry]]) -> None:
+        """The keys are read from a snapshot, because SCAN would hide expired ones. Another database may be selected."""
+        self.wait()
+        found: list[Name] = []
         with closing(self.server.snapshot()) as snapshot:
             reader = EntryReader(snapshot.read, True, Discarding())
             while batch := reader.batch(READ_BYTES):
-                yield from ((entry.db_index, entry.key) for entry in batch if key_slot(entry.key) in slots)
+                found += [(entry.db_index, entry.key) for entry in select(batch)]
+        for db_index, names in itertools.groupby(found, key=lambda name: name[0]):
+            self.send([b"SELECT", b"%d" % db_index])
+            for _, key in names:
+                self.send([b"DEL", key])
 
     def send(self, argv: list[bytes]) -> None:
         self.outgoing += request_bytes(argv)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from itertools import chain, islice
 from pathlib import Path
 from typing import Final
@@ -31,6 +31,7 @@ from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.writer import KeyWriter, payload_of
 from gossamer.ops.files.aof_reading import OpenAof
+from gossamer.ops.topology.promotion import promote_alone
 from gossamer.rdb.transfer.entries import Entry
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -125,8 +126,9 @@ class SnapshotSource(DataSource):
         def start(directives: list[str]) -> ScratchServer:
             return self.start_server(now_ms(), *directives)
 
-        with closing(OpenAof(only_aof_at(path))) as aof:
-            server = load_aof(aof, start, Progress(), memory_limit_bytes=memory_limit_bytes())
+        with closing(OpenAof(only_aof_at(path))) as aof, ExitStack() as link:
+            server = load_aof(aof, start, link, Progress(), memory_limit_bytes=memory_limit_bytes())
+            promote_alone(server)
         self.notes += [aof.torn] * bool(aof.torn)
         self.loaded_keys = server.key_count()
         return server
