@@ -67,6 +67,7 @@ def recordings(server, folder, writes):
     return [folder / "store", "--to", "latest"], [folder / "data"]
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("kind", "arguments"), WRITERS)
 def test_an_archive_an_aof_and_an_undone_flush_give_the_writers_data(server, kind, arguments, tmp_path):
     with ServerProcess(kind, [*AT_ONCE, *AOF, *arguments]) as source:
@@ -185,7 +186,8 @@ def test_an_aof_that_exceeds_the_memory_limit_is_refused(tmp_path):
         load_aof(aof, start, resources, Progress(), memory_limit_bytes=8_000_000)
 
 
-def test_the_pieces_do_not_depend_on_how_the_bytes_arrive():
+def test_the_pieces_do_not_depend_on_how_the_bytes_arrive(monkeypatch):
+    monkeypatch.setattr("gossamer.ops.data.recorded_writes.STEP_BYTES", 11)
     commands = ["SET a 1", "SELECT 2", "MULTI", "set a 1 px 5", "DEL a", "EXEC", "SET a 1 NX", "PING"]
     writes = b"#TS:7\r\n".join(map(logged, commands)) + logged("MULTI", "PING")
     chance = random.Random(1)

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from gossamer.persistence.aof_format import COMMAND, MAX_ARGUMENTS, NEED_MORE, AofScanner
 
+STEP_BYTES: Final = 2048  # at each MULTI, AofScanner computes a checksum of what it was last fed
 RELATIVE_TTL: Final = frozenset(b"EX Ex eX ex PX Px pX px".split())
 
 
@@ -54,9 +55,14 @@ class WriteScanner:
 
     def feed(self, data: bytes) -> None:
         """Raises CorruptError. `pieces` then still delivers what precedes the damage."""
-        scanner, lengths, writes = self.scanner, self.ordinary_lengths, self.writes
-        if not scanner.is_past_end:
+        if not self.scanner.is_past_end:
             self.buffer += data
+        step_bytes = STEP_BYTES if self.delimiters else max(len(data), 1)
+        for start in range(0, len(data), step_bytes):
+            self.scan(data[start : start + step_bytes])
+
+    def scan(self, data: bytes) -> None:
+        scanner, lengths, writes = self.scanner, self.ordinary_lengths, self.writes
         scanner.feed(data)
         for kind in iter(scanner.next, NEED_MORE):
             argv = scanner.argv
@@ -71,7 +77,7 @@ class WriteScanner:
         self.writes = writes
 
     def scan_command(self, writes: int) -> bool:
-        """Handle a command that `feed` cannot skip. Returns whether it counts as a write that stays encoded."""
+        """Handle a command that `scan` cannot skip. Returns whether it counts as a write that stays encoded."""
         scanner = self.scanner
         argv = scanner.argv
         self.names.add(name := (spelling := argv[0]).upper())
