@@ -192,8 +192,8 @@ class ServerRestore:
                 recorded = ChosenState.recorded_in(marker_state)
                 raise DataError(
                     f"{self.target}: another restore or copy is running there or was interrupted; "
-                    f"finish that one{f' (of backup {recorded.backup})' if recorded else ''}, or pass --exact, "
-                    "which overwrites the existing keys and deletes those that this source lacks"
+                    f"finish that one{f' (of backup {recorded.backup})' if recorded else ''}, empty it first, "
+                    "or pass --exact, which overwrites the existing keys and deletes those that this source lacks"
                 )
             if options.is_selective() and not marker_state.get("scope"):
                 self.marks = False  # the other job still needs its marker
