@@ -98,12 +98,10 @@ def test_a_clean_restart_is_no_loss(kind, replicas, end, repair, monkeypatch):
         move.restart(node, node.terminate)
         status, output = getattr(move, repair)()
         assert move.keys() == EXPECTED, output
-        if kind != "gossamer" or not replicas:
-            assert status == 0 and ("has restarted" in output) == (
-                not replicas or repair == "fix_elsewhere"
-            ), output
-        else:  # it has handed over, and a source's successor does not know that keys have moved
-            assert status == (end == "source") == ("were hidden from clients" in output), output
+        assert status == 0 and "hidden" not in output, output
+        has_handed_over = kind == "gossamer" and replicas and end == "target"
+        is_unproven = not replicas or repair == "fix_elsewhere"
+        assert ("has restarted" in output) == (is_unproven and not has_handed_over), output
 
 
 @pytest.mark.sample(2)

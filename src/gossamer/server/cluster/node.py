@@ -549,6 +549,10 @@ class ClusterNode:
     def hand_over(self) -> bool:
         """Before shutting down, ask a replica to take over; return whether one was asked."""
         state = self.state
+        if state.migrating and not (
+            state.settings.compat.replicates_setslot or self.machine.core.group.exists()
+        ):
+            return False  # the replica does not know of the move, and would answer for the moved keys itself
         return state.myself.votes() and state.is_ok and stepping_down.ask(self.machine.core, False)
 
     def is_replica(self) -> bool:
