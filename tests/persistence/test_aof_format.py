@@ -32,6 +32,16 @@ def items(data: bytes, step: int) -> list[tuple[int, list[bytes], int, int]]:
     return found
 
 
+def test_a_transaction_continues_the_checksum_of_the_one_before() -> None:
+    """Beginning again at each MULTI would take quadratic time."""
+    transaction = command(b"MULTI") + PING + command(b"EXEC")
+    scanner = AofScanner()
+    scanner.feed(100 * transaction + command(b"MULTI") + PING)
+    while scanner.next() != NEED_MORE:
+        assert scanner.offset - scanner.sums.offset <= len(transaction)
+    assert scanner.complete_sums().checksum == crc64(100 * transaction, 0)
+
+
 @pytest.mark.parametrize("size", [0, 1, 9, 10, 1023, 1024, 100_000])
 def test_a_command_is_written_as_a_client_sends_it(size: int) -> None:
     assert command(b"SET", b"k", b"v" * size) == b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n%s\r\n" % (

@@ -365,12 +365,8 @@ class AofScanner:
         """The checksum of the bytes before the current item."""
         if self.item_sums is not None:
             return self.item_sums.copy()
-        sums = self.sums.copy()
-        start: i64 = sums.offset - self.origin
-        end: i64 = self.offset - self.origin
-        if start < end:
-            sums.add(self.buffer[start:end])
-        return sums
+        self._sum_up_to(self.offset)
+        return self.sums.copy()
 
     def _check_torn_annotation(self) -> None:
         """A torn checksum line must be a prefix of the expected one."""

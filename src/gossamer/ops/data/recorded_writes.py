@@ -13,7 +13,6 @@ from typing import Final, NamedTuple
 
 from gossamer.persistence.aof_format import COMMAND, MAX_ARGUMENTS, NEED_MORE, AofScanner
 
-STEP_BYTES: Final = 2048  # at each MULTI, AofScanner computes a checksum of what it was last fed
 RELATIVE_TTL: Final = frozenset(b"EX Ex eX ex PX Px pX px".split())
 
 
@@ -57,11 +56,6 @@ class WriteScanner:
         """Raises CorruptError. `pieces` then still delivers what precedes the damage."""
         if not self.scanner.is_past_end:
             self.buffer += data
-        step_bytes = STEP_BYTES if self.delimiters else max(len(data), 1)
-        for start in range(0, len(data), step_bytes):
-            self.scan(data[start : start + step_bytes])
-
-    def scan(self, data: bytes) -> None:
         scanner, lengths, writes = self.scanner, self.ordinary_lengths, self.writes
         scanner.feed(data)
         for kind in iter(scanner.next, NEED_MORE):
