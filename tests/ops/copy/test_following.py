@@ -10,6 +10,7 @@ from gossamer.ops.data.dataset import MARKER
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import SystemRouter
 from ops.copy.simulated import Node, shards, single
+from sim.tools.kit import KitWorld
 from sim.tools.scenarios.copies import CountingModel
 from sim.tools.systems import QUORUM, Cluster, Replicated
 from support.tools.data_path import data, do
@@ -163,3 +164,15 @@ def test_a_copy_does_not_wait_for_writes_that_a_failover_has_lost(world):
     replica.value("REPLICAOF", "NO", "ONE")
     run.signal("SIGUSR1")
     assert run.wait(20).status == 0
+
+
+@pytest.mark.parametrize("line", ["restore {} {} --follow", "standby run {} {}"])
+@pytest.mark.sample(1)
+def test_a_copy_leaves_a_replica_that_is_cut_off_from_its_primary(line):
+    with KitWorld() as world:
+        source, target = Replicated(world, 1, "s", hz=1), Replicated(world, 0, "t", hz=1)
+        run = world.start(line.format(source, target))
+        assert run.wait_for_text(" follows ") and source.servers[1].info()["connected_slaves"] == "1"
+        source.servers[1].isolate()
+        source.call("INCR", "count")
+        assert world.until(lambda: target.call("GET", "count") == b"1", 35, 1) and not run.has_ended

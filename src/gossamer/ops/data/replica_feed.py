@@ -33,7 +33,7 @@ from gossamer.ops.common.refusals import is_denial
 from gossamer.ops.common.replication import ReplicationStatus, stream_status
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.stalls import RetryLimit, StatusLog
-from gossamer.ops.common.targets import Access
+from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused, next_line, send_options
 from gossamer.ops.data.server_info import may_mix_databases, release_of
 from gossamer.ops.data.shards import (
@@ -81,6 +81,7 @@ class ReplicaFeed:
         self.offset = 0
         self.rest = b""
         self.last_received_s = 0.0
+        self.stalled_at: Address | None = None  # the node of the last connection, if that fell silent
         self.acknowledged_s = 0.0
         self.snapshot: ReplicaSnapshot | None = None
         self.evidence: LinkEvidence | None = None  # about the last connection
@@ -176,6 +177,8 @@ class ReplicaFeed:
             self.offset += len(data)
             self.last_received_s = runtime.monotonic()
         elif runtime.monotonic() - self.last_received_s > SILENCE_S:
+            if self.connection is not None:
+                self.stalled_at = self.connection.address
             self.close()
         self.is_syncing &= not self.is_live()
         if self.connection is None and not data:
@@ -232,7 +235,8 @@ class ReplicaFeed:
         """Continue the stream from any node that can. Raises Gap for another history, or else the last error."""
         gap: Gap | None = None
         problem: Exception | None = None
-        for node in self.nodes():
+        # A replica that is cut off from its primary continues the stream, but has nothing to send.
+        for node in sorted(self.nodes(), key=lambda node: node.address == self.stalled_at):
             try:
                 connection = self.connect(node.address, self.access)
             except (Unreachable, Refused) as error:
@@ -257,6 +261,7 @@ class ReplicaFeed:
             words, status = line.decode("latin-1").split(), ReplicationStatus(info)
             if words[:1] == ["+CONTINUE"]:
                 self.node, self.connection, self.rest = node, connection, rest
+                self.stalled_at = None
                 self.replication_id = (
                     words[1] if len(words) > 1 else status.replication_id or self.replication_id
                 )
