@@ -4,6 +4,7 @@ import math
 import re
 import shutil
 
+from sim.tools.changes import CHANGING, Changes
 from sim.tools.systems import SERVICE, Cluster, Sentinels
 from sim.tools.world import CONFIG_FILE, HOST
 
@@ -25,7 +26,7 @@ def primaries(site):
 def keys_of(site):
     replies = [server.call("KEYS", "*") for server in primaries(site)]
     keys = {key.decode() for reply in replies if isinstance(reply, list) for key in reply}
-    return {key for key in keys if not key.startswith("gossamer:standby:")}
+    return {key for key in keys if not key.startswith("gossamer:standby:") and CHANGING not in key}
 
 
 def accepts_writes(site):
@@ -83,6 +84,7 @@ class Applications:
     """They add and delete keys in every site that lets them, and note which keys each site has.
 
     A key of the `chosen` site must last, unless a fault takes it away while the other site lacks it.
+    Once started, they also make the `changes`.
     """
 
     def __init__(self, first, second):
@@ -95,6 +97,8 @@ class Applications:
         self.is_divided = False  # by a promotion
         self.both_open_until_s = 0.0
         self.unknown = None  # a site that is not protected yet, and that no application uses
+        self.changes = Changes(first, second)
+        self.endangered = set()  # the sites that may have lost writes
         self.count = self.events = 0
         self.is_prompted = self.is_stopped = False
 
@@ -112,10 +116,12 @@ class Applications:
     def keep_writing(self):
         while not self.is_stopped:
             self.is_prompted = False
-            self.write()
+            for site in self.write():
+                self.changes.write(site)
             self.world.scheduler.wait(lambda: self.is_prompted, 1)
 
     def write(self):
+        """Returns the sites that have accepted it."""
         events, accepted = self.events, {}
         for site in self.sites:
             self.count += 1
@@ -133,7 +139,7 @@ class Applications:
             self.both_open_until_s = math.inf
         found = {site: keys_of(site) for site in self.sites}
         if events != self.events:
-            return
+            return accepted
         for site in self.sites:
             if self.world.now() > self.unsafe_until_s[site]:
                 self.note(site, found[site], accepted.get(site), may_both_be_open)
@@ -142,6 +148,7 @@ class Applications:
             is_safe = self.world.now() > self.unsafe_until_s[self.chosen]
             if self.chosen.call("DEL", key) == 1 and is_safe and events == self.events:
                 self.deleted.add(key)
+        return accepted
 
     def note(self, site, keys, written, may_both_be_open):
         self.held[site] = {
@@ -165,6 +172,7 @@ class Applications:
     def endanger(self, site, for_s, is_restart=False, is_copied=False):
         """The site may lose keys. `is_copied`: on purpose, so that its standby loses them too."""
         self.events += 1
+        self.endangered.add(site)
         now_s, elsewhere = self.world.now(), self.held[self.other(site)]
         self.unsafe_until_s[site] = max(self.unsafe_until_s[site], now_s + for_s)
         self.held[site] = {}
@@ -181,6 +189,7 @@ class Applications:
         """The operator is about to promote it."""
         held = keys_of(site)
         self.events += 1
+        self.endangered.update(self.sites)
         if site is not self.chosen:
             if held & self.outdated:
                 self.world.violate("unsafe advice", "to promote the site with the older data")
@@ -190,19 +199,27 @@ class Applications:
         for key in self.needed.keys() - held:
             self.lower(key, IN_A_FILE)
 
+    def unequal_keys(self):
+        first, second = map(self.changes.contents, self.sites)
+        changed = {key for (db, key), each in first.items() if each != second[db, key]}
+        return changed | keys_of(self.sites[0]) ^ keys_of(self.sites[1])
+
     def check(self):
         active, standby = self.chosen, self.other(self.chosen)
-        self.world.until(lambda: keys_of(active) == keys_of(standby), 3, 0.1)
+        self.world.until(lambda: not self.unequal_keys(), 3, 0.1)
         keys = keys_of(active)
         saved = b"".join(path.read_bytes() for path in (self.world.directory / "state").rglob("*.rdb"))
         missing = {key: level for key, level in self.needed.items() if level and key not in keys}
         values = [each for site in self.sites for each in site.route([["GET", key] for key in sorted(keys)])]
-        for rule, wrong in {
+        is_complete = not (self.endangered & self.changes.written or self.both_open_until_s)
+        found = {
             "lost": [key for key, level in missing.items() if level == SERVED or key.encode() not in saved],
             "returned": keys & self.deleted,
             "overwritten": keys & self.outdated,
-            "unequal": keys ^ keys_of(standby),
+            "unequal": self.unequal_keys(),
             "doubled": [value for (value,) in values if value not in (b"x", None)],
-        }.items():
+        }
+        changed = self.changes.differences(standby) | self.changes.differences(active, is_complete)
+        for rule, wrong in [*found.items(), *changed.items()]:
             if wrong:
                 self.world.violate(rule, f"{len(wrong)} keys, such as {min(map(str, wrong))}")

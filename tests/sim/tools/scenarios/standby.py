@@ -34,10 +34,20 @@ STEPS = {
     "stream": rb"PSYNC(?!.*\nnone\r)",  # not its trial, which changes nothing
     "write": rb"\n(key|first):",
     "snapshot": rb"BGSAVE",
+    "announce": rb"HSET(\s+\S+){3}\s+sent\r",
+    "increment": rb"\nINCR\r",
+    "stamp": rb"HSET(\s+\S+){3}\s+stamp\r",
 }
+COPYING_STEPS = ("announce", "increment", "stamp")  # see standby_copying.py
 REPEATED = ("fence#2", "write#2", "stream#2", "checkpoint#2")  # the same request again
 ROUNDS = 10
+PROGRESS_S = 3
+KILLED = 137
 REPAIRED = "another client has written"  # the status shows that for ten minutes
+# What the tools say of a site that has lost data or its role, or that applications have changed.
+ALARMS = re.compile(
+    r"has lost|have lost writes|lacks data|without its data|was flushed|been promoted|was writable|has written"
+)
 
 
 class Sites(Scenario):
@@ -47,10 +57,10 @@ class Sites(Scenario):
     """
 
     victims = ("a0", "b0")
-    server_faults = ("crash", "kill", "freeze", "failover")
+    server_faults = ("crash", "kill", "freeze", "failover", "restart")
     is_for_doctor = True
     key_faults = KEY_FAULTS
-    steps = tuple(STEPS)
+    steps = tuple(name for name in STEPS if name not in COPYING_STEPS)
     repeats = 2
 
     @classmethod
@@ -92,6 +102,8 @@ class Sites(Scenario):
         self.both = " ".join(self.names)
         self.applications = Applications(self.a, self.b)
         self.service = None
+        self.services = []
+        self.restarts = []  # the threads that shut a server down
         self.failovers = []  # the threads of another operator
         self.advised_from = {}  # by run: how much it had printed at the last promotion
         for server in self.world.servers.values():
@@ -117,13 +129,27 @@ class Sites(Scenario):
     def site_of(self, server):
         return self.a if server in self.a.servers else self.b
 
+    def endanger(self, server, for_s, is_restart=False):
+        self.applications.endanger(self.site_of(server), for_s, is_restart)
+
     def fault_crash(self, server):
-        self.applications.endanger(self.site_of(server), 1, is_restart=True)
+        self.endanger(server, 1, is_restart=True)
         self.injector.fault_crash(server)
 
     def fault_kill(self, server):
-        self.applications.endanger(self.site_of(server), 1, is_restart=True)
+        self.endanger(server, 1, is_restart=True)
         self.injector.fault_kill(server)
+
+    def fault_restart(self, server, down_s=RESTART_S):
+        """A clean one, which excuses nothing. A primary first waits for its replicas, and so for the tool."""
+
+        def restart():
+            server.call("SHUTDOWN", timeout_s=30)
+            self.world.until(lambda: not server.is_running, 5, 0.01)
+            self.injector.last_for(down_s, server.start)
+
+        self.injector.last_for(down_s)
+        self.restarts.append(self.world.spawn(restart))
 
     def fault_go_back(self, server):
         self.fault_crash(server)
@@ -133,6 +159,13 @@ class Sites(Scenario):
         self.applications.both_open_until_s = math.inf
         self.fault_go_back(server)
         sites.forget(server)
+        if self.site_of(server) is self.applications.chosen:
+            self.injector.last_for(RESTART_S, lambda: self.reconnect(server))
+
+    def reconnect(self, server):
+        """Only the applications' writes tell a site whose files were restored from a standby that has restarted."""
+        self.world.until(lambda: server.call("EXISTS", "probe") == 0, 1, 0.002)
+        self.applications.is_prompted = True
 
     def fault_flush(self, server):
         """By an application, so a standby refuses it."""
@@ -187,6 +220,7 @@ class Sites(Scenario):
     def serve(self):
         if self.service is None or self.service.has_ended:
             self.service = self.world.start(f"standby run {self.both}")
+            self.services.append(self.service)
         return self.service
 
     def execute(self, line):
@@ -213,6 +247,8 @@ class Sites(Scenario):
         return run
 
     def bring_back(self):
+        while self.restarts:
+            self.restarts.pop().join()
         self.injector.wait_until_over()
         while self.injector.down:
             self.world.note(f"!! {self.injector.down[-1].name} returns")
@@ -276,6 +312,7 @@ class Sites(Scenario):
         self.injector.is_armed = False
         self.applications.stop()
         self.check_advice()
+        self.check_alarms()
         if problems or (self.last and self.last.status):
             self.world.violate("dead end", (problems or self.last.text.strip().split("\n")[-1:])[0])
         else:
@@ -290,6 +327,26 @@ class Sites(Scenario):
             if wrong in run.text[self.advised_from.get(run, 0) :]:
                 self.world.violate("unsafe advice", f"{run.words[1]} advises {wrong}")
 
+    def check_alarms(self):
+        """A tool may say only of an endangered site that it has lost something. Otherwise `run` never gives up."""
+        applications = self.applications
+        endangered = set(self.systems) if applications.both_open_until_s else applications.endangered
+        for run in dict.fromkeys([*self.services, *self.world.runs]):
+            for line in filter(ALARMS.search, run.text.splitlines()):
+                named = re.search(rf"{HOST}:(\d+)", line)
+                subjects = [self.site_of(self.world.server_at(int(named[1])))] if named else self.systems
+                if endangered.isdisjoint(subjects):
+                    self.world.violate("false alarm", f"{run.words[1]}: {line}")
+            if run in self.services and run.status not in (None, 0, KILLED) and not endangered:
+                self.world.violate("false alarm", f"run has exited with {run.status}")
+
+    def check_progress(self):
+        """The status is healthy, so new writes must arrive."""
+        applications, standby = self.applications, self.applications.other(self.applications.chosen)
+        applications.changes.write(applications.chosen)
+        if not self.world.until(lambda: applications.changes.has_last_values(standby), PROGRESS_S, 0.1):
+            self.world.violate("no progress", f"a write has not arrived after {PROGRESS_S} s")
+
     def check(self):
         chosen = self.applications.chosen
         for site in self.systems:
@@ -298,6 +355,7 @@ class Sites(Scenario):
         if not accepts_writes(chosen) or accepts_writes(self.applications.other(chosen)):
             self.world.violate("reverted", f"{chosen} is not the one site that accepts writes")
         self.applications.check()
+        self.check_progress()
         for model in self.bystanders:
             self.check_keys(model)
 
