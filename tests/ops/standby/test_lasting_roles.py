@@ -124,9 +124,7 @@ def test_the_role_is_stored_outside_the_snapshot(set_up, events, tmp_path):
         assert f"rejoin {at(a)} {at(b)}" in output
 
 
-@pytest.mark.parametrize(
-    "events", [[flush, restart], [flush, write, restart], [go_back, write], [go_back]], ids=names
-)
+@pytest.mark.parametrize("events", [[flush, restart], [flush, write, restart], [go_back, write]], ids=names)
 @pytest.mark.parametrize("kind", [REDIS, VALKEY])
 @pytest.mark.parametrize("chooses_b", [True, False])
 @pytest.mark.sample(2)
@@ -144,11 +142,33 @@ def test_a_server_that_could_not_keep_its_role_stops_the_copy_for_a_decision(
             assert user_data(b) == before[b] and accepts_writes(b)
             assert "may have been promoted" in output and f"rejoin {at(b)}" not in output
             restart(b)
+            if events[-1] is write:
+                write(b)
         site, other = (b, a) if chooses_b else (a, b)
         done("promote", site, "--allow-loss")
         done("rejoin", other, site)
         follow(site, other)
         assert user_data(other) == before[site] and not accepts_writes(other)
+
+
+@pytest.mark.parametrize("kind", [REDIS, VALKEY])
+@pytest.mark.parametrize("event", [restart, crash])
+@pytest.mark.sample(1)
+def test_a_standby_that_restarts_from_its_snapshot_without_its_mark_goes_on(kind, event, tmp_path):
+    with paired(kind, tmp_path) as (a, b):
+        event(b)
+        do(a, "SET late 1")
+        assert "without its role mark" in follow(a, b) and not accepts_writes(b)
+
+
+def test_keys_that_were_written_before_a_second_restart_are_saved(tmp_path):
+    """The server's statistics no longer show that write."""
+    with paired(VALKEY, tmp_path) as (a, b):
+        for event in (restart, write, restart):
+            event(b)
+        follow(a, b)
+        (saved,) = (tmp_path / "state").rglob("*.rdb")
+        assert b"new" in saved.read_bytes()
 
 
 def test_ordinary_restarts_and_flushes_need_no_decision(tmp_path):
@@ -232,6 +252,7 @@ def test_the_old_site_cannot_overwrite_one_whose_promotion_was_not_stored(tmp_pa
         assert "may lose its role" in str(done("promote", b)["warnings"])
         do(a, "SET late 1")
         crash(b)
+        write(b)
         assert "may have been promoted" in attempt(a, b) and accepts_writes(b) and not do(b, "EXISTS late")
 
 

@@ -1,6 +1,7 @@
 """What a pair costs, and what it does with full servers and with sites that have forgotten their roles."""
 
 import errno
+import re
 
 import pytest
 
@@ -164,28 +165,56 @@ def test_a_firewall_that_rejects_run_does_not_hide_a_promotion(pair):
     world.sleep(4)
     world.succeed(f"standby promote {b}")
     forget_everything(b)
+    assert world.until(lambda: accepts_writes(pair.b))
     b.connect = connect
     world.before_request.pop()
     assert needs_decision(pair)
 
 
-@pytest.mark.parametrize("is_used", [True, False])
-def test_an_aof_confirms_the_role_only_until_an_application_writes(pair, is_used):
-    """An AOF from before a promotion looks the same."""
+@pytest.mark.parametrize(
+    ("persistence", "is_used", "is_running"),
+    [
+        ("aof", False, False),
+        ("aof", True, False),
+        ("snapshots", False, False),
+        ("snapshots", False, True),
+        ("snapshots", True, False),
+        ("none", False, True),
+    ],
+)
+def test_the_files_confirm_the_role_only_until_an_application_writes(pair, persistence, is_used, is_running):
+    """Those from before a promotion look the same. Without persistence, `promote` would have left an old snapshot."""
     world, b = pair.world, pair.b.servers[0]
-    pair.service.kill()
-    b.value("CONFIG", "SET", "appendonly", "yes")
+    settings = {"aof": {"appendonly": "yes"}, "snapshots": {}, "none": {"save": '""'}}[persistence]
+    if not is_running:
+        pair.service.kill()
+    b.value("CONFIG", "SET", "appendonly", settings.get("appendonly", "no"))
     world.sleep(1)
     b.kill()
     sites.forget(b)
-    b.configure(appendonly="yes", **pair.settings()).start()
+    world.sleep(5 if is_running else 0)
+    b.configure(**settings, **pair.settings()).start()
     assert world.until(lambda: keys_of(pair.b))
     if is_used:
         b.value("SET", "new", 1)
-    assert needs_decision(pair) if is_used else pair.serve().wait_for_text("follows", 5)
+    if is_used or persistence == "none":
+        assert needs_decision(pair)
+    else:
+        pair.a.call("SET", "late", 1)
+        assert pair.serve().wait_for_text("without its role mark, and stays in the standby", 5)
+        assert world.until(lambda: keys_of(pair.a) == keys_of(pair.b), 5) and not accepts_writes(pair.b)
 
 
-def test_a_snapshot_from_before_the_first_checkpoint_does_not_confirm_the_role():
+def test_the_advice_after_a_restore_from_before_the_promotion_opens_the_site_again(pair):
+    pair.service.kill()
+    pair.world.succeed(f"standby promote {pair.b}")
+    forget_everything(pair.b.servers[0])
+    assert pair.serve().wait_for_text("follows", 5)
+    pair.world.succeed(re.findall("`gossamer (standby promote [^`]+)`", pair.service.text)[0])
+    assert pair.world.until(lambda: not accepts_writes(pair.a), 5) and accepts_writes(pair.b)
+
+
+def test_a_snapshot_from_before_the_first_checkpoint_does_not_hide_an_applications_write():
     def save_once(sock, data):
         if b"\nMARK\r" in data and not saved:
             saved.append(sock.server.value("SAVE"))
@@ -201,7 +230,7 @@ def test_a_snapshot_from_before_the_first_checkpoint_does_not_confirm_the_role()
         sites.put_back(b, "early", "dump.rdb")
         sites.forget(b)
         b.start()
-        assert needs_decision(pair)
+        assert world.until(lambda: accepts_writes(pair.b)) and needs_decision(pair)
 
 
 def test_a_replaced_site_without_its_role_is_closed_under_another_name_too(pair):

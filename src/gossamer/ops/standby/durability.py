@@ -2,7 +2,8 @@
 
 Redis and Valkey keep a mark only in a file that may be absent, read-only, or replaced at the next start. So their
 snapshots must have the records too. And a site counts as the standby only with evidence that it has not forgotten a
-promotion: a node that would know of one, or this process's unbroken lease (watch.py).
+promotion: a node that would know of one, this process's unbroken lease (watch.py), or the files that `promote` would
+have changed.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
+from gossamer.ops.common.link_limits import setting_at
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.saving import NO_PERSISTENCE, save_keys
 from gossamer.ops.common.targets import Address
@@ -91,6 +93,14 @@ def watch_role(site: Site) -> None:
     site.watch.watch({at: site.inspector.readings[at].info.run_id for at in current}, primary)
 
 
+def keeps_its_keys(site: Site, address: Address) -> bool:
+    """Whether `make_durable` would have put a promotion into the node's files, as far as the node tells."""
+    reading = site.inspector.readings[address]
+    if reading.denial or reading.info.get("aof_enabled") != "0":
+        return True
+    return bool(setting_at(address, site.target.access, "save"))
+
+
 def would_know_of_promotion(site: Site, node: DiscoveredNode, saved: Saved) -> bool:
     """A replica may have been away, and a primary may have restarted without its mark."""
     reading = site.inspector.readings[node.address]
@@ -103,10 +113,15 @@ def would_know_of_promotion(site: Site, node: DiscoveredNode, saved: Saved) -> b
         return False
     if mark_in(reading) or reading.has_traces() or reading.info.get(FIELD) == "on":
         return True
-    # Its files may be from before a promotion, so they do not permit discarding what applications have written.
-    may_be_current = bool(reading.denial or reading.info.get("aof_enabled") != "0")
+    # Someone may have restored older files, so they do not permit discarding what applications have written.
     primaries = site.inspector.marks(site.router.addresses)
-    return may_be_current and not any(map(site.inspector.has_run_writes, primaries))
+    if any(map(site.inspector.has_run_writes, primaries)) or not keeps_its_keys(site, node.address):
+        return False
+    site.watch.warn(
+        f"{node.address} has restarted without its role mark, and stays in the standby, as its data says. If its "
+        f"files were restored from before a promotion, repeat `gossamer standby promote {site}`"
+    )
+    return True
 
 
 def doubt_about_role(site: Site) -> str:

@@ -68,8 +68,8 @@ def restart_warnings(nodes: dict[Address, NodeProtection]) -> list[str]:
         if node.restart_warning:
             by_reason[node.restart_warning].append(str(address))
     return [
-        f"after a restart, {', '.join(names)} would accept writes until this tool notices it, and a restart that it "
-        f"misses may stop the copy for a decision, because {reason}"
+        f"after a restart, {', '.join(names)} would accept writes until this tool notices it, and such a write "
+        f"may stop the copy for a decision, because {reason}"
         for reason, names in by_reason.items()
     ]
 

@@ -39,7 +39,7 @@ ACTIVE_PERIOD_S: Final = 10.0  # between two checks of an active site's nodes, w
 class SiteKeeper:
     def __init__(self, target: Target, findings: Findings) -> None:
         self.target, self.findings = tracked(target), findings
-        self.watch = RoleWatch(target.access)
+        self.watch = RoleWatch(target.access, findings.print_line)
         self.site: Site | None = None
         self.copy: StandbyCopy | None = None  # that this process runs, in either direction
         self.own_token = ""  # of its last copy into this site, whose heartbeat may outlast it

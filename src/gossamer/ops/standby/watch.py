@@ -16,7 +16,7 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Address
-from gossamer.ops.data.dataset import DataError
+from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.standby.marks import state_in
 from gossamer.ops.standby.protection import WriteProtection
 from gossamer.ops.standby.records import ACTIVE, SiteState
@@ -43,12 +43,20 @@ def connect_watcher(address: Address, access: Access) -> Connection:
 class RoleWatch:
     """Any thread may use it. Without `access`, it takes no leases."""
 
-    def __init__(self, access: Access | None = None) -> None:
+    def __init__(self, access: Access | None = None, print_line: PrintLine | None = None) -> None:
+        self.print_line = print_line
+        self.last_warning = ""
         self.access = access.untracked() if access else None  # a discovery may outlast a lease
         self.active: SiteState | None = None  # its last state as the active site, unless a later one was seen
         self.leases: dict[Address, Lease] = {}
         self.rewritten: set[Address] = set()  # the nodes that the warning of logins.py has named
         self.changed = runtime.new_condition()
+
+    def warn(self, line: str) -> None:
+        """Several threads may draw the same conclusion."""
+        if self.print_line is not None and line != self.last_warning:
+            self.last_warning = line
+            self.print_line(f"warning: {line}")
 
     def watched(self) -> set[Address]:
         with self.changed:
