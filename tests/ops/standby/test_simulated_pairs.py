@@ -138,6 +138,7 @@ def test_a_site_that_forgets_right_after_its_promotion_does_not_revert(pair, is_
     pair.service.is_frozen = is_frozen
     pair.world.succeed(f"standby promote {pair.b}")
     forget_everything(pair.b.servers[0])
+    assert not is_frozen or pair.world.until(lambda: accepts_writes(pair.b))
     pair.a.call("SET", "late", 1)
     pair.service.is_frozen = False
     pair.world.sleep(4)

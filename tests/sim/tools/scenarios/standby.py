@@ -103,7 +103,7 @@ class Sites(Scenario):
         self.applications = Applications(self.a, self.b)
         self.service = None
         self.services = []
-        self.restarts = []  # the threads that shut a server down
+        self.restarts = {}  # the threads that shut a server down, by server
         self.failovers = []  # the threads of another operator
         self.advised_from = {}  # by run: how much it had printed at the last promotion
         for server in self.world.servers.values():
@@ -149,7 +149,7 @@ class Sites(Scenario):
             self.injector.last_for(down_s, server.start)
 
         self.injector.last_for(down_s)
-        self.restarts.append(self.world.spawn(restart))
+        self.restarts[server] = self.world.spawn(restart)
 
     def fault_go_back(self, server):
         self.fault_crash(server)
@@ -247,8 +247,8 @@ class Sites(Scenario):
         return run
 
     def bring_back(self):
-        while self.restarts:
-            self.restarts.pop().join()
+        for thread in list(self.restarts.values()):
+            thread.join()
         self.injector.wait_until_over()
         while self.injector.down:
             self.world.note(f"!! {self.injector.down[-1].name} returns")
@@ -413,7 +413,8 @@ class Switchover(Sites):
     def check(self):
         super().check()
         copies = sum(len(re.findall("keys? copied", run.text)) for run in {self.service, *self.world.runs})
-        if self.world.is_simulated and not self.applications.events and copies > len(sites.primaries(self.a)):
+        has_backlogs = not (self.applications.events or self.restarts)  # a restart empties one
+        if self.world.is_simulated and has_backlogs and copies > len(sites.primaries(self.a)):
             self.world.violate("copied again", "no site has lost anything")
 
     def fault_evict(self, server):
@@ -568,7 +569,7 @@ MUTANTS = [
     ),
     Mutant(
         "standby-believes-an-absent-replica",
-        edit(durability, "would_know_of_promotion", "return False", "pass"),
+        edit(durability, "would_know_of_promotion", "if saved.primaries and", "if False and"),
         Case("standby-rejoin", ("away:b0@b0 later#1",)),
         "overwritten",
     ),
