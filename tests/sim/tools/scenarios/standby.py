@@ -2,6 +2,7 @@
 
 import math
 import re
+from collections import Counter
 
 from gossamer.ops.standby import durability, full_memory, promotion
 from gossamer.ops.standby.copying import StandbyCopy, StandbyGuard
@@ -103,7 +104,8 @@ class Sites(Scenario):
         self.applications = Applications(self.a, self.b)
         self.service = None
         self.services = []
-        self.restarts = {}  # the threads that shut a server down, by server
+        self.shutdowns = []  # threads
+        self.restarts = Counter()  # the clean ones, by server
         self.failovers = []  # the threads of another operator
         self.advised_from = {}  # by run: how much it had printed at the last promotion
         for server in self.world.servers.values():
@@ -149,7 +151,8 @@ class Sites(Scenario):
             self.injector.last_for(down_s, server.start)
 
         self.injector.last_for(down_s)
-        self.restarts[server] = self.world.spawn(restart)
+        self.restarts[server] += 1
+        self.shutdowns.append(self.world.spawn(restart))
 
     def fault_go_back(self, server):
         self.fault_crash(server)
@@ -247,7 +250,7 @@ class Sites(Scenario):
         return run
 
     def bring_back(self):
-        for thread in list(self.restarts.values()):
+        for thread in self.shutdowns:
             thread.join()
         self.injector.wait_until_over()
         while self.injector.down:
@@ -334,7 +337,10 @@ class Sites(Scenario):
         for run in dict.fromkeys([*self.services, *self.world.runs]):
             for line in filter(ALARMS.search, run.text.splitlines()):
                 named = re.search(rf"{HOST}:(\d+)", line)
-                subjects = [self.site_of(self.world.server_at(int(named[1])))] if named else self.systems
+                server = named and self.world.server_at(int(named[1]))
+                if self.restarts[server] > 1 and "may have lost writes" in line:
+                    continue  # a server remembers only one earlier replication history
+                subjects = [self.site_of(server)] if server else self.systems
                 if endangered.isdisjoint(subjects):
                     self.world.violate("false alarm", f"{run.words[1]}: {line}")
             if run in self.services and run.status not in (None, 0, KILLED) and not endangered:
@@ -396,6 +402,7 @@ class Outages(Sites):
         for thread in self.failovers:  # it saves the roles last
             thread.join()
         if source.is_running and self.world.until(lambda: source.call("PING") == b"PONG", 5):
+            self.restarts[source] += 1
             source.restart()
             self.a.call("DEL", "probe")  # so that its statistics prove no loss
 
