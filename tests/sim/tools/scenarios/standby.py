@@ -63,6 +63,7 @@ class Sites(Scenario):
     key_faults = KEY_FAULTS
     steps = tuple(name for name in STEPS if name not in COPYING_STEPS)
     repeats = 2
+    was_full = False  # a server, which has then refused the copy's writes
 
     @classmethod
     def faults_at(cls, step):
@@ -184,6 +185,7 @@ class Sites(Scenario):
         return site is self.applications.chosen
 
     def fault_fill(self, server):
+        self.was_full = True
         self.injector.last_for(3, lambda: server.call("CONFIG", "SET", "maxmemory", 0))
         server.call("CONFIG", "SET", "maxmemory", 1)
 
@@ -341,7 +343,7 @@ class Sites(Scenario):
                 if self.restarts[server] > 1 and "may have lost writes" in line:
                     continue  # a server remembers only one earlier replication history
                 subjects = [self.site_of(server)] if server else self.systems
-                if endangered.isdisjoint(subjects):
+                if endangered.isdisjoint(subjects) and not (self.was_full and "has no memory" in line):
                     self.world.violate("false alarm", f"{run.words[1]}: {line}")
             if run in self.services and run.status not in (None, 0, KILLED) and not endangered:
                 self.world.violate("false alarm", f"run has exited with {run.status}")
