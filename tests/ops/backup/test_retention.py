@@ -133,6 +133,8 @@ def test_nothing_is_removed_if_the_store_damaged_the_new_backup(server, store, t
 
     monkeypatch.setattr(Store, "put", put_and_damage)
     assert back_up(server, store, "--keep", "last=1") == 1
+    assert [each.name for each in read_catalog(store).backups] == [good]
+    assert back_up(server, store) == 0
     assert main(["backup", "prune", store.location, "--keep", "last=1"]) == 1
     assert good in store.folders()
 
@@ -303,5 +305,5 @@ def test_nothing_is_removed_for_a_backup_whose_moved_slots_cannot_be_replayed(st
     newest = replace(read_catalog(store).backups[-1], method="replay")
     before = store.files()
     with pytest.raises(StoreError, match=f"nothing was removed: backup {names[1]} is damaged: slots moved"):
-        apply_retention(store, newest, Census(0, {}), parse_keep("last=1"), None, print, is_checked=True)
+        apply_retention(store, newest, Census(0, {}), parse_keep("last=1"), None, print)
     assert store.files() == before

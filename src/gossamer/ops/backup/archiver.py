@@ -130,13 +130,19 @@ class Receiver:
 
     def run(self) -> None:
         archive, feed = self.archive, self.feed
+        read_s = runtime.monotonic()
         try:
             while not archive.stopped.is_set():
                 feed.is_silent = self.is_counted and runtime.monotonic() - archive.stored_s > STALLED_S
-                was_live = feed.is_live()
                 if self.held_bytes() >= HELD_BYTES:
                     feed.pause(ITERATION_S)
-                elif data := feed.read(ITERATION_S):
+                    continue
+                was_live, data = feed.is_live(), feed.read(ITERATION_S)
+                previous_s, read_s = read_s, runtime.monotonic()
+                if read_s - previous_s > LATE_MS / 1000:  # this process was paused, while writes queued up
+                    was_live = False
+                    feed.pause(0)
+                if data:
                     archive.timeline.receive(self, data, was_live)
         finally:
             feed.close()
@@ -156,18 +162,18 @@ class Timeline:
         self.flushes = FlushWatch()
         self.clock_ms = 0
         self.epoch_s = runtime.unix_time() - runtime.monotonic()
-        self.is_clock_set_back = False
+        self.has_clock_jumped = False
         self.write_ms = 0  # the arrival of the last write
         self.late_write_ms = 0  # the arrival of the last late write
 
     def now_ms(self) -> int:
-        """Unix time in ms. It never decreases, even if the system clock is set back."""
+        """Unix time in ms. It ignores a jump of the system clock, so the snapshots' `clock_lead_ms` stays valid."""
         with self.arrived:
             epoch_s = runtime.unix_time() - runtime.monotonic()
-            self.is_clock_set_back = epoch_s < self.epoch_s - LATE_MS / 1000
-            if not self.is_clock_set_back:
+            self.has_clock_jumped = abs(epoch_s - self.epoch_s) > LATE_MS / 1000
+            if not self.has_clock_jumped:
                 self.epoch_s = epoch_s
-            now_s = runtime.monotonic() + self.epoch_s if self.is_clock_set_back else runtime.unix_time()
+            now_s = runtime.monotonic() + self.epoch_s if self.has_clock_jumped else runtime.unix_time()
             self.clock_ms = max(self.clock_ms, int(now_s * 1000))
             return self.clock_ms
 
@@ -417,8 +423,8 @@ class Archiver:
         if not timeline.confirmed_ms or not all(receiver.feed.has_started for receiver in self.receivers):
             timeline.write_frames(asked_ms)
             return
-        if timeline.is_clock_set_back and self.problem is None:
-            self.problem = BackupError("the clock was set back")
+        if timeline.has_clock_jumped and self.problem is None:
+            self.problem = BackupError("the clock has jumped")
         was_delayed = bool(self.delay) or not (timeline.is_confirmed or timeline.late_until_ms)
         try:
             self.catch_up(asked_ms)

@@ -30,7 +30,7 @@ from gossamer.ops.backup.records import (
     snapshot_damage,
     write_manifest,
 )
-from gossamer.ops.backup.retention import apply_retention, remove_backup
+from gossamer.ops.backup.retention import apply_retention, read_back, remove_backup
 from gossamer.ops.backup.slot_counts import SlotCounts
 from gossamer.ops.backup.states import State, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
@@ -42,7 +42,7 @@ from gossamer.ops.common.inquiries import counted_info_of, info_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.reports import Info
-from gossamer.ops.common.targets import Access, Target
+from gossamer.ops.common.targets import Access, Target, shown_name
 from gossamer.ops.data.dataset import DataError, PrintLine, key_text, now_ms
 from gossamer.ops.data.live_source import READ_FAILURES, LiveSource
 from gossamer.ops.data.reader import UNLIMITED
@@ -385,6 +385,11 @@ class Backup:
         self.reports = read_reports(self.shards, self.target.access)
         identify(manifest, catalog.backups, self.target, self.system, self.reports)
         states = states_of(self.store, catalog.of_system(manifest.system))
+        if catalog.backups and not states and not manifest.is_named:
+            self.print_line(
+                f"note: this backup begins a new system, {shown_name(manifest.system)}. If an earlier one has moved "
+                f"to this address, pass its name in --system: {', '.join(map(shown_name, catalog.systems()))}"
+            )
         try:
             if not self.options.has_new_key:  # again, because only now is the system certain
                 refuse_other_key(self.store, catalog, manifest.system, self.options.key)
@@ -405,6 +410,8 @@ class Backup:
         for damage in snapshot_damage(self.store, manifest):
             raise BackupError(f"no backup: {self.store.where(manifest.name)} was changed meanwhile: {damage}")
         write_census(self.store, manifest, self.census)
+        if self.options.keep:  # before the manifest, or a later run would keep it in place of a good one
+            read_back(self.store, manifest, self.options.key, "no backup")
         write_manifest(self.store, manifest, self.options.key)
         return manifest
 

@@ -20,7 +20,7 @@ from typing import Final
 from zlib import crc32
 
 from gossamer.base.copies import has_collapsed
-from gossamer.ops.backup.archive import window_of
+from gossamer.ops.backup.archive import Window, window_of
 from gossamer.ops.backup.evidence import (
     ALL_SLOTS,
     AOF_RESTART,
@@ -68,10 +68,14 @@ def fullest_database(backup: Manifest) -> int:
     return int(max(counts, key=counts.__getitem__, default=0))
 
 
+def peak_count(window: Window) -> int:
+    return sum(max((each.keys for each in counts), default=0) for counts in window.counts)
+
+
 @dataclass
 class Drop:
     backup: str  # the pinned one
-    to_latest: bool  # the keys are at the end of its archive
+    to_latest: bool  # the keys were at the end of its archive
     part: str  # TOTAL, REFILLED, "slots 0-99" or "database 3"
     before: int  # the key count, while under a tenth of it is left; then 0
     at_ms: int  # when it was noticed
@@ -83,23 +87,29 @@ class Drop:
         kind, _, index = self.part.partition(" ")
         return int(index) if kind == "database" else -1
 
+    def is_after(self, window: Window | None) -> bool:
+        """Whether the end of the archive has the keys. One that was still growing has since received their loss."""
+        if not self.to_latest or window is None or window.last_ms < self.at_ms:
+            return self.to_latest
+        left = sum(counts[-1].keys for counts in window.counts if counts)
+        return not window.flushes and not has_collapsed(peak_count(window), left)
+
     def describe(self, store: Store) -> str:
         return f"{self.text}; the last full one is {self.full_state(store)}"
 
     def full_state(self, store: Store) -> str:
         """The source and the options for a restore of the last state that has the keys."""
         where = shlex.quote(store.where(self.backup))
-        if self.to_latest:
-            return f"{where} --to latest"
+        window = None
         with suppress(StoreError):  # whoever restores it learns of the damage
             backup = read_manifest(store, self.backup)
-            if FLUSH in self.text and (window := window_of(store, backup)):
+            if (window := window_of(store, backup)) and FLUSH in self.text and not self.is_after(window):
                 db_index = self.db_index() if self.db_index() >= 0 else fullest_database(backup)
                 if flush := worst_flush(flushes_in(store, backup, window, None), db_index):
                     return shlex.join(recovery_from(backup, window, flush).source_words(store))
                 if window.has_flush:
                     return f"{where} (with --to and a time before the flush in its archive)"
-        return where
+        return f"{where} --to latest" if self.is_after(window) else where
 
 
 @dataclass
@@ -322,7 +332,7 @@ def drops_inside(end: State, after: Census) -> Iterator[Drop]:
     """The drop of keys that were both written and flushed during an archive, unless it is pinned already."""
     pinned = {drop.backup for drop in after.drops if drop.part != REFILLED}
     if end.window and end.window.has_flush and end.backup.name not in pinned:
-        peak = sum(max((each.keys for each in counts), default=0) for counts in end.window.counts)
+        peak = peak_count(end.window)
         if peak >= FEW_KEYS and has_collapsed(peak, left := after.keys[TOTAL]):
             text = f"the key count of {TOTAL} fell from {peak} to {left} after {FLUSH}"
             yield Drop(end.backup.name, False, TOTAL, peak, after.at_ms, text, False, False)

@@ -31,12 +31,12 @@ def recoveries(
         drop
         for drop in (census.warned_drops() if census else ())
         if drop.backup == backup.name and (drop.is_emptied or FLUSH in drop.text)
-        if drop.to_latest or not (found or (window and window.has_flush))
+        if drop.is_after(window) or not (found or (window and window.has_flush))
     ]
     if drops:
         databases = {-1 if HIDDEN_KEYS in drop.text else drop.db_index() for drop in drops}
         db_index = databases.pop() if len(databases) == 1 else -1
-        to_ms = end.at_ms if end and any(drop.to_latest for drop in drops) else 0
+        to_ms = end.at_ms if end and any(drop.is_after(window) for drop in drops) else 0
         until_ms = min(drop.at_ms for drop in drops)
         found.append(Recovery(backup, window, to_ms or backup.begun_ms, until_ms, to_ms, db_index, False))
     return [each for each in found if request.db_index < 0 or each.db_index in (-1, request.db_index)]

@@ -198,7 +198,7 @@ def prune(location: str, options: BackupOptions, document: Document) -> int:
         census = replace(counted(states[-1]), flushes=census.flushes) if states[-1].window else census
         census = replace(census, drops=[], accepted_ms=newest.at_ms)
     if not is_dry_run():
-        read_back(store, newest.backup, options.key)
+        read_back(store, newest.backup, options.key, "nothing was removed")
         if census != read_census(store, newest.backup):
             write_census(store, newest.backup, census)
     apply_retention(
@@ -208,7 +208,6 @@ def prune(location: str, options: BackupOptions, document: Document) -> int:
         options.keep,
         options.key,
         print_line,
-        is_checked=True,
         includes_other_keys=options.includes_other_keys,
         on_removed=options.on_removed,
     )

@@ -19,7 +19,7 @@ from gossamer.ops.backup.flush_notes import notes, recoveries
 from gossamer.ops.backup.flushes import Recovery, Request
 from gossamer.ops.backup.missing_archives import doubtful_archives
 from gossamer.ops.backup.records import Manifest, check_key_fits_any, open_shard, read_catalog
-from gossamer.ops.backup.states import states_of
+from gossamer.ops.backup.states import newest_snapshot, states_of
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.console import print_error, print_line
@@ -29,6 +29,10 @@ from gossamer.ops.common.targets import without_passwords
 from gossamer.ops.stores.stores import Store, StoreError
 
 CLOCKS_DIFFER_S: Final = 300.0  # tolerated clock skew; a backup dated further ahead has a wrong time
+DAMAGE_ADVICE: Final = (
+    "Check that no lifecycle rule or other job changes the store's files. "
+    "If you cannot put them back, make a new backup, and move the damaged ones out of the store"
+)
 
 
 @dataclass
@@ -122,13 +126,14 @@ def list_backups(
     check_key_fits_any(store, catalog, backups, key)
     entries = [inspect(store, backup) for backup in backups]
     systems: dict[str, list[ListedBackup]] = {}
+    names = {each.name: name for name in catalog.systems() for each in catalog.of_system(name)}
     for each in entries:
         if key is not None and each.backup.encrypted and not catalog.fits(key, each.backup):
             if decrypts(store, each.backup, key):
                 each.damage, each.window = ["the manifest was changed"], None
             else:
                 each.has_other_key = True
-        systems.setdefault(each.backup.system, []).append(each)
+        systems.setdefault(names[each.backup.name], []).append(each)
         if each.backup.begun_ms / 1000 > runtime.unix_time() + CLOCKS_DIFFER_S:
             print_error(
                 f"{each.backup.name} was begun in the future: a clock was wrong; its age does not count"
@@ -144,6 +149,9 @@ def list_backups(
         for line in doubtful_archives(store, states):
             print_error(line)
         censuses[name] = restorable_census(store, states, states[-1])
+        if states[-1].window and not censuses[name].emptied():  # without --to, a restore reads the snapshot
+            at_snapshot = restorable_census(store, states, newest_snapshot(states))
+            censuses[name] = at_snapshot if at_snapshot.emptied() else censuses[name]
         for each in systems[name] if form != "metrics" else ():
             each.recoveries = recoveries(store, states, censuses[name], each.backup, request)
     is_emptied = any([census.report(store) for census in censuses.values()])
@@ -161,6 +169,8 @@ def list_backups(
             print_error(line)
     damage = [str(error) for error in catalog.unreadable.values()]
     damage += [f"{location}/{each.backup.name}: {text}" for each in entries for text in each.damage]
+    if damaged := [f"{location}/{each.backup.name}" for each in entries if each.damage]:
+        damage.append(f"{DAMAGE_ADVICE}: {' '.join(damaged)}")
     stale = [] if max_age_s is None else too_old(location, systems or {system: []}, max_age_s)
     for line in [*damage, *stale]:
         print_error(line)

@@ -190,7 +190,8 @@ class Catalog:
         return key is not None and backup.encrypted and is_authentic(self.texts[backup.name], key)
 
     def systems(self) -> list[str]:
-        return sorted({backup.system for backup in self.backups})
+        """Each system once, by the name in its newest backup: `@NAME` and `NAME` are the same."""
+        return sorted({each.system.removeprefix("@"): each.system for each in self.backups}.values())
 
     def of_system(self, name: str) -> list[Manifest]:
         return [each for each in self.backups if each.system.removeprefix("@") == name.removeprefix("@")]

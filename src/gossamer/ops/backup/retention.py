@@ -189,7 +189,7 @@ def leftovers(store: Store, catalog: Catalog, now: datetime) -> list[str]:
 # -- removal ------------------------------------------------------------------------------------------------
 
 
-def read_back(store: Store, manifest: Manifest, key: bytes | None) -> None:
+def read_back(store: Store, manifest: Manifest, key: bytes | None, consequence: str) -> None:
     """Read every snapshot from the store up to its checksum. Raises StoreError."""
     try:
         for shard in manifest.shards:
@@ -197,9 +197,7 @@ def read_back(store: Store, manifest: Manifest, key: bytes | None) -> None:
                 while reader.read(READ_BYTES):
                     pass
     except StoreError as error:
-        raise StoreError(
-            f"nothing was removed: backup {manifest.name} cannot be read back: {error}"
-        ) from None
+        raise StoreError(f"{consequence}: {manifest.name} cannot be read back: {error}") from error
 
 
 def remove_backup(store: Store, name: str) -> None:
@@ -216,11 +214,10 @@ def apply_retention(
     rules: Rules,
     key: bytes | None,
     print_line: Callable[[str], None],
-    is_checked: bool = False,
     on_removed: Callable[[str], None] = lambda _: None,
     includes_other_keys: bool = False,
 ) -> None:
-    """Check the newest backup of a system, then remove what has expired. Raises StoreError.
+    """Remove the expired backups of a system, whose newest one the caller has read back. Raises StoreError.
 
     `on_removed` gets the name of each, also in a dry run.
     """
@@ -252,8 +249,6 @@ def apply_retention(
         return
     if names and newest.needs_replay() and (damage := backup_damage(store, newest)):
         raise StoreError(f"nothing was removed: backup {newest.name} is damaged: {damage[0]}")
-    if names and not is_checked:
-        read_back(store, newest, key)
     for name in [*names, *unfinished]:
         remove_backup(store, name)
         on_removed(name)
