@@ -98,5 +98,6 @@ nav:
       - Search: design/search.md
       - Toolbox: design/toolbox.md
       - The tools' simulator: design/tool-simulator.md
+      - The simulated year of backups: design/backup-simulator.md
       - Backup format: design/backup-format.md
       - Test kit: design/testing.md
