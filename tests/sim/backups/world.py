@@ -28,7 +28,7 @@ from gossamer.ops.stores import encryption, object_store, retries
 from sim.backups.bucket import Bucket
 from sim.backups.temporary import replaced, simulate_temporary_servers
 from sim.tools.kit import KitWorld
-from sim.tools.processes import UPTIME_S
+from sim.tools.processes import UPTIME_S, ToolRun
 from sim.tools.scheduler import Event
 
 READ_BYTES = 700  # so that a snapshot spans several reads, compressed blocks, encrypted pieces and parts
@@ -163,7 +163,11 @@ class BackupWorld(KitWorld):
     def forget_ended(self, collects):
         """Keep a year's cost and memory from growing with the runs that have ended."""
         threads = self.scheduler.threads
-        self.ended_threads += [thread for thread in threads if thread.process.has_ended]
+        for thread in [thread for thread in threads if thread.process.has_ended]:
+            if isinstance(thread.process, ToolRun):
+                self.ended_threads.append(thread)  # unwinding it now would run the tool's handlers
+            else:
+                thread.greenlet.throw()
         threads[:] = [thread for thread in threads if not thread.process.has_ended]
         self.runs.clear()
         if collects:
