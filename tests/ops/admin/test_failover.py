@@ -279,3 +279,11 @@ def test_a_minority_replaces_a_silent_primary_only_with_allow_loss(kind):
         assert texts[index - 2].startswith(f"Stop {primary}") and "its files" in texts[index - 1]
         world.succeed(f"{command} --allow-loss")
         assert replica.info()["role"] == "master" and replica.value("DBSIZE") == 1
+
+
+@pytest.mark.slow
+def test_a_run_advises_no_server_to_follow_the_primary_that_it_then_replaces():
+    transcript = check("failover", "crash:s0@s0 FAILOVER#1", "freeze:s1@iteration#28", seed=920257).transcript
+    assert (
+        "An earlier failover was interrupted" in transcript and "replicaof 127.0.0.1 7000" not in transcript
+    )

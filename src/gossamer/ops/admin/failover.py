@@ -239,13 +239,22 @@ def in_replication(
             session, f"An earlier failover was interrupted: the other servers now follow {primary}"
         ):
             return declined(session)
-        follow(session, primary, left, silent)
-        journal.end()
-        is_leaving = request.steps_down and opened.find(target.seeds[0]) is primary
-        is_done = earlier is None or opened.find(earlier.successor) is primary
-        if request.to is None and not is_leaving and is_done:
-            return report_primary(session, primary)
-    return in_replication(session, target, request, None, silent)
+        try:
+            follow(session, primary, left, ())
+            journal.end()
+            is_leaving = request.steps_down and opened.find(target.seeds[0]) is primary
+            is_done = earlier is None or opened.find(earlier.successor) is primary
+            if request.to is None and not is_leaving and is_done:
+                return report_primary(session, primary)
+            return in_replication(session, target, request, None, silent)
+        finally:
+            # A further handover outdates this advice, and gives its own.
+            is_replaced = session.document.get("primary", str(primary)) != str(primary)
+            if silent and not (
+                is_replaced or status_at(primary.address, target.access, session.connect).is_replica
+            ):
+                for address in silent:
+                    report_absent(session, address, primary)
 
 
 def refuse_two_primaries(opened: OpenSystem, preferred: Address | None) -> None:
