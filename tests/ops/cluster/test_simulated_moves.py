@@ -111,6 +111,31 @@ def test_a_resumed_move_reports_no_loss_after(event):
         assert event != "a deletion" or not list(cluster.target.directory.glob("*.rdb"))
 
 
+def test_a_mass_deletion_after_a_clean_restart_is_no_sign_of_an_old_snapshot():
+    with KitWorld() as world:
+        cluster = TwoShards(world, keys_in([0], 40))
+        world.before_request.append(lambda sock, data: b"BGSAVE" in data and sock.process.kill())
+        assert cluster.reshard().status == 137
+        world.before_request.pop()
+        cluster.target.restart()
+        world.sleep(3)
+        assert cluster.call("DEL", *cluster.keys) == 40
+        cluster.keys = []
+        cluster.assert_whole(cluster.reshard())
+
+
+def test_a_count_of_missing_keys_is_not_presented_as_complete_after_new_keys():
+    with KitWorld() as world:
+        cluster = TwoShards(world, keys_in([0], 4))
+        world.before_request.append(lambda sock, data: b"BGSAVE" in data and sock.process.kill())
+        assert cluster.reshard().status == 137
+        world.before_request.pop()
+        cluster.crash(cluster.target)
+        assert cluster.call("SET", f"{MOVED}:new", 1) == b"OK"
+        run = cluster.reshard()
+        assert run.status == 1 and "3 keys fewer" in run.text and "cannot tell how many" in run.text
+
+
 def test_a_new_key_does_not_conceal_a_lost_one():
     with KitWorld() as world:
         cluster = TwoShards(world)

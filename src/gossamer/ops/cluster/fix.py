@@ -20,6 +20,7 @@ from gossamer.ops.cluster.known_owners import close_on_replicas, tell_owner, unk
 from gossamer.ops.cluster.members import dead_nodes, is_empty_shard
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.move_job import MoveJob
+from gossamer.ops.cluster.old_snapshots import await_restarted
 from gossamer.ops.cluster.open_slot_risks import restarts, source_failovers, target_failovers
 from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move
 from gossamer.ops.cluster.replaced_targets import reason_after_promotion, reason_to_stay_open
@@ -57,6 +58,8 @@ def run_fix(
 ) -> int:
     journal = Journal("fix", [*map(str, session.options.seeds)], session.options.journal)
     with journal.open_view(session) as view:
+        with stop_on(Refused, Unreachable):
+            await_restarted(view)
         report_keys(session, view)
         check(session, view)
         fixer = Fixer(session, migration, view, fix_unreachable, journal)
@@ -238,7 +241,7 @@ class Fixer:
             for slot in slots & self.interrupted.slots():
                 if is_uncounted or sum(found.get(slot, 0) for found in counts) >= baseline.keys.get(slot, 0):
                     whole.add(slot)
-        self.mover.report_damage(*source_failovers(self.view, slots))
+        self.mover.report_risks(source_failovers(self.view, slots, baseline))
         self.mover.report_risks(target_failovers(self.view, slots - whole, baseline))
 
     def replace_lost_targets(self) -> None:

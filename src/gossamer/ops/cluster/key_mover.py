@@ -8,16 +8,17 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
 from typing import Final
 
+from gossamer.base.crc16 import key_slot
 from gossamer.base.peers import NOT_ALLOWED
 from gossamer.datatypes.back_lengths import UNKNOWN, form_of_server
 from gossamer.ops.cluster.plan import RESUME, MigrationOptions, journal_directory, slot_groups
-from gossamer.ops.cluster.view import Member
+from gossamer.ops.cluster.view import Member, ranges_text
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, text_of
@@ -115,13 +116,13 @@ class KeyMover:
                     if not isinstance(reply, ErrorReply):
                         moved.add(slot)
                     elif reply.code() == b"IOERR":
-                        raise self.unconfirmed(Refused(source.address, reply))
+                        raise self.unconfirmed(Refused(source.address, reply), batches.keys() - moved)
         return moved
 
-    def unconfirmed(self, error: Refused) -> Stop:
+    def unconfirmed(self, error: Refused, slots: Iterable[int]) -> Stop:
         return Stop(
-            f"\n[ERR] {error}. {self.target} may have copies of keys that are still at {self.source}, and any "
-            f"that a client deletes before the move resumes come back{RESUME}"
+            f"\n[ERR] {error}. {self.target} may have copies of keys of slots {ranges_text(slots)} that are still at "
+            f"{self.source}, and any that a client deletes before the move resumes come back{RESUME}"
         )
 
     def prepare_migrate(self, replaces: bool) -> list[Word]:
@@ -169,7 +170,7 @@ class KeyMover:
             if may_renew and is_login_error(error.error.message) and renewed(password, sent):
                 return self.try_migrate(keys, replaces, may_renew=False)
             if error.code() == "IOERR":
-                raise self.unconfirmed(error) from None
+                raise self.unconfirmed(error, [key_slot(keys[0])]) from None
             raise
 
     @cached_property

@@ -15,12 +15,12 @@ from functools import partial
 from gossamer.ops.cluster.key_mover import RETRY_FOR_S, RETRY_S, KeyMover, is_transient
 from gossamer.ops.cluster.move_checks import may_have_deleted, product_of
 from gossamer.ops.cluster.moved_keys import Baseline, baseline_from_journal, losses, position_of, run_id_of
-from gossamer.ops.cluster.old_snapshots import has_old_history, has_old_keys
+from gossamer.ops.cluster.old_snapshots import await_restarted, has_old_history, has_old_keys
 from gossamer.ops.cluster.open_slot_risks import (
     inherits_open_slots,
     restart_risk,
     restarts,
-    source_failover_text,
+    source_failover_risk,
     source_failovers,
     target_failovers,
 )
@@ -47,7 +47,10 @@ class MoveJob:
             self.content, self.baseline = {}, Baseline()  # of an earlier cluster at this address
         if self.session.options.dry_run and not self.moves:
             self.baseline = Baseline()  # or `fix` would act on it
-        mover.before_key_moves = self.record_method
+        if self.is_by_key:  # only a run that has stopped by itself has recorded them
+            late = self.content.get("late_slots")
+            mover.late_slots.update(late if isinstance(late, list) else self.slots())
+        mover.before_key_moves, mover.on_stop = self.record_method, self.record_stop
 
     # -- the journal ----------------------------------------------------------------------------------------
 
@@ -60,9 +63,14 @@ class MoveJob:
         self.journal.write_moves(self.moves, **self.content)
 
     def record_method(self) -> None:
-        if not self.is_by_key or self.baseline.positions:
+        if self.content.pop("late_slots", None) is not None or not self.is_by_key or self.baseline.positions:
             self.baseline.positions.clear()
             self.content["by_key"] = True
+            self.write()
+
+    def record_stop(self) -> None:
+        if self.is_by_key:
+            self.content["late_slots"] = sorted(self.mover.late_slots)
             self.write()
 
     def record_positions(self) -> None:
@@ -74,14 +82,24 @@ class MoveJob:
                     baseline.positions[baseline.first_primary(target.node_id)] = position
         self.write()
 
+    def record_receivers(self, untouched: Sequence[Move]) -> None:
+        """No earlier failure of a target can have lost keys of these moves, which have yet to begin."""
+        for target in self.view.primaries():
+            if slots := {move.slot for move in untouched if move.target == target.node_id}:
+                run_id = run_id_of(target)
+                self.baseline.received[run_id] = sorted(slots.union(self.baseline.received.get(run_id, ())))
+        if untouched:
+            self.write()
+
     def begin(self, moves: Sequence[Move]) -> None:
         """Record a new plan."""
         self.content, self.moves, self.baseline = {}, list(moves), Baseline()
+        self.mover.late_slots.clear()
         ends = {node_id for move in moves for node_id in (move.source, move.target)}
         with resumable():
             opened = self.view.open_slots()
             self.mover.report_risks(restarts(self.view, opened, self.baseline))
-            self.mover.report_damage(*source_failovers(self.view, opened))
+            self.mover.report_risks(source_failovers(self.view, opened, self.baseline))
             self.mover.report_risks(target_failovers(self.view, opened, self.baseline))
             counts = [
                 (member, member.counts([move.slot for move in moves if move.source == member.node_id]))
@@ -155,6 +173,13 @@ class MoveJob:
                 source = next((each for each in involved if each != target), ids[move.source])
                 left.append(Move(move.slot, source, target))
         return left
+
+    def has_begun(self) -> bool:
+        """Whether this job or another may have moved a key of an open slot."""
+        sources = map(self.view.find, sorted({move.source for move in self.moves}))
+        return self.is_by_key or any(
+            each is None or self.baseline.may_have_sent_keys(each) for each in sources
+        )
 
     def drop_superseded(self) -> None:
         """Leave the slots that another job has given to a third shard meanwhile."""
@@ -234,7 +259,7 @@ class MoveJob:
             slots = source.counts(sorted(source.me.migrating))
             targets = map(view.current_primary, sorted({source.me.migrating[slot] for slot in slots}))
             if any(target and may_have_deleted(target) for target in targets):
-                self.mover.report_damage(source_failover_text(source, slots))
+                self.mover.report_risks([source_failover_risk(source, slots, baseline)])
 
     def report_late_assignment(self) -> None:
         """A source's successor serves the open slots itself, and drops those writes when the target claims them.
@@ -251,13 +276,14 @@ class MoveJob:
             if baseline.first_primary(member.node_id) in sources and baseline.has_sought_votes(member)
             if not inherits_open_slots(member)
         ]
-        if not candidates or 0 < len(self.moves) == len(self.remaining()):
+        if not candidates or not self.mover.late_slots or 0 < len(self.moves) == len(self.remaining()):
             return
         is_mid_batch = any(each.counts(sorted(each.me.importing)) for each in view.primaries())
         if not is_mid_batch and (baseline.may_have_new_keys(view) or may_have_deleted(candidates[0])):
             self.mover.report_damage(
-                f"The shard of {candidates[0]} has held an election during the move. If its new primary has accepted "
-                "writes or deletions for the slots that were moving then, those are undone."
+                f"The shard of {candidates[0]} has held an election during the move of slots "
+                f"{ranges_text(self.mover.late_slots)}. If its new primary has accepted writes or deletions for "
+                "those that were open then, they are undone."
             )
 
     def outdated_copies(self) -> Iterator[tuple[Member, Member, list[int]]]:
@@ -297,6 +323,9 @@ class MoveJob:
             return False
         with resumable():
             if not session.options.dry_run:
+                for member in await_restarted(view):
+                    if member.node_id in self.baseline.run_ids:
+                        raise Stop(f"[ERR] {member} has restarted, and a replica may have more data{RESUME}")
                 mover.wait_for_earlier_run(view.primaries())
             self.drop_superseded()
             left = self.remaining()
@@ -316,19 +345,20 @@ class MoveJob:
             if left:
                 self.baseline.positions.clear()
                 self.write()
-            untouched = {move.slot for move in left}.difference(view.open_slots())
+            untouched = {move.slot for move in left}.difference(view.open_slots() if self.has_begun() else ())
             begun = [move for move in self.moves if move.slot not in untouched]
+            self.record_receivers([move for move in left if move.slot in untouched])
             mover.is_resuming = self.is_by_key
             self.record_restarts()
             self.handle_old_snapshots()
             self.report_replaced_sources()
-            mover.report_damage(*source_failovers(view, self.slots()))
+            mover.report_risks(source_failovers(view, self.slots(), self.baseline))
             split = {each.node_id for each in serving(view.members)}.intersection(self.successors())
             mover.move([move for move in self.remaining() if move.source not in split])
         session.document["moved"] = len(left)
         mover.receivers.update(move.target for move in begun)
         mover.senders.update(move.source for move in begun)
-        self.finish({move.slot for move in begun})
+        self.finish({move.slot for move in self.moves})
         return True
 
     def finish(self, moved: Collection[int]) -> None:

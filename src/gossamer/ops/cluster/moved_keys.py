@@ -44,6 +44,8 @@ class Baseline:
     handovers: dict[str, int] = field(default_factory=dict)  # by node ID: its requests for a planned failover
     # By the run ID of a restarted primary, as first seen: whether it evidently has an old snapshot, and its slots.
     restarts: dict[str, tuple[bool, list[int]]] = field(default_factory=dict)
+    received: dict[str, list[int]] = field(default_factory=dict)  # by run ID: slots that began to move to it
+    migrations: dict[str, int | None] = field(default_factory=dict)  # by primary: its calls of MIGRATE
 
     def add_shard(self, view: ClusterView, primary: Member, moving: Collection[int]) -> None:
         if any(primary.node_id in shard for shard in self.shards.values()):
@@ -52,6 +54,7 @@ class Baseline:
         if kept := primary.slots().difference(moving):
             self.kept_slots[primary.node_id] = max(kept)
         self.sizes[primary.node_id] = sum(primary.databases().values())
+        self.migrations[primary.node_id] = migrate_calls(primary)
         if position := position_of(primary):
             self.first_positions[primary.node_id] = position
         for member in [primary, *view.replicas_of(primary.node_id)]:
@@ -75,6 +78,11 @@ class Baseline:
 
     def is_same_process(self, member: Member) -> bool:
         return self.run_ids.get(member.node_id) == run_id_of(member)
+
+    def may_have_sent_keys(self, source: Member) -> bool:
+        """At anyone's request."""
+        before = self.migrations.get(source.node_id)
+        return before is None or not self.is_same_process(source) or migrate_calls(source) != before
 
     def has_reloaded(self, member: Member) -> bool:
         """Whether the node has restarted without an AOF."""
@@ -152,6 +160,11 @@ def run_id_of(member: Member) -> str:
     return member.info("server").run_id or ""
 
 
+def migrate_calls(member: Member) -> int | None:
+    calls = member.info("commandstats").calls()
+    return None if calls is None else calls.get("migrate", 0)
+
+
 def removed_by_server(member: Member) -> int:
     info = member.info("default")
     return sum(
@@ -212,6 +225,8 @@ def baseline_from_journal(content: object) -> Baseline:
                     key: (bool(is_old), list(slots))
                     for key, (is_old, slots) in dict(content.get("restarts", ())).items()
                 },
+                {key: list(slots) for key, slots in dict(content.get("received", ())).items()},
+                dict(content.get("migrations", ())),
             )
     return Baseline()
 
@@ -232,6 +247,8 @@ def losses(view: ClusterView, baseline: Baseline, moved: Collection[int], is_by_
     """
     for target in view.primaries():
         slots = sorted(target.slots().intersection(moved, baseline.keys))
+        if slots and (received := baseline.received.get(run_id_of(target))):
+            slots = sorted(set(slots).difference(received))
         if not slots or baseline.has_moved_keys(view, target):
             continue
         is_old, exposed = baseline.restart_of(target)
@@ -245,16 +262,17 @@ def losses(view: ClusterView, baseline: Baseline, moved: Collection[int], is_by_
         is_durable = has_aof(target) if is_first else bool(status_of(target).quorum.state)
         has_reverted = baseline.has_reverted(view, target)
         can_lose = is_old or has_reverted or (is_by_key and not is_durable)
-        hidden = set(slots).difference(missing) if can_lose and baseline.may_have_new_keys(view) else set()
+        uncounted = set(slots) if can_lose and baseline.may_have_new_keys(view) else set()
         results = []
         if missing:
             results.append(
                 f"{ranges_text(missing)} have {number_of(sum(missing.values()), 'key')} fewer than before it. "
                 "Unless they expired or clients deleted them, they are lost."
             )
-        if hidden:
+        if uncounted:
             results.append(
-                f"{ranges_text(hidden)} may have lost keys. Clients have written since, so counts cannot tell."
+                f"{ranges_text(uncounted)} may have lost keys. Clients have written since, so counts cannot tell "
+                "how many."
             )
         if not results:
             continue
@@ -262,10 +280,10 @@ def losses(view: ClusterView, baseline: Baseline, moved: Collection[int], is_by_
         text = f"{target} has {event} during the move, and slots {' Slots '.join(results)}"
         has_evidence = is_old or not (is_first or baseline.has_asked_for_handover(target))
         if is_old and has_reverted:
-            text += " Its other slots have also lost all writes since its snapshot."
+            text += " If it has crashed, its other slots have also lost all writes since its snapshot."
         elif not has_evidence:
             text += f" {IF_CLEAN}"
-        yield Risk(text, hidden.union(missing) if can_lose else (), can_lose and has_evidence)
+        yield Risk(text, uncounted.union(missing) if can_lose else (), can_lose and has_evidence)
 
 
 def save_each(session: Session, members: Iterable[Member], risk: str, timeout_s: float) -> bool:

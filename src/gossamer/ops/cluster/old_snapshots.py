@@ -13,13 +13,42 @@ from typing import Final
 from gossamer.ops.cluster.move_checks import may_have_deleted
 from gossamer.ops.cluster.moved_keys import Baseline, end_of_previous_history, removed_by_server
 from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.common.replication import status_of
+from gossamer.ops.common.waiting import wait_for
 
+REJOIN_S: Final = 2  # for which every restarted primary is down
+DECISION_S: Final = 15.0
 COMPARED_KEYS: Final = 100_000  # of a slot; listing more would block the nodes
 TAIL_KEYS: Final = 20  # clients may well have deleted all of fewer keys
 LEFT_SHARE: Final = 0.25
 STEADY_SHARE: Final = (
     0.9  # a key count is assumed to have stayed above this share of the lower of two readings
 )
+
+
+def may_yield(primary: Member) -> bool:
+    """In its first seconds, a Gossamer node shows that only by being down."""
+    if not primary.is_gossamer():
+        return False
+    uptime_s = primary.info("server").number("uptime_in_seconds")
+    if uptime_s is not None and uptime_s <= REJOIN_S and not ClusterView([primary]).serves():
+        return True
+    return status_of(primary, "replication").guard_refuses_writes
+
+
+def await_restarted(view: ClusterView) -> list[Member]:
+    """Wait while a restarted Gossamer primary may yet yield to a replica. Returns those that still may.
+
+    Until then, its keys and slots tell nothing about its shard.
+    """
+
+    def undecided() -> list[Member]:
+        return [each for each in view.primaries() if view.replicas_of(each.node_id) and may_yield(each)]
+
+    if not undecided():
+        return []
+    wait_for(lambda: not undecided() and view.settled(), DECISION_S)
+    return undecided()
 
 
 def loaded_keys(member: Member) -> int | None:
@@ -87,10 +116,12 @@ def lacks_whole_slots(view: ClusterView, primary: Member, baseline: Baseline) ->
         for each in involved
     )
     loaded = loaded_keys(primary)
+    deleted = 0  # since the restart
     if loaded is not None:  # unlike `found`, it does not include keys that clients have written again
-        others = sum(primary.databases().values()) - sum(found.values())
+        total = sum(primary.databases().values())
+        others, deleted = total - sum(found.values()), max(0, loaded - total)
         loaded = max(0, loaded - int(STEADY_SHARE * min(others, baseline.sizes.get(primary.node_id, 0))))
-    expected, held, earlier = -removed, 0, 0
+    expected, held, earlier = -removed, deleted, 0
     for slot in reversed(slots):
         # What an earlier job has moved may be in an old snapshot too.
         arrived = 0 if slot in primary.me.migrating else baseline.arrived.get(slot, 0)

@@ -1,7 +1,7 @@
 """Finds the restarts and failovers that may have damaged open slots, from the nodes' state alone.
 
 The journal of the move may be on another machine, or gone with a pod.
-Each function yields one `Risk` or message for each event.
+Each function yields one `Risk` for each event.
 """
 
 from __future__ import annotations
@@ -25,6 +25,12 @@ def has_never_run(member: Member, command: str) -> bool:
 
 def has_missed_opening(member: Member) -> bool:
     return has_never_run(member, "cluster|setslot")
+
+
+def may_have_imported(target: Member) -> bool:
+    """Whether MIGRATE or a redirected client may have reached it."""
+    is_unused = has_never_run(target, "restore-asking") and has_never_run(target, "asking")
+    return not is_unused or has_missed_opening(target)
 
 
 def may_lack_writes(view: ClusterView, primary: Member) -> bool:
@@ -67,7 +73,7 @@ def restart_risk(member: Member, slots: Collection[int], has_evidence: bool) -> 
     return Risk(text, set(slots).difference(member.me.migrating), has_evidence)
 
 
-def source_failovers(view: ClusterView, slots: Collection[int]) -> Iterator[str]:
+def source_failovers(view: ClusterView, slots: Collection[int], baseline: Baseline) -> Iterator[Risk]:
     """A successor that knows of no move serves its own copies, also of keys that clients have changed at the target."""
     for target in view.primaries():
         imported = target.me.importing.keys() & slots
@@ -75,16 +81,18 @@ def source_failovers(view: ClusterView, slots: Collection[int]) -> Iterator[str]
             closed = sorted((imported & owner.slots()).difference(owner.me.migrating))
             if not closed or not may_lack_writes(view, owner) or not owner.counts(closed):
                 continue
-            has_begun = target.counts(closed) or has_missed_opening(owner)
+            has_begun = target.counts(closed) or (has_missed_opening(owner) and may_have_imported(target))
             if has_begun and write_calls(target, ADDS_NO_KEYS - {"del", "unlink"}) != 0:
-                yield source_failover_text(owner, closed)
+                yield source_failover_risk(owner, closed, baseline)
 
 
-def source_failover_text(successor: Member, slots: Collection[int]) -> str:
-    return (
+def source_failover_risk(successor: Member, slots: Collection[int], baseline: Baseline) -> Risk:
+    text = (
         f"{successor} has replaced the source while slots {ranges_text(slots)} were moving. It may have "
         "copies of keys that clients have changed or deleted at the target, and those come back."
     )
+    is_planned = seems_planned(successor, baseline)
+    return Risk(f"{text} {IF_CLEAN}" if is_planned else text, (), not is_planned)
 
 
 def target_failovers(view: ClusterView, slots: Collection[int], baseline: Baseline) -> Iterator[Risk]:

@@ -11,8 +11,8 @@ database. Where it is safe, the nodes move the slots themselves (atomic_mover.py
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext, suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from itertools import groupby
 from typing import Final
 
@@ -99,13 +99,17 @@ class Mover:
         self.is_resuming = False  # a key-by-key move, whose slots failovers may have closed on both sides
         self.has_damage = False  # it has reported that keys may be wrong
         self.incomplete_slots: set[int] = set()  # it has reported that these may lack moved keys
+        # Slots that a successor of their source may have served until the target's claim reached it.
+        self.late_slots: set[int] = set()
+        self.silent_replicas: set[str] = set()
         self.before_key_moves: Callable[[], None] = lambda: None
+        self.on_stop: Callable[[], None] = lambda: None
 
     def move(self, moves: Sequence[Move]) -> None:
         """Make all moves, and finish those that an earlier run began. Raises Stop if one fails."""
         self.started_s = self.reported_s = runtime.monotonic()
         self.done, self.total = 0, len(moves)
-        with resumable():
+        with self.recording_stop(), resumable():
             warn_before_moves(self.session, self.view, moves)
             for _, group in groupby(moves, key=lambda move: (move.source, move.target)):
                 batch = list(group)
@@ -119,6 +123,14 @@ class Mover:
                 with suppress(Refused):  # without slots, it is a replica now, and may be loading a snapshot
                     source.read()
         self.session.document["keys_moved"] = self.keys
+
+    @contextmanager
+    def recording_stop(self) -> Iterator[None]:
+        try:
+            yield
+        except Stop:
+            self.on_stop()
+            raise
 
     def record_transfer(self, source: Member, target: Member) -> None:
         self.senders.add(source.node_id)
@@ -225,7 +237,8 @@ class Mover:
         text = (
             f"{number_of(sum(counts.values()), 'key')} of slots {ranges_text(counts)} "
             f"{'was' if sum(counts.values()) == 1 else 'were'} hidden from clients. "
-            "Any that a client has deleted meanwhile come back."
+            "Any that a client has deleted meanwhile come back, and any that it has written have lost their "
+            "old content."
         )
         if may_have_deleted(owner):
             self.report_damage(text)
@@ -296,7 +309,6 @@ class Mover:
         size = THROTTLED_SLOTS_AT_ONCE if keys.pace.is_throttled else SLOTS_AT_ONCE
         for begin in range(0, len(slots), size):
             batch = slots[begin : begin + size]
-            self.before_key_moves()
             self.finish_started([slot for slot in batch if slot not in owned], keys)
             with drain_guard(batch) as following, growth_guard(begin == 0):
                 self.move_batch([slot for slot in batch if slot in owned], keys, following)
@@ -319,6 +331,7 @@ class Mover:
         """Close slots that the source no longer owns. Raises Stop for one that a third node has."""
         if not slots:
             return
+        self.before_key_moves()
         source, target = keys.source, keys.target
         elsewhere = set(slots) - target.slots()
         if elsewhere:
@@ -350,6 +363,8 @@ class Mover:
         keys.duplicates = 0
         refused: dict[int, DataError] = {}
         left = source.counts_by_database(slots)
+        target.report()  # it may have failed while the slots were opened
+        self.before_key_moves()  # only now, so that the journal shows whether a key can have moved
         done = {database: keys.move_small(database, found) for database, found in left.items()}
         for slot in slots:
             self.report(slot, source, target)
@@ -414,11 +429,14 @@ class Mover:
 
     def assign_owner(self, slots: Sequence[int], source: Member, target: Member) -> None:
         """Make the target the owner. It gets SETSLOT first: only it can claim the slots with a new config epoch."""
+        replicas = self.view.replicas_of(source.node_id)
         is_guarded = bool(slots) and could_undo_failover(self.view, target)
         if is_guarded:
             require_contact(self.view, target)
         with claiming(self.view, target):
+            self.late_slots.update(slots)
             self.set_slots(target, slots, "NODE", target)
+            self.confirm_claim(slots, replicas, target)
             if slots and not is_guarded and self.view.replicas_of(target.node_id):
                 require_claim_heard(source, target, slots)
             others = [
@@ -434,6 +452,21 @@ class Mover:
                         raise
             if is_guarded:
                 require_epoch_known(self.view, target)
+            self.confirm_claim(slots, replicas, target)  # the gossip may have been on its way
+
+    def confirm_claim(self, slots: Sequence[int], replicas: Sequence[Member], target: Member) -> None:
+        """A replica of the source that has heard of the claim before any promotion will not serve these slots."""
+        confirmed = self.late_slots.intersection(slots)
+        for replica in replicas if confirmed else ():
+            if replica.node_id in self.silent_replicas:  # each would delay every batch
+                return
+            try:
+                replica.read()
+            except (Refused, Unreachable):
+                self.silent_replicas.add(replica.node_id)
+                return
+            confirmed &= set() if replica.is_primary else listed_slots(replica, target)
+        self.late_slots -= confirmed
 
     # -- progress -------------------------------------------------------------------------------------------
 
