@@ -87,6 +87,7 @@ class Sweep:
             alternatives=case.way > 1,
             incomplete=not result.is_complete,
             reported_losses=" ADMITTED " in result.transcript,
+            undecidable_reports=" UNDECIDABLE " in result.transcript,
             failed=bool(result.violations),
             cpu_s=result.cpu_s,
         )

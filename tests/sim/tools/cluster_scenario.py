@@ -1,6 +1,6 @@
 """Which node of a cluster fails at which step. A node's name is the letter of its shard and a number."""
 
-from sim.tools.faults import ITERATION_FAULTS, Fault, is_request
+from sim.tools.faults import HARMLESS_FAULTS, ITERATION_FAULTS, Fault, is_request
 from sim.tools.scenario import Scenario
 
 
@@ -17,7 +17,11 @@ class ClusterScenario(Scenario):
         return "" if "SYNCSLOTS" in step else step  # SYNCSLOTS CAPA only asks
 
     def fault_count(self):
-        return sum(" !! " in line and "@" in line and "delay:" not in line for line in self.world.transcript)
+        """A restart counts for nothing. After a lag, a second fault can lose what the replica lacks."""
+        return sum(fault.kind not in ("delay", "restart") for fault in self.injector.caused)
+
+    def has_only_harmless_faults(self):
+        return all(fault.kind in ("delay", *HARMLESS_FAULTS) for fault in self.injector.caused)
 
     @classmethod
     def faults_at(cls, step):
@@ -26,7 +30,8 @@ class ClusterScenario(Scenario):
             return []
         if is_request(step):
             others = [name, *(each for each in cls.followers if each[0] == name[0])]
-            kinds = ("crash", "kill", "freeze", "isolate")  # the failover of a victim is that of its shard
+            # The failover or lag of a victim is that of its shard.
+            kinds = ("crash", "kill", "freeze", "isolate", "restart")
         else:
             others, kinds = [name], ITERATION_FAULTS
         return super().faults_at(step) + [

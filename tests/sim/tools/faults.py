@@ -16,11 +16,14 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from gossamer.ops.common.read_commands import ANY_ARGUMENTS, command_name, is_read, requests_in
+from sim.tools.incidents import CRASH, RESTART, Incidents
 from sim.tools.model import REPLICATED, SAVED
 from sim.tools.world import CONFIG_FILE
 
 TOOL_FAULTS = ("kill-tool", "kill-tool-after", "freeze-tool", "lose-reply", "cut-tool")
-SERVER_FAULTS = ("crash", "kill", "freeze", "isolate", "failover")
+HARMLESS_FAULTS = ("restart", "lag")  # they excuse no loss, and no report of one
+SERVER_FAULTS = ("crash", "kill", "freeze", "isolate", "failover", *HARMLESS_FAULTS)
+KIT_FAULTS = ("isolate", "lag")  # real servers cannot have them
 ITERATION_FAULTS = ("crash", "kill", "freeze")
 RESTART_S = 0.2
 PLAIN_READS = ANY_ARGUMENTS - {b"PSYNC"}
@@ -65,6 +68,8 @@ class Injector:
     def __init__(self, scenario, faults):
         self.scenario, self.world = scenario, scenario.world
         self.pending = list(faults)
+        self.caused = []
+        self.incidents = Incidents(scenario)
         self.steps = []
         self.seen = Counter()
         self.delivered = {}  # the last change, by the server that has not read it yet
@@ -119,6 +124,7 @@ class Injector:
             if victim and not victim.is_running and name in ("request", "iteration"):
                 return  # count again, until the victim is back
             fault = self.pending.pop(0)
+            self.caused.append(fault)
             self.world.note(f"!! {fault}")
             method = "fault_" + fault.kind.replace("-", "_")
             cause = getattr(self.scenario, method, None) or getattr(self, method)
@@ -142,13 +148,21 @@ class Injector:
             self.world.sleep(left_s)
 
     def endanger(self, server, level):
+        """Excuse the writes to its shard that have not reached this level. A quorum needs no excuse."""
         for model in self.scenario.models:
-            if server in model.system.servers:
-                model.allow_loss(level, self.world.now() + self.outage_s + 0.5)
+            if server in model.system.servers and not model.system.has_quorum:
+                model.allow_loss(level, self.world.now() + self.outage_s + 0.5, server)
+
+    def silence(self, server):
+        """It keeps its memory, so it loses writes only if a replica replaces it."""
+        self.incidents.on_failure(server)
+        if len(self.incidents.shard_of(server)) > 1:
+            self.endanger(server, REPLICATED)
 
     def lose_memory(self, server, is_back_at_once):
         """Redis makes its replicas copy the snapshot that it has restarted from. A Gossamer cluster node yields."""
         self.crashed.append(server)
+        self.incidents.on_failure(server, CRASH)
         file = (server.directory / CONFIG_FILE).read_text()
         is_guarded = re.search(
             r"cluster-enabled yes|safe-start-guard yes|durability quorum|\nreplicaof ", file
@@ -185,14 +199,42 @@ class Injector:
         self.last_for(self.outage_s + 0.5)
 
     def fault_freeze(self, server):
-        self.endanger(server, REPLICATED)
+        self.silence(server)
         server.freeze()
         self.last_for(self.outage_s, lambda: server.freeze(False))
 
     def fault_isolate(self, server):
-        self.endanger(server, REPLICATED)
+        self.silence(server)
         server.isolate()
         self.last_for(self.outage_s, lambda: server.isolate(False))
+
+    def fault_restart(self, server):
+        """A clean one. The request that the tool is about to send arrives after it."""
+        if not server.is_frozen:
+            self.incidents.on_interruption(server, RESTART)
+            self.world.spawn(server.restart).join()
+            self.last_for(1.5 * self.world.failure_s)  # a cluster node refuses requests at first
+
+    def fault_lag(self, server):
+        """The replica, or the primary's first, gets its replication stream late. Its other links work."""
+        shard = self.incidents.shard_of(server)
+        replicas = [each for each in self.world.servers.values() if each in shard & self.incidents.replicas]
+        ports = {each.port for each in shard}
+        self.incidents.on_interruption(server)
+        for replica in [server] if server in replicas else replicas[:1]:
+            for sock in replica.instance.poller.sockets.values() if replica.is_running else ():
+                if sock.remote[1] in ports and sock.peer and "on_bytes" not in vars(sock):
+                    self.delay_arrivals(sock, 1.5 * self.world.failure_s)
+
+    def delay_arrivals(self, sock, seconds):
+        def deliver():
+            del sock.on_bytes
+            for data in held:
+                sock.on_bytes(data)
+
+        held = []
+        sock.on_bytes = held.append
+        self.last_for(seconds, deliver)
 
     def fault_failover(self, server):
         """Someone else's planned failover. The request that the tool is about to send arrives after it."""

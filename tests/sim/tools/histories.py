@@ -9,7 +9,7 @@ from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
-from sim.tools.faults import Fault, Injector, is_request
+from sim.tools.faults import KIT_FAULTS, Fault, Injector, is_request
 from sim.tools.kit import KitWorld
 from sim.tools.peers import PeerWorld
 from sim.tools.scenario import Scenario
@@ -108,7 +108,9 @@ def single_faults(name, peer=""):
     faults = [
         fault for step in without_faults(name, peer).steps for fault in scenarios()[name].faults_at(step)
     ]
-    return [Case(name, (str(fault),), 0, peer) for fault in faults if not peer or fault.kind != "isolate"]
+    return [
+        Case(name, (str(fault),), 0, peer) for fault in faults if not peer or fault.kind not in KIT_FAULTS
+    ]
 
 
 def two_faults(name, seed, peer="", remainders=None):

@@ -3,39 +3,74 @@
 An acknowledged write must last, unless a later fault may lose it even without a tool: see `Model.allow_loss`.
 Half of the keys are never written again after they were replicated and saved, so no fault excuses their loss.
 A later write conceals the loss of an earlier one, so the clients also add keys, which they change at most once.
+Some values have a TTL, and some keys are in a second database. Counters and lists show a write that was applied twice.
 """
 
 import math
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from gossamer.resp.reply_reader import ErrorReply
+from sim.tools.systems import KeyInDatabase
 from sim.tools.world import NO_REPLY
 
 UNKNOWN, ACKNOWLEDGED, REPLICATED, SAVED = range(4)  # how far a write is known to have got
 CONFIRMATION_MS = 20
+LONG_TTL_S, SHORT_TTL_S = 86_400, 1  # no history outlasts the first, and most outlast the second
 
 
-@dataclass
+@dataclass(eq=False)
 class Write:
     value: bytes | None
     level: int
     at_s: float
+    expires_ms: float = math.inf  # Unix time
+    server: object = None  # that has acknowledged it
+    shard: frozenset | None = None  # of that server at the time; None if it is unknown
+
+
+class Excuse(NamedTuple):
+    below: int
+    until_s: float
+    server: object
+
+    def covers(self, write):
+        is_of_shard = self.server is None or write.shard is None or self.server in write.shard
+        return is_of_shard and write.level < self.below and write.at_s <= self.until_s
+
+
+def request_for(key, write):
+    if write.value is None:
+        return ["DEL", key]
+    return ["SET", key, write.value, *(["PXAT", write.expires_ms] if write.expires_ms < math.inf else [])]
 
 
 class Model:
     """`system` is where the clients write and `check` reads. A scenario may change it."""
 
-    def __init__(self, system, keys, added_limit=100):
+    ttls_may_pause = False  # as in a backup, from which a key gets the TTL that it had left
+
+    def __init__(self, system, keys, added_limit=100, databases=1):
         self.added_limit = added_limit
         self.system, self.world = system, system.world
-        self.writes = {key: [Write(b"first", SAVED, 0)] for key in keys}
-        self.changing = list(keys)[1::2]
+        keys = list(keys)
+        self.writes, self.changing = {}, keys[1::2]
+        for number, key in enumerate(keys):
+            self.writes[key] = [Write(b"first", SAVED, 0, self.expiry(LONG_TTL_S if number % 4 > 1 else 0))]
+        for key in [key for key in keys if key.endswith((":0", ":1"))] if databases > 1 else ():
+            twin = KeyInDatabase(f"{key}+db1", 1)  # of the first two keys of each slot or prefix
+            self.writes[twin] = [Write(b"first", SAVED, 0, self.writes[key][0].expires_ms)]
+            self.changing += [twin] if key in self.changing else []
         self.added = []  # each is the name of a changing key, a plus sign and a number
-        self.risks = []
+        self.additions = {}  # the writes, by command and key
+        if added_limit:
+            self.additions = {("INCR", f"{keys[0]}+counter"): [], ("RPUSH", f"{keys[-1]}+list"): []}
+        self.excuses = []
+        self.unconfirmed = []  # acknowledged writes
         self.count = self.refused = 0
         self.is_prompted = self.is_stopped = False
         self.thread = None
-        requests = [["SET", key, "first"] for key in keys]
+        requests = [request_for(key, write) for key, (write,) in self.writes.items()]
         confirmation = [["WAIT", system.replicas, 1000]]
 
         def fill():
@@ -63,32 +98,58 @@ class Model:
             self.write(3)
             self.world.scheduler.wait(lambda: self.is_prompted, self.world.failure_s / 4)
 
+    def expiry(self, ttl_s):
+        return int(1000 * (self.world.unix_time() + ttl_s)) if ttl_s else math.inf
+
     def changes(self, count):
-        """The keys to write next, and their values."""
+        """The keys to write next, with their values and TTLs."""
         keys = self.world.random.sample(self.changing, min(count, len(self.changing)))
         for key in keys:
             self.count += 1
-            yield key, b"%d" % self.count if self.count % 2 or not self.writes[key][-1].value else None
+            value = b"%d" % self.count if self.count % 2 or not self.writes[key][-1].value else None
+            yield key, value, LONG_TTL_S if self.count % 4 == 1 else 0
         number = len(self.added)
         if keys and number < self.added_limit:
-            self.added.append(f"{keys[0]}+{number}")
+            self.added.append(KeyInDatabase(f"{keys[0]}+{number}", getattr(keys[0], "database", 0)))
             self.writes[self.added[-1]] = [Write(None, SAVED, 0)]
-            yield self.added[-1], b"added"
+            yield self.added[-1], b"added", {3: SHORT_TTL_S, 5: LONG_TTL_S}.get(number % 8, 0)
             if number % 2 and number > 1:
-                yield self.added[number - 3], b"changed" if number % 4 == 1 else None
+                yield self.added[number - 3], b"changed" if number % 4 == 1 else None, 0
 
     def write(self, count):
-        requests, writes = [], []
-        for key, value in self.changes(count):
-            requests.append(["SET", key, value] if value else ["DEL", key])
-            writes.append(Write(value, UNKNOWN, self.world.now()))
-            self.writes[key].append(writes[-1])
+        requests, histories, now_s = [], [], self.world.now()
+        for key, value, ttl_s in self.changes(count):
+            histories.append(self.writes[key])
+            histories[-1].append(Write(value, UNKNOWN, now_s, self.expiry(ttl_s)))
+            requests.append(request_for(key, histories[-1][-1]))
+        for (name, key), history in self.additions.items():
+            histories.append(history)
+            history.append(Write(b"%d" % self.count, UNKNOWN, now_s))
+            requests.append([name, key, history[-1].value] if name == "RPUSH" else [name, key])
+        writes = [history[-1] for history in histories]
         replies = self.system.route(requests, [["WAIT", self.system.replicas, CONFIRMATION_MS]])
-        for words, write, each in zip(requests, writes, replies, strict=True):
-            write.level = self.level_of(*each)
-            if write.level is None:
+        shards = {
+            server: self.system.shard_of(server) for server in {each.server for each in replies} - {None}
+        }
+        for history, write, each in zip(histories, writes, replies, strict=True):
+            if (level := self.level_of(*each)) is None:
                 self.refused += 1
-                self.writes[words[1]].remove(write)
+                history.remove(write)
+            else:
+                write.level, write.server, write.shard = level, each.server, shards.get(each.server)
+        self.confirm(writes)
+
+    def confirm(self, writes):
+        """A replica that has a write has the server's earlier ones too, unless a failure has come between."""
+        servers = {write.server for write in writes if write.level == REPLICATED}
+        earlier, self.unconfirmed = self.unconfirmed, []
+        for write in earlier:
+            if write.server not in servers:
+                self.unconfirmed.append(write)
+            elif self.must_last(write):
+                write.level = REPLICATED
+        if self.system.replicas:
+            self.unconfirmed += [write for write in writes if write.level == ACKNOWLEDGED]
 
     def level_of(self, reply, confirmed):
         """None for a write that was refused."""
@@ -97,27 +158,73 @@ class Model:
         is_replicated = reply != 0 and isinstance(confirmed, int) and confirmed >= self.system.replicas > 0
         return REPLICATED if is_replicated else ACKNOWLEDGED
 
-    def allow_loss(self, below, until_s=math.inf):
-        """The writes up to that time may be lost if they have not reached this level."""
-        self.risks.append((below, until_s))
+    def allow_loss(self, below, until_s=math.inf, server=None):
+        """The writes to that server's shard up to that time may be lost if they have not reached this level."""
+        self.excuses.append(Excuse(below, until_s, server))
+
+    def must_last(self, write):
+        return write.level >= ACKNOWLEDGED and not any(each.covers(write) for each in self.excuses)
 
     def allowed(self, key):
-        values, is_bound = set(), False
+        """The writes that may be the key's last."""
+        writes, is_bound = [], False
         for write in reversed(self.writes[key]):
             if not is_bound or write.level == UNKNOWN:  # a frozen server may execute it much later
-                values.add(write.value)
-            needed = max([ACKNOWLEDGED, *(level for level, until_s in self.risks if write.at_s <= until_s)])
-            is_bound |= write.level >= needed
-        return values
+                writes.append(write)
+            is_bound = is_bound or self.must_last(write)
+        return writes
+
+    def servers_of(self, key, until_s=math.inf):
+        """Those that have acknowledged a write of it up to that time."""
+        history = self.writes.get(key) or next(v for (_, name), v in self.additions.items() if name == key)
+        return {write.server for write in history if write.at_s <= until_s}
+
+    def reads(self):
+        additions = [
+            ["GET", key] if name == "INCR" else ["LRANGE", key, 0, -1] for name, key in self.additions
+        ]
+        return additions + [["GET", key] for key in self.writes]
+
+    def values_in(self, system):
+        return [value for (value,) in system.route(self.reads())]
 
     def differences(self):
-        """The keys that are `unserved`, `lost`, `returned` or `stale`. Stop the clients first."""
-        found = {}
-        replies = self.system.route([["GET", key] for key in self.writes])
-        for key, (value,) in zip(self.writes, replies, strict=True):
-            if isinstance(value, ErrorReply):
-                found.setdefault("unserved", []).append(f"{key} {value}")
-            elif value not in (allowed := self.allowed(key)):
-                kind = "lost" if value is None else "returned" if allowed == {None} else "stale"
+        """The wrong keys, by the kind of difference. Stop the clients first."""
+        found, reads, before_ms = {}, self.reads(), 1000 * self.world.unix_time()
+        replies = [reply for (reply,) in self.system.route(reads + [["PTTL", key] for key in self.writes])]
+        period_ms = before_ms, 1000 * self.world.unix_time()
+        ttls = dict(zip(self.writes, replies[len(reads) :], strict=True))
+        additions = {key: writes for (_, key), writes in self.additions.items()}
+        for (_, key, *_), value in zip(reads, replies, strict=False):
+            if error := next((each for each in (value, ttls.get(key)) if isinstance(each, ErrorReply)), None):
+                found.setdefault("unserved", []).append(f"{key} {error}")
+            elif kind := (
+                self.difference_of_additions(additions[key], value)
+                if key in additions
+                else self.difference_of_value(self.allowed(key), value, ttls[key], period_ms)
+            ):
                 found.setdefault(kind, []).append(key)
         return found
+
+    def difference_of_value(self, allowed, value, ttl_ms, period_ms):
+        """`lost`, `returned`, `stale`, `wrong TTL` or nothing. The key was read during the period."""
+        first_ms, last_ms = period_ms[0] - 2, period_ms[1] + 2
+        if value is None or ttl_ms == -2:
+            return "" if any(each.value is None or each.expires_ms <= last_ms for each in allowed) else "lost"
+        if not (deadlines := [each.expires_ms for each in allowed if each.value == value]):
+            return "stale" if any(each.value for each in allowed) else "returned"
+        if ttl_ms == -1:
+            is_right = math.inf in deadlines
+        else:
+            first_ms -= 1000 * self.world.now() if self.ttls_may_pause else 0
+            is_right = any(first_ms <= deadline - ttl_ms <= last_ms for deadline in deadlines)
+        return "" if is_right else "wrong TTL"
+
+    def difference_of_additions(self, writes, value):
+        """`doubled`, `incomplete` or nothing."""
+        needed = {write.value for write in writes if self.must_last(write)}
+        if isinstance(value, list):
+            is_doubled, is_incomplete = len(set(value)) < len(value), bool(needed - set(value))
+        else:
+            is_doubled, is_incomplete = int(value or 0) > len(writes), int(value or 0) < len(needed)
+        return "doubled" if is_doubled else "incomplete" if is_incomplete else ""

@@ -4,8 +4,18 @@ import re
 import shlex
 
 from sim.tools.doctor import DoctorsOperator
-from sim.tools.faults import ITERATION_FAULTS, SERVER_FAULTS, TOOL_FAULTS, Fault, change_in, is_request
+from sim.tools.faults import (
+    HARMLESS_FAULTS,
+    ITERATION_FAULTS,
+    SERVER_FAULTS,
+    TOOL_FAULTS,
+    Fault,
+    change_in,
+    is_request,
+)
 from sim.tools.model import Model
+from sim.tools.progress import ProgressWatch
+from sim.tools.reports import reports_in
 from sim.tools.systems import Replicated
 
 ROUNDS_OF_ADVICE = 3
@@ -28,13 +38,16 @@ class Scenario:
     way = 0  # see `Case.way`
     ways = 0  # in which its plans could be followed
     rounds_of_advice = ROUNDS_OF_ADVICE
-    admits = ()  # pairs of a kind of difference, and the pattern with which a failing tool reports it
+    admits = ()  # the wordings of reports.py with which a failing tool may admit a loss
+    databases = 1  # that the clients use, if the system has them
 
     def __init__(self, world):
         self.world = world
         self.systems, self.models, self.bystanders = [], [], []
         self.injector = None  # set after `build`
         self.last = None  # the latest run of `command`
+        self.repetitions = 0  # of the task, after a failure
+        self.true_reports = set()  # the texts of those that have named a wrong key
 
     @classmethod
     def faults_at(cls, step):
@@ -89,7 +102,7 @@ class Scenario:
         """The system must end healthy. With keys, it is filled with them, and gets clients."""
         self.systems.append(system)
         if keys:
-            self.models.append(Model(system, keys))
+            self.models.append(Model(system, keys, databases=min(self.databases, system.databases)))
         return system
 
     def add_bystander(self, system):
@@ -125,6 +138,7 @@ class Scenario:
         """After a failure, do what the messages advise, and repeat the task."""
         for _ in range(1 if self.injector.down else self.rounds_of_advice):
             if self.last.status != 0:
+                self.repetitions += 1
                 self.follow_advice(self.last)
                 self.operate()
                 self.injector.wait_until_over()
@@ -134,6 +148,7 @@ class Scenario:
     def play(self, way=0):
         """Returns the steps of the task. With a `way`, the operator then turns to the doctor."""
         injector, self.way = self.injector, way
+        ProgressWatch(injector)
         for model in self.models:
             model.start()
         self.operate()
@@ -158,6 +173,8 @@ class Scenario:
         injector.is_armed = False
         injector.wait_until_over()
         self.check()
+        self.check_reports()
+        self.check_repetitions()
         return steps
 
     def consult_doctor(self):
@@ -182,6 +199,7 @@ class Scenario:
             self.operate()  # what the task itself has lost is reported when it resumes
         for model in [*self.models, *self.bystanders]:
             self.check_keys(model)
+        self.check_reports()
         return self.injector.steps
 
     # -- the rules ------------------------------------------------------------------------------------------
@@ -203,11 +221,35 @@ class Scenario:
         deadline_s = self.world.now() + 5 * self.world.failure_s
         while "unserved" in (differences := model.differences()) and self.world.now() < deadline_s:
             self.world.sleep(1)
-        failures = "\n".join(run.text for run in self.world.runs if run.status)
+        for report in reports_in(self.world) if model in self.models else ():
+            if covered := report.covered(differences, model, self.injector.incidents):
+                self.true_reports.add(report.text)
+                for kind, keys in differences.items() if self.is_admission(report) else ():
+                    differences[kind] = [key for key in keys if key not in covered]
+                    if count := len(keys) - len(differences[kind]):
+                        self.world.note(f"ADMITTED {kind}: {count} keys")
         for kind, keys in differences.items():
-            if model in self.models and any(
-                kind == k and re.search(said, failures) for k, said in self.admits
-            ):
-                self.world.note(f"ADMITTED {kind}: {len(keys)} keys")
-            else:
+            if keys:
                 self.world.violate(kind, f"{len(keys)} keys, such as {keys[0]}")
+
+    def is_admission(self, report):
+        return report.is_failure and report.wording in self.admits
+
+    def check_reports(self):
+        """After `check_keys`. Only the kit shows every incident."""
+        for report in reports_in(self.world) if self.world.is_simulated else ():
+            if report.text not in self.true_reports:
+                if report.causes(self.injector.incidents):
+                    self.world.note(f"UNDECIDABLE {report.text}")
+                else:
+                    self.world.violate("false alarm", report.text)
+
+    def has_only_harmless_faults(self):
+        return all(fault.kind in HARMLESS_FAULTS for fault in self.injector.caused)
+
+    def check_repetitions(self):
+        """A restart breaks the tool's connection, so it may cost one repetition of the task. A lag may cost none."""
+        restarts = sum(fault.kind == "restart" for fault in self.injector.caused)
+        if self.has_only_harmless_faults() and self.repetitions > restarts:
+            failed = [run for run in self.world.runs if run.status] or self.world.runs
+            self.world.violate("false failure", failed[-1].text.strip().rpartition("\n")[2])

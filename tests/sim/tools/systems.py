@@ -25,8 +25,40 @@ def keys_in(slots, each=1):
     return [f"{{{slot_tags()[slot]}}}{slot}:{number}" for slot in slots for number in range(each)]
 
 
+class KeyInDatabase(str):
+    """A key for which `route` selects a database."""
+
+    def __new__(cls, name, database):
+        key = super().__new__(cls, name)
+        key.database = database
+        return key
+
+
+class Replies(list):
+    """The reply to a request, and those to the requests that have followed. `server` has sent them."""
+
+    def __init__(self, replies, server=None):
+        super().__init__(replies)
+        self.server = server
+
+
+def call_in_databases(server, requests, then, prefix=()):
+    """The `Replies` for each request, on one connection. Each request follows the `prefix`."""
+    sent, positions, selected = [], [], 0
+    for words in requests:
+        database = getattr(words[1], "database", 0) if words[1:] else 0
+        sent += [["SELECT", database]] if database != selected else []
+        sent += [*prefix, words]
+        positions.append(len(sent) - 1)
+        selected = database
+    replies = server.call_each([*sent, *then])
+    return [Replies([replies[position], *replies[len(sent) :]], server) for position in positions]
+
+
 class System:
     """`servers` are the data servers that belong to it, and `replicas` is the number that each primary should have."""
+
+    has_quorum = False  # from the start
 
     def __str__(self):
         return str(self.answering()[0] if self.answering() else self.servers[0])
@@ -58,12 +90,15 @@ class Replicated(System):
     """A primary NAME0, and its replicas NAME1 and so on."""
 
     allows_chains = False  # of replicas
+    databases = 16
 
     def __init__(self, world, replicas=1, name="s", **settings):
         self.world, self.replicas = world, replicas
         self.servers = [world.add(f"{name}{number}") for number in range(replicas + 1)]
         for server in self.servers:
-            server.configure(**self.settings_of(server) | settings).start()
+            own = self.settings_of(server) | settings
+            self.has_quorum = own.get("durability") == "quorum"
+            server.configure(**own).start()
         self.wait_until_ok()
 
     def settings_of(self, server):
@@ -77,9 +112,12 @@ class Replicated(System):
 
     def route(self, requests, then=()):
         """For each request: its reply, and those of the requests `then`, which follow on the same connection."""
-        primary, size = self.primary(), len(requests)
-        replies = primary.call_each([*requests, *then]) if primary else [NOT_SENT] * (size + len(then))
-        return [[reply, *replies[size:]] for reply in replies[:size]]
+        if primary := self.primary():
+            return call_in_databases(primary, requests, then)
+        return [Replies([NOT_SENT] * (1 + len(then)))] * len(requests)
+
+    def shard_of(self, server):
+        return frozenset([server, *self.servers])
 
     def problem(self):
         if (primary := self.primary()) is None:
@@ -161,8 +199,18 @@ class Row(NamedTuple):
 
 
 def table_of(server):
+    return rows_in(server.text("CLUSTER", "NODES").splitlines())
+
+
+def saved_table(server):
+    """From its nodes.conf, without a request. Empty outside a cluster."""
+    path = server.directory / "nodes.conf"
+    return rows_in(line for line in path.read_text().splitlines() if "@" in line) if path.exists() else []
+
+
+def rows_in(lines):
     rows = []
-    for words in map(str.split, server.text("CLUSTER", "NODES").splitlines()):
+    for words in map(str.split, lines):
         port = int(words[1].partition("@")[0].rpartition(":")[2])
         ranges = [word for word in words[8:] if word[0] != "["]
         rows.append(Row(words[0], port, words[2].split(","), words[3], ranges, words[8 + len(ranges) :]))
@@ -181,6 +229,8 @@ class Cluster(System):
 
     def __init__(self, world, sizes=(5461, 5462, 5461), replicas=1, name="", **settings):
         self.world, self.replicas, self.settings = world, replicas, settings
+        self.has_quorum = settings.get("durability") == "quorum"
+        self.databases = settings.get("cluster_databases", 1)
         self.servers = []
         self.shards = [
             [self.new_node(f"{name}{chr(ord('a') + shard)}{number}") for number in range(replicas + 1)]
@@ -229,9 +279,16 @@ class Cluster(System):
         rows = {server: row for server in shard if (row := own_row(server)) and "master" in row.flags}
         return max(rows, key=lambda server: rows[server].slot_count, default=None)
 
+    def shard_of(self, server):
+        """As far as that server knows."""
+        rows = saved_table(server)
+        heads = {row.id if row.primary_id == "-" else row.primary_id for row in rows if "myself" in row.flags}
+        ports = [row.port for row in rows if heads & {row.id, row.primary_id}]
+        return frozenset([server, *filter(None, map(self.world.server_at, ports))])
+
     def route(self, requests, then=()):
         """As `Replicated.route`. It begins at a random node, and follows redirections."""
-        replies = [[NOT_SENT] * (1 + len(then))] * len(requests)
+        replies = [Replies([NOT_SENT] * (1 + len(then)))] * len(requests)
         entries = self.answering()
         self.world.random.shuffle(entries)
         pending = {(entries.pop(), False): range(len(requests))} if entries else {}
@@ -239,11 +296,10 @@ class Cluster(System):
             batches, pending = pending, {}
             other = entries.pop() if entries else None
             for (server, asks), numbers in batches.items():
-                prefix = [["ASKING"]] if asks else []
-                sent = [words for number in numbers for words in (*prefix, requests[number])]
-                got = server.call_each([*sent, *then])
-                for number, reply in zip(numbers, got[len(prefix) :: len(prefix) + 1], strict=False):
-                    replies[number] = [reply, *got[len(sent) :]]
+                sent = [requests[number] for number in numbers]
+                got = call_in_databases(server, sent, then, [["ASKING"]] if asks else [])
+                for number, each in zip(numbers, got, strict=True):
+                    replies[number], reply = each, each[0]
                     code = reply.code() if isinstance(reply, ErrorReply) else b""
                     if code in (b"MOVED", b"ASK"):
                         target = self.world.server_at(int(reply.message.rpartition(b":")[2]))

@@ -211,8 +211,7 @@ class KeysDelete(Administration):
 
     def unmet_goal(self):
         unchanged = [key for key in self.matching if not self.is_changed(self.system.call("TTL", key))]
-        expiring = [key for key in self.models[0].writes if self.system.call("TTL", key) >= 0]
-        return f"unchanged: {unchanged}; expiring: {expiring}" if unchanged or expiring else ""
+        return f"unchanged: {unchanged}" if unchanged else ""
 
 
 class KeysExpire(KeysDelete):
@@ -221,7 +220,7 @@ class KeysExpire(KeysDelete):
     options = "--in 1h"
 
     def is_changed(self, ttl):
-        return ttl > 0
+        return 0 < ttl <= 3600
 
 
 MUTANTS = [

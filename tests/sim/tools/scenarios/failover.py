@@ -4,7 +4,7 @@ import re
 from copy import copy
 
 from gossamer.ops.admin import failover, named_servers
-from gossamer.ops.topology import successor
+from gossamer.ops.topology import sentinel_promotion, successor
 from gossamer.ops.topology.sentinel_promotion import SentinelPromotion
 from gossamer.server.cluster.restart import Restart
 from sim.simulation import edit
@@ -12,6 +12,7 @@ from sim.tools.faults import Fault, is_request
 from sim.tools.histories import Case
 from sim.tools.model import REPLICATED, SAVED
 from sim.tools.mutants import Mutant
+from sim.tools.reports import DIVERGED_PRIMARY, TWO_PRIMARIES
 from sim.tools.scenario import ROUNDS_OF_ADVICE, Scenario
 from sim.tools.systems import QUORUM, SERVICE, Cluster, Group, Replicated, Sentinels, keys_in
 from sim.tools.world import CONFIG_FILE, HOST, NO_REPLY
@@ -44,6 +45,7 @@ class Administration(Scenario):
 
     runs_read = 0  # for that advice
     is_for_doctor = True
+    databases = 2
 
     @classmethod
     def faults_at(cls, step):
@@ -128,7 +130,7 @@ class Failover(Administration):
         super().set_up()
         self.world.before_request.append(self.check_choice)
         if not self.world.is_simulated:  # a Redis primary can save its new role only after the handover
-            self.admits += tuple((kind, "are both primaries") for kind in ("lost", "stale", "returned"))
+            self.admits += (TWO_PRIMARIES,)
 
     def recover(self):
         super().recover()  # a server may also stop during this
@@ -148,7 +150,7 @@ class Failover(Administration):
 
     def has_server_fault(self):
         """After one, the system or another operator may rightly choose another primary."""
-        return any(re.search(r"!! \w+:", line) for line in self.world.transcript)
+        return any(fault.victim and fault.kind != "lag" for fault in self.injector.caused)
 
     def primary(self):
         return self.system.primary()
@@ -181,9 +183,7 @@ class PlannedFailover(Failover):
 class ForcedFailover(PlannedFailover):
     name = "failover-force"
     # The new primary has restarted from its snapshot and accepted writes, so each copy has some that the other lacks.
-    admits = tuple(
-        (kind, "To keep them and lose the primary's data") for kind in ("lost", "stale", "returned")
-    )
+    admits = (DIVERGED_PRIMARY,)
     victims = ("s1", "s2")
 
     def build(self):
@@ -355,6 +355,12 @@ class ClusterFailover(PlannedFailover):
 
 
 MUTANTS = [
+    Mutant(
+        "failover asks the Sentinels while the successor lags",
+        edit(sentinel_promotion, "pause_until_replicated", "return all(", "return any("),
+        Case("failover-sentinel", ("lag:s2@s0 CLIENT PAUSE#1",)),
+        "incomplete",
+    ),
     Mutant(
         "failover asks the Sentinel after another failover",
         edit(SentinelPromotion, "request", '"gossamer_version" in fields', "False"),

@@ -18,6 +18,7 @@ from sim.simulation import edit
 from sim.tools.cluster_scenario import ClusterScenario
 from sim.tools.faults import SERVER_FAULTS, Fault, is_request
 from sim.tools.histories import Case
+from sim.tools.incidents import HANDOVER
 from sim.tools.mutants import Mutant
 from sim.tools.scenarios.slots import UNSAVED
 from sim.tools.systems import QUORUM, Cluster, keys_in, own_row, table_of
@@ -188,6 +189,13 @@ class DeleteReplica(Job):
     def command(self):
         return f"cluster del-node {self.named} {self.a1.id} {self.wait}"
 
+    def has_only_harmless_faults(self):
+        """A primary that shuts down may hand over to the node that leaves. Then the tool must refuse."""
+        is_promoted = any(
+            each.kind == HANDOVER and each.server is self.a1 for each in self.injector.incidents.all
+        )
+        return super().has_only_harmless_faults() and not is_promoted
+
 
 class DeleteQuorumMember(DeleteReplica):
     """The named node is the one that leaves."""
@@ -200,7 +208,6 @@ class DeleteQuorumMember(DeleteReplica):
 
     def build(self):
         super().build()
-        self.models[0].allow_loss = lambda *_: None
         assert self.world.until(lambda: self.a0.info()["quorum_members_online"] == "4")
 
 
@@ -363,7 +370,7 @@ class JoinWithoutReplicas(JoinIn):
     name = "join-no-replicas"
     layout, members, followers = "a0, b0", "a0 b0", ()
     replicas, options = 0, "--scale-in --no-atomic"
-    server_faults = ("crash", "kill", "freeze", "isolate")
+    server_faults = ("crash", "kill", "freeze", "isolate", "restart")
 
     def keeps_a_copy(self, crashed):
         return False

@@ -1,20 +1,25 @@
 """The subcommands of `gossamer cluster` that move slots."""
 
+import math
 from contextlib import nullcontext
 from unittest import mock
 
 from gossamer.cluster import replacement, stepping_down
 from gossamer.cluster.core import Core
-from gossamer.ops.cluster import move_job, slot_mover
+from gossamer.ops.cluster import move_job, open_slot_risks, slot_mover
 from gossamer.ops.cluster.fix import Fixer
+from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_job import MoveJob
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.monitor.symptoms.recovery import Planner
 from gossamer.replication.safe_start import SafeStart
-from gossamer.server.cluster.node import SystemClusterBackend
+from gossamer.resp.pipelines import requests_bytes
+from gossamer.server.cluster.node import ClusterNode, SystemClusterBackend
 from gossamer.server.cluster.restart import Restart
 from sim.simulation import edit
+from sim.tools import reports
 from sim.tools.cluster_scenario import ClusterScenario
+from sim.tools.faults import Fault
 from sim.tools.histories import Case
 from sim.tools.model import ACKNOWLEDGED, Model, Write
 from sim.tools.mutants import Mutant
@@ -22,16 +27,10 @@ from sim.tools.systems import QUORUM, Cluster, keys_in, own_row
 from sim.tools.world import HOST
 
 # Until the move resumes, the successor of a Redis source does not know of it, and answers for the moved keys itself.
-HIDDEN = [("returned", r"\[ERR\] .* were hidden from clients")]
+HIDDEN = [reports.HIDDEN_KEYS]
 # MIGRATE deletes a key once the target has it in memory, and keeps it if the target's reply does not arrive.
-UNSAVED = [
-    ("lost", r"\[ERR\] .* (fewer than before|may have lost keys)"),
-    ("stale", r"\[ERR\] .* may be the newer ones"),
-    ("returned", r"\[ERR\] .* may have copies"),
-    *((kind, r"\[ERR\] .* has restarted from a snapshot") for kind in ("returned", "stale")),
-    *((kind, r"\[ERR\] .* has replaced the source") for kind in ("returned", "stale")),
-    *((kind, r"\[ERR\] .* has held an election") for kind in ("lost", "returned", "stale")),
-]
+UNSAVED = reports.OF_MOVES
+WITH_DATABASES = ("gossamer", "valkey-server-9")  # the peers whose clusters can have several
 
 
 class SlotScenario(ClusterScenario):
@@ -56,7 +55,10 @@ class SlotScenario(ClusterScenario):
 
     def build(self):
         staying = [sum(self.sizes[:index]) + 10 for index, size in enumerate(self.sizes) if size > 10]
-        cluster = Cluster(self.world, self.sizes, self.replicas, **self.settings)
+        settings = dict(self.settings)
+        if self.databases > 1 and (self.world.is_simulated or self.world.kind in WITH_DATABASES):
+            settings["cluster_databases"] = self.databases
+        cluster = Cluster(self.world, self.sizes, self.replicas, **settings)
         self.cluster = self.watch(cluster, keys_in(self.moving, self.keys_per_slot) + keys_in(staying, 2))
         self.primaries = [shard[0] for shard in cluster.shards]
 
@@ -102,17 +104,6 @@ class SlotScenario(ClusterScenario):
         self.injector.fault_kill(server)
         server.start = start
 
-    def check(self):
-        if self.world.runs[0].status and not self.fault_count():
-            self.world.violate("false failure", self.world.runs[0].text[-200:])
-        super().check()
-        moving = keys_in(self.moving, self.keys_per_slot)
-        for kind, keys in self.models[0].differences().items():
-            if kind != "unserved" and (
-                others := [key for key in keys if key.partition("+")[0] not in moving]
-            ):
-                self.world.violate(kind, f"{others[0]}, which no message about the moving slots excuses")
-
     def sizes_now(self):
         return tuple(sum(own_row(server).slot_count for server in shard) for shard in self.cluster.shards)
 
@@ -126,6 +117,7 @@ class SlotScenario(ClusterScenario):
 class Reshard(SlotScenario):
     name = "reshard"
     subcommands = ("cluster reshard",)
+    databases = 2
 
     def command(self):
         source, target, seed = self.primaries
@@ -135,7 +127,7 @@ class Reshard(SlotScenario):
 class ReshardByKey(Reshard):
     name = "reshard-keys"
     options = "--no-atomic"
-    repeats = 2
+    repeats, databases = 2, 1
     hides_keys = True
 
 
@@ -143,7 +135,7 @@ class ReshardWithoutReplicas(ReshardByKey):
     name = "reshard-no-replicas"
     replicas, repeats, followers = 0, 1, ()
     settings = {"cluster_require_full_coverage": "no"}  # clients continue while a shard is down
-    server_faults = ("crash", "kill", "freeze", "isolate")
+    server_faults = ("crash", "kill", "freeze", "isolate", "restart")
 
 
 class ReshardInBatches(ReshardWithoutReplicas):
@@ -166,7 +158,7 @@ class ReshardAsValkey(ReshardByKey):
 
     name = "reshard-valkey"
     compat = "valkey:9.1"
-    repeats = 1
+    repeats, databases = 1, 2
     hides_keys = False
     settings = {"user": "default on nopass ~* &* +@all -cluster|shards"}
 
@@ -239,6 +231,14 @@ class FixOpenSlot(SlotScenario):
         self.world.sleep(0.1)
         self.cluster.save()
 
+    def play(self, way=0):
+        self.injector.incidents.add_transfer(requests_bytes([keys_in([0], 6)]))
+        self.before_task()
+        return super().play(way)
+
+    def before_task(self):
+        """The faults that are part of the scenario."""
+
     def command(self):
         return f"cluster fix {self.primaries[2]} --yes"
 
@@ -258,14 +258,14 @@ class FixDeadPrimary(FixOpenSlot):
     @property
     def admits(self):
         """The replica has received and saved the moved keys, so a report that no count supports excuses no loss."""
-        return [(kind, said.replace("lost keys", r"lost keys\. Clients")) for kind, said in super().admits]
+        return [each for each in super().admits if each is not reports.UNREPLICATED_KEYS]
 
-    def play(self, way=0):
+    def before_task(self):
+        self.injector.caused.append(Fault("kill", "b0", "the start"))
         self.injector.fault_kill(self.primaries[1])
         self.world.sleep(1.5 * self.world.failure_s)
         self.injector.steps.clear()
         self.world.note("!! kill:b0@the start")
-        return super().play(way)
 
 
 def returning(owner, name, value):
@@ -279,6 +279,43 @@ def keep_only_the_source(session, view, source):
 
 
 MUTANTS = [
+    Mutant(
+        "slots-primary-that-will-yield-is-judged",
+        returning(move_job, "await_restarted", ()),
+        Case("reshard", ("crash:a0@b0 BGSAVE#1",)),
+        "false alarm",
+    ),
+    Mutant(
+        "slots-failover-before-the-first-key-is-reported",
+        returning(MoveJob, "has_begun", True),
+        Case("reshard-valkey", ("kill:b0@b0 after CLUSTER SETSLOT IMPORTING#1",)),
+        "false alarm",
+    ),
+    Mutant(
+        "slots-handover-before-the-first-key-is-reported",
+        returning(open_slot_risks, "may_have_imported", True),
+        Case("rebalance-drain-keys", ("restart:a0@c0 CLUSTER SETSLOT IMPORTING#1",)),
+        "false alarm",
+    ),
+    Mutant(
+        "slots-election-after-the-claim-is-reported",
+        returning(Mover, "confirm_claim", None),
+        Case("reshard-keys", ("failover:a0@a0 CLUSTER SETSLOT NODE#1",)),
+        "false alarm",
+    ),
+    Mutant(
+        "slots-source-hands-over-its-open-slots",
+        edit(ClusterNode, "hand_over", "if state.migrating", "if False"),
+        Case("reshard-keys", ("restart:a0@a0 MIGRATE#2",)),
+        "false failure",
+        is_in_server=True,
+    ),
+    Mutant(
+        "slots-small-slots-arrive-in-database-0",
+        edit(KeyMover, "prepare_migrate", "source.database", "target.database"),
+        Case("reshard-valkey"),
+        "lost",
+    ),
     Mutant(
         "the doctor restores a snapshot from before a move",
         returning(Planner, "may_predate_move", False),
@@ -316,8 +353,11 @@ MUTANTS = [
         "slots-outdated-new-primary-imports",
         returning(SystemClusterBackend, "confirm_data", True)
         + returning(Core, "lacks_claim", False)
+        + returning(move_job, "await_restarted", ())
         # A larger second import would pass the stale replica's offset, and wait for it in vain.
         + edit(Model, "changes", "number < self.added_limit", "False")
+        + edit(Model, "__init__", "if added_limit:", "if False:")
+        + returning(Model, "expiry", math.inf)
         + edit(stepping_down, "check_for_lost_data", "replacement.applies(core)", "False"),
         Case(
             "rebalance-grow",
@@ -348,7 +388,7 @@ MUTANTS = [
         "slots-replaced-source-keeps-its-keys",
         # The run after that report would change the order of gossip.
         returning(replacement, "applies", False) + returning(move_job, "source_failovers", ()),
-        Case("reshard-keys", ("kill:a0@a0 MIGRATE#1",), seed=7),  # the order of gossip decides
+        Case("reshard-keys", ("kill:a0@a0 MIGRATE#1",)),  # the order of gossip decides
         "unhealthy",
         is_in_server=True,
     ),
