@@ -10,14 +10,14 @@ from gossamer.ops.copy.applier import Applier
 from gossamer.ops.data import destination
 from gossamer.ops.data.dataset import MARKER
 from gossamer.ops.data.router import WAIT_LIMIT_S, SystemRouter
+from gossamer.ops.data.writer import KeyWriter
 from gossamer.ops.monitor.steps import Step
 from gossamer.ops.monitor.symptoms import availability
 from gossamer.ops.topology import system_ids
-from gossamer.resp.reply_reader import ErrorReply
 from sim.simulation import edit
 from sim.tools.faults import Fault, is_request
 from sim.tools.histories import Case
-from sim.tools.model import ACKNOWLEDGED, CONFIRMATION_MS, SAVED, UNKNOWN, Model, Write
+from sim.tools.model import SAVED, UNKNOWN, Model, Write
 from sim.tools.mutants import Mutant
 from sim.tools.scenario import Scenario
 from sim.tools.systems import SERVICE, Cluster, Group, Replicated, Sentinels, keys_in
@@ -28,52 +28,15 @@ SAFE = "it is safe to switch"
 
 
 class CountingModel(Model):
-    """Its clients also send INCR and RPUSH, which must not be applied twice."""
+    """The clients of a live copy's source."""
 
-    def __init__(self, system, keys):
-        super().__init__(system, keys)
-        self.additions = {
-            (name, f"{key}:{name}"): [] for key in (keys[0], keys[-1]) for name in ("INCR", "RPUSH")
-        }
+    def __init__(self, system, keys, databases=1):
+        super().__init__(system, keys, databases=databases)
         self.has_switched = lambda: False
 
     def level_of(self, reply, confirmed):
         """What the source acknowledges after the clients were told to leave it need not be copied."""
         return UNKNOWN if self.thread and self.has_switched() else super().level_of(reply, confirmed)
-
-    def write(self, count):
-        super().write(count)
-        element, now_s = b"%d" % self.count, self.world.now()
-        requests = [[name, key, element] if name == "RPUSH" else [name, key] for name, key in self.additions]
-        replies = self.system.route(requests, [["WAIT", self.system.replicas, CONFIRMATION_MS]])
-        for writes, each in zip(self.additions.values(), replies, strict=True):
-            if (level := self.level_of(*each)) is not None:
-                writes.append(Write(element, level, now_s))
-
-    def values_in(self, system):
-        reads = [["GET", key] if name == "INCR" else ["LRANGE", key, 0, -1] for name, key in self.additions]
-        return [value for (value,) in system.route(reads + [["GET", key] for key in self.writes])]
-
-    def must_last(self, write):
-        return write.level >= max(
-            [ACKNOWLEDGED, *(level for level, until_s in self.risks if write.at_s <= until_s)]
-        )
-
-    def differences(self):
-        found = super().differences()
-        for ((_, key), writes), value in zip(
-            self.additions.items(), self.values_in(self.system), strict=False
-        ):
-            needed = {write.value for write in writes if self.must_last(write)}
-            if isinstance(value, ErrorReply):
-                faults = {"unserved": True}
-            elif isinstance(value, list):
-                faults = {"lost": needed - set(value), "doubled": len(set(value)) < len(value)}
-            else:
-                faults = {"lost": int(value or 0) < len(needed), "doubled": int(value or 0) > len(writes)}
-            for kind in filter(faults.get, faults):
-                found.setdefault(kind, []).append(key)
-        return found
 
 
 def shorten_waits(world):
@@ -179,6 +142,7 @@ class RestoreBackup(Copying):
     def build(self):
         source = Replicated(self.world, 0)
         self.copied = Model(source, keys_in([0, 1], 4))
+        self.copied.ttls_may_pause = True
         self.world.succeed(f"backup {source} store")
         source.servers[0].kill()
         self.target = self.watch(Cluster(self.world, **self.settings()))
@@ -198,7 +162,7 @@ class RestoreExact(Copying):
         self.source, self.target = self.replicated("s"), self.replicated("t")
         self.target.route([["MSET", "key:0", "old", "key:1", "old", "own", 1]], [["WAIT", 1, 1000]])
         self.target.save()
-        self.copied = Model(self.source, [f"key:{number}" for number in range(4)])
+        self.copied = Model(self.source, [f"key:{number}" for number in range(4)], databases=2)
         self.models.append(Model(self.source, ["a", "b", "c", "d"]))
 
     def command(self):
@@ -281,7 +245,7 @@ class Follow(Copying):
         self.add_clients([f"key:{number}" for number in range(6)])
 
     def add_clients(self, keys):
-        self.copied = CountingModel(self.source, keys)
+        self.copied = CountingModel(self.source, keys, min(2, self.source.databases, self.target.databases))
         self.copied.has_switched = self.has_delivered
         self.models.append(self.copied)
         self.source_name = str(self.source)
@@ -509,6 +473,12 @@ def without(owner, name):
 
 
 MUTANTS = [
+    Mutant(
+        "a key that is written again gets its expiry time as its TTL",
+        edit(KeyWriter, "restore_command", 'words.append(b"ABSTTL")', "pass"),
+        Case("restore-exact", ("lose-reply@t0 SET#1",)),
+        "wrong TTL",
+    ),
     Mutant(
         "the doctor ends the pause of a switch",
         [
