@@ -8,6 +8,7 @@ import gc
 import math
 import os
 import queue
+import random
 import socket
 import threading
 import time
@@ -108,6 +109,7 @@ class BackupWorld(KitWorld):
         self.replace(object_store, threading=threads, queue=queues)
         self.replace(object_store, PART_BYTES=PART_BYTES, CHUNK_BYTES=READ_BYTES)
         self.replace(encryption, PIECE_BYTES=READ_BYTES, READ_BYTES=READ_BYTES)
+        self.replace(encryption, os=replaced(os, urandom=random.Random(0).randbytes))  # the salts
         self.replace(zstandard, ZstdCompressor=partial(small_blocks, zstandard.ZstdCompressor))
         self.replace(retention, READ_BYTES=READ_BYTES)
         self.replace(archive, PIECE_BYTES=READ_BYTES)
