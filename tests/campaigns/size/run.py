@@ -1,4 +1,4 @@
-"""Every routine job on 4 GB with default settings and 5 MB of writes a second; needs 20 GB of memory, 50 GB of disk.
+"""Every routine job on 4 GB with default settings and 5 MB of writes a second; needs 22 GB of memory, 55 GB of disk.
 
 Each system is filled once. After a job, every copy is compared with the acknowledged writes. Memory and disk are the
 totals of all servers and tools. The logs stay beside results.csv; timeline.log has the steps and the long waits.
