@@ -3,6 +3,7 @@
 import os
 import random
 import shlex
+import socket
 from contextlib import ExitStack, closing
 
 import pytest
@@ -186,8 +187,7 @@ def test_an_aof_that_exceeds_the_memory_limit_is_refused(tmp_path):
         load_aof(aof, start, resources, Progress(), memory_limit_bytes=8_000_000)
 
 
-def test_the_pieces_do_not_depend_on_how_the_bytes_arrive(monkeypatch):
-    monkeypatch.setattr("gossamer.ops.data.recorded_writes.STEP_BYTES", 11)
+def test_the_pieces_do_not_depend_on_how_the_bytes_arrive():
     commands = ["SET a 1", "SELECT 2", "MULTI", "set a 1 px 5", "DEL a", "EXEC", "SET a 1 NX", "PING"]
     writes = b"#TS:7\r\n".join(map(logged, commands)) + logged("MULTI", "PING")
     chance = random.Random(1)
@@ -203,3 +203,18 @@ def test_the_pieces_do_not_depend_on_how_the_bytes_arrive(monkeypatch):
                     else piece
                 )
         assert text == logged(*commands[:3]) + b"<SET 2 1>" + logged(*commands[4:7]) + b"<PING 2 3>"
+
+
+def test_only_the_temporary_server_gets_the_data(tmp_path):
+    (tmp_path / "appendonly.aof").write_bytes(logged("SET key private"))
+    with ExitStack() as resources, socket.socket() as other:
+
+        def start(directives):
+            other.connect(("127.0.0.1", int(directives[2])))
+            other.sendall(logged("AUTH guess", "PSYNC ? -1"))
+            return resources.enter_context(ScratchServer("", directives))
+
+        aof = resources.enter_context(closing(OpenAof(str(tmp_path / "appendonly.aof"))))
+        with ExitStack() as link, pytest.raises(DataError, match="another process"):
+            load_aof(aof, start, link, Progress())
+        assert other.makefile("rb").read() == b"+OK\r\n"

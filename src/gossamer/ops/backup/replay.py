@@ -4,15 +4,19 @@ This process acts as the primary of a temporary server. As a replica, that serve
 have expired since. It is not a cluster node, so the commands of atomic slot migration are interpreted here.
 Redis before 7.0 records relative TTLs; they are counted from the time that the caller gives for the write.
 
-Invariant: if the server cannot apply a write, the replay fails.
+Invariants: if the server cannot apply a write, the replay fails; any local user can connect to our port, so no data is
+sent before the peer has given the password that only the temporary server was told.
 """
 
 from __future__ import annotations
 
+import hmac
 import itertools
 import socket
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
@@ -22,6 +26,7 @@ from gossamer.ops.backup.migration_events import MigrationEvent, migration_event
 from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.scratch import ANSWER_S, POLL_S, START_S, ScratchServer
 from gossamer.ops.backup.unknown_commands import INTERPRETED, remedy_for, unknown_among
+from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.progress import Progress
@@ -64,15 +69,21 @@ class Replay:
             return data
         raise ConnectionError
 
-    def load(self, snapshot: Readable, size_bytes: int, progress: Progress) -> None:
+    def answer_handshake(self, password: bytes) -> None:
         self.peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.peer.settimeout(ANSWER_S)
-        requests, name = WriteStream(), b""
+        requests, name, is_ours = WriteStream(), b"", False
         while name != b"PSYNC":
             for argv in requests.commands(self.receive()):
                 name = argv[0]
+                if name == b"AUTH":
+                    is_ours = hmac.compare_digest(argv[-1], password)
                 if name != b"PSYNC":
                     self.peer.sendall(b"+PONG\r\n" if name == b"PING" else b"+OK\r\n")
+        if not is_ours:
+            raise DataError("another process has connected in place of the temporary server, and got no data")
+
+    def load(self, snapshot: Readable, size_bytes: int, progress: Progress) -> None:
         self.peer.sendall(b"+FULLRESYNC %b 0\r\n$%d\r\n" % (HISTORY, size_bytes))
 
         def pass_on(size: int) -> bytes:
@@ -236,13 +247,18 @@ def replaying(
 
     `start` gets the server's directives. The server gives snapshots until `link` is closed.
     """
+    password = runtime.token_hex(16).encode()
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        port = listener.getsockname()[1]
-        server = start(["--replicaof", "127.0.0.1", str(port), "--repl-diskless-load", "on-empty-db"])
+        primary = ["--replicaof", "127.0.0.1", str(listener.getsockname()[1])]
+        with TemporaryDirectory(prefix="gossamer-") as private:
+            login = Path(private, "login.conf")  # a command line is public
+            login.write_bytes(b"masterauth %b\n" % password)
+            server = start([*primary, "--repl-diskless-load", "on-empty-db", "--include", str(login)])
         listener.settimeout(START_S)
         replay = None
         try:
             replay = Replay(server, link.enter_context(listener.accept()[0]), memory_limit_bytes)
+            replay.answer_handshake(password)
             yield replay
             replay.finish()
         except (ConnectionError, TimeoutError, Unreachable):
