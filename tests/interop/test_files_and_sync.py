@@ -38,6 +38,9 @@ def route(filled, direction):
 
 
 def saved(server):
+    server.wait_for_info(
+        rdb_bgsave_in_progress=0
+    )  # the child of an earlier test's sync may not be reaped yet
     with server.client() as client:
         assert not client.call("SAVE").is_error
     return server.directory / "dump.rdb"

@@ -477,7 +477,7 @@ def with_slow_client(scene, request, names, advice):
 @INCIDENTS.on()
 def a_client_runs_keys(scene):
     """https://www.dbpro.app/blog/how-to-fix-slow-redis-queries"""
-    scene.do("DEBUG", "POPULATE", 1200, "a" * 100)
+    scene.do("DEBUG", "POPULATE", 4000, "a" * 100)
     return with_slow_client(scene, ["KEYS", "*" + "[ab]" * 8 + "z"], ["KEYS from"], "Use SCAN")
 
 
