@@ -27,7 +27,7 @@ class SmallSource(ClusterOfProcesses):
 
     def tool(self, verb, *words):
         result = run([verb, f"127.0.0.1:{self.nodes[TARGET].port}", *words, "--yes"])
-        assert result[0] == 0, result
+        assert result[0] == 0, result[1] + result[2]
         return result
 
     def drain(self, *options):

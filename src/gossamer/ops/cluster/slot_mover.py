@@ -60,6 +60,7 @@ from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.data.dataset import DataError
+from gossamer.ops.topology.identity import ids_in
 
 SLOTS_AT_ONCE: Final = 32
 THROTTLED_SLOTS_AT_ONCE: Final = 512  # with a latency limit: each batch makes the nodes fsync nodes.conf
@@ -439,8 +440,11 @@ class Mover:
             self.confirm_claim(slots, replicas, target)
             if slots and not is_guarded and self.view.replicas_of(target.node_id):
                 require_claim_heard(source, target, slots)
+            # A replica that `detach` has just reset may not know the target yet, and learns of it by gossip.
             others = [
-                member for member in self.view.primaries() if member is not source and member is not target
+                member
+                for member in self.view.primaries()
+                if member is not source and member is not target and target.node_id in ids_in(member.known)
             ]
             for member in [source, *others]:
                 # A node that loses its last slot becomes a replica at once, and answers "only with masters".
