@@ -140,6 +140,9 @@ class GroupOfProcesses:
     def hand_over(self, successor: ServerProcess) -> None:
         primary = self.wait_until_whole()
         if primary is not successor:
+            # Just after a crash, the primary may still count the successor's former process as online.
+            self.wait(lambda: self.info(successor, "replication").get("master_link_status") == "up", "a link")
+            self.wait_until_whole()
             assert (
                 self.value(primary, "FAILOVER", "TO", "127.0.0.1", successor.port, "TIMEOUT", 60_000) == b"OK"
             )
