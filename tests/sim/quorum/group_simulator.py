@@ -164,7 +164,8 @@ class Backend(ElectorBackend):
         return primary.address if primary else b""
 
     def follow(self, address: bytes) -> None:
-        self.process.end_handover()
+        if address != self.primary():
+            self.process.end_handover()
         self.process.change_role(self.process.node_at(address))
 
     def promote(self) -> None:

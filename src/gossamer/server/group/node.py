@@ -559,7 +559,8 @@ class ServerElectorBackend(ElectorBackend):
 
     def follow(self, address: bytes) -> None:
         role = self.node.role
-        role.failover.clear()
+        if address != self.primary():  # a new connection to the successor must still ask it to take over
+            role.failover.clear()
         host, port = split_address(address)
         role.follow(host, port)
 
