@@ -52,6 +52,8 @@ OURS = {
     "group-name",
     "group-election-timeout",
     "group-busy-timeout",
+    "group-sentinel-port",
+    "group-sentinel-login",
     "repl-backlog-disk-size",
     "safe-start-delay",
     "safe-start-guard",

@@ -8,6 +8,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import gossamer
+from gossamer.testing.group import member_of
 
 ONCE = {"retry": Retry(NoBackoff(), 0), "socket_timeout": 30}
 
@@ -280,3 +281,17 @@ def test_the_blocked_clients_of_a_vanished_member_pop_nothing(group):
     group.clock.shift(1.5)
     assert primary.client().rpush("jobs", "job") == 1
     assert primary.client().lrange("jobs", 0, -1) == [b"job"]
+
+
+def test_a_handover_survives_a_new_connection_to_the_successor():
+    with gossamer.Group(real_time=False, seed=1, group_election_timeout=60_000) as group:
+        former, successor = group.primary, group.replicas[0]
+        member = member_of(former)
+        successor.pause()
+        former.execute("FAILOVER", "TO", "127.0.0.1", successor.port, "TIMEOUT", 1, "FORCE")
+        group.wait_for(lambda: not former.is_primary, "the start of the handover")
+        member.elector.views[b"127.0.0.1:%d" % successor.port].has_restarted = True
+        group.clock.shift(0.2)
+        successor.resume()
+        group.clock.shift(2)
+        assert group.primary is successor and former.client(**ONCE).incr("n") == 1

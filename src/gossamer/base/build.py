@@ -122,6 +122,8 @@ COLD_MODULES: Final = (
     "gossamer.server.cluster.twins",
     "gossamer.server.embedded_directory",
     "gossamer.server.group.reports",
+    "gossamer.server.group.sentinel_events",
+    "gossamer.server.group.sentinel_port",
     "gossamer.server.group.sentinel_queries",
     "gossamer.server.network.certificates",
     "gossamer.server.network.probe",

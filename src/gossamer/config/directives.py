@@ -40,7 +40,7 @@ from gossamer.config.checks import (
     check_title_template,
     check_voters,
 )
-from gossamer.config.group import check_group_name, check_members
+from gossamer.config.group import check_group_name, check_members, check_sentinel_login
 from gossamer.config.kinds import (
     AUTO,
     DENY_LOADING,
@@ -394,6 +394,8 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     text("group-name", b"mymaster", 0, check_group_name),
     integer("group-election-timeout", 1000, 500, INT_MAX),
     integer("group-busy-timeout", 30000, 0, INT_MAX),
+    integer("group-sentinel-port", 0, 0, 65535),
+    text("group-sentinel-login", b"", SENSITIVE, check_sentinel_login),
     text("allowed-peers", b"", 0, check_peers),
     yes_no("safe-start-guard", False),
     integer("safe-start-delay", 3, 0, INT_MAX),

@@ -61,7 +61,7 @@ class FileError(ConfigError):
         is_plain = len(words) == 2 and find_in_any_version(words[0]) is not None
         searched = (words[0] if is_plain else line).decode("latin-1").lower()
         names = ["requirepass", "masterauth", "primaryauth", "auth-pass", "sentinel-pass", "password"]
-        marks = r'pass(word)?|pas\b|auth(?![-_])|secret\b|^a |"-a"|[<>]|://'
+        marks = r'pass(word)?|pas\b|auth(?![-_])|secret\b|-login\b|^a |"-a"|[<>]|://'
         ends = [found.end() for found in re.finditer(marks, searched)]
         for found in re.finditer(r"[a-z_-]+", searched):
             if get_close_matches(found.group(), names, 1, 0.8):

@@ -1,4 +1,4 @@
-"""The directive `group-members`: its syntax, and what it implies for other directives."""
+"""The directives of a group: their syntax, and what `group-members` implies for other directives."""
 
 from typing import Final
 
@@ -12,6 +12,10 @@ HOST_MAX_BYTES: Final = 255
 IMPLIED: Final = ((b"appendonly", b"yes"), (b"durability", b"quorum"))
 NOT_IN_CLUSTER: Final = "group-members cannot be used in cluster mode, where the cluster elects the primaries"
 NOT_IN_SENTINEL: Final = "group-members cannot be used in a Sentinel"
+BAD_LOGIN: Final = (
+    "each user name must be followed by nopass, >PASSWORD or #SHA256, as in 'default >PASSWORD'"
+)
+SHA256_DIGITS: Final = 64
 
 
 def split_address(address: bytes) -> tuple[bytes, int]:
@@ -55,3 +59,28 @@ def check_members(word: bytes, compat: Compat) -> None:
 def check_group_name(word: bytes, compat: Compat) -> None:
     if not word or not all([32 < code < 127 and code not in (44, 61) for code in word]):
         raise ConfigError("the name must be printable ASCII without spaces, commas or equals signs")
+
+
+def sentinel_logins(text: bytes) -> dict[bytes, list[bytes]]:
+    """The users in a value of `group-sentinel-login`, each with its ACL rules for passwords. Raises ConfigError."""
+    users: dict[bytes, list[bytes]] = {}
+    name = b""
+    for word in text.split():
+        if word.lower() != b"nopass" and not word.startswith((b">", b"#")):
+            name = word
+            users.setdefault(name, [])
+        elif not name or word == b">" or (word.startswith(b"#") and not is_sha256(word[1:])):
+            raise ConfigError(BAD_LOGIN)
+        else:
+            users[name].append(word)
+    if not all(users.values()):
+        raise ConfigError(BAD_LOGIN)
+    return users
+
+
+def is_sha256(digits: bytes) -> bool:
+    return len(digits) == SHA256_DIGITS and not digits.strip(b"0123456789abcdef")
+
+
+def check_sentinel_login(word: bytes, compat: Compat) -> None:
+    sentinel_logins(word)

@@ -123,6 +123,8 @@ class Settings:
         self.group_name: bytes = b""
         self.group_election_timeout: int = 0
         self.group_busy_timeout: int = 0
+        self.group_sentinel_port: int = 0
+        self.group_sentinel_login: bytes = b""
         self.rdb_del_sync_files: bool = False
         self.rdb_save_incremental_fsync: bool = False
         self.rdb_version: int = 0

@@ -52,6 +52,8 @@ CLIENT_CAPA_REDIRECT: Final = 1 << 16  # CLIENT CAPA redirect: it follows -REDIR
 CLIENT_ASKING: Final = 1 << 9  # ASKING applies to its next command
 CLIENT_ADMITTED: Final = 1 << 10  # its request is resuming, and needs only a part of the checks
 CLIENT_ON_PROBATION: Final = 1 << 11  # beyond `maxclients`: it may send only the handshake of a peer
+CLIENT_SUSPENDED: Final = 1 << 12  # its subscriptions or tracking are moving to a group's next primary
+CLIENT_SENTINEL_PORT: Final = 1 << 13  # it has connected to `group-sentinel-port`
 CLIENT_NO_DATA_ACCESS: Final = (
     1 << 17
 )  # `durability quorum`: the client has not accessed data yet, so its replies need not wait for a commit
@@ -169,6 +171,7 @@ class TrackingState:
         self.no_loop: bool = False
         self.caching_requested: bool = False  # CLIENT CACHING, for the next command
         self.is_broken: bool = False  # the redirect target has disconnected
+        self.awaits_target: bool = False  # the redirect target is still moving here from a former primary
         self.prefixes: list[bytes] = []
 
 

@@ -11,7 +11,7 @@ from mypy_extensions import i64
 from gossamer.base.errors import ServerEnds
 from gossamer.base.event_log import LOG_VERBOSE, LOG_WARNING, EventLog
 from gossamer.config.config import Config
-from gossamer.engine.client import Client
+from gossamer.engine.client import CLIENT_SUSPENDED, Client
 from gossamer.engine.clients.eviction import is_active
 from gossamer.engine.clients.listing import closing_text
 from gossamer.engine.deferring.budgets import SHORT, Budget
@@ -169,7 +169,7 @@ class Cron:
             if self.is_over_output_limit(client, pending):
                 self.engine.statistics.output_buffer_limit_disconnections += 1
                 return "closed for overcoming of output buffer limits."
-        if not self.timeout_s or client.wait is not None:
+        if not self.timeout_s or client.wait is not None or client.flags & CLIENT_SUSPENDED:
             return ""
         if client.is_subscribed() or client.is_replica or client.is_replay_source:
             return ""

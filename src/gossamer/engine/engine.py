@@ -39,6 +39,7 @@ from gossamer.engine.client import (
     CLIENT_NO_DATA_ACCESS,
     CLIENT_NO_TOUCH,
     CLIENT_REPLY_SUPPRESSED,
+    CLIENT_SENTINEL_PORT,
     REPLY_SKIP,
     REPLY_SKIPPING,
     Client,
@@ -51,6 +52,7 @@ from gossamer.engine.clients.blocking import BlockedKeys, Blocking
 from gossamer.engine.clients.eviction import ClientMemory, request_bytes
 from gossamer.engine.clients.pausing import BY_FAILOVER, Pausing
 from gossamer.engine.clients.pubsub import PubSub
+from gossamer.engine.clients.sentinel_clients import SentinelClients
 from gossamer.engine.clients.tracking import Tracking
 from gossamer.engine.clients.watches import Watches
 from gossamer.engine.debug.settings import DebugSettings
@@ -162,6 +164,7 @@ class Engine(Resumer):
         self.logs: Logs = Logs(self.loop_state)
         self.key_sizes: KeySizes = KeySizes(self.keyspace)
         self.pubsub: PubSub = PubSub(self.loop_state)
+        self.sentinel_clients: SentinelClients = SentinelClients(self.loop_state, self.acl)
         self.watches: Watches = Watches(self.keyspace)
         self.effects: Effects = Effects(limits)
         self.reply_hold: ReplyHold = ReplyHold(self.loop_state, self.backends, self.effects)
@@ -249,6 +252,13 @@ class Engine(Resumer):
         """Create an internal client, absent from CLIENT LIST, for scripts or loading."""
         return Caller(self, 0)
 
+    def acl_of(self, client: Client) -> Acl:
+        """The users as which a client can log in."""
+        return self.sentinel_clients.acl if client.flags & CLIENT_SENTINEL_PORT else self.acl
+
+    def pubsub_of(self, client: Client) -> PubSub:
+        return self.sentinel_clients.pubsub if client.flags & CLIENT_SENTINEL_PORT else self.pubsub
+
     def free_client(self, client: Client) -> None:
         """Release a client whose connection has closed."""
         if client.closed:
@@ -256,7 +266,7 @@ class Engine(Resumer):
         client.closed = True
         self.waits.end(client)
         self.watches.forget(client)
-        self.pubsub.forget(client)
+        self.pubsub_of(client).forget(client)
         self.calls.monitors.end(client)
         self.tracking.disable(client)
         self.client_memory.forget(client)
@@ -500,8 +510,11 @@ class Engine(Resumer):
 
     def execute(self, client: Client, argv: list[bytes]) -> None:
         """Run one request of a client; argv is not empty."""
-        if client.flags & CLIENT_REPLY_SUPPRESSED:
-            self.execute_muted(client, argv)
+        if client.flags & (CLIENT_REPLY_SUPPRESSED | CLIENT_SENTINEL_PORT):
+            if client.flags & CLIENT_SENTINEL_PORT:
+                self.sentinel_clients.execute(client, argv)
+            else:
+                self.execute_muted(client, argv)
         else:
             self.process(client, argv)
             if client.kept_pushes is not None:

@@ -17,6 +17,7 @@ from gossamer.server.replication import ServerEnvironment
 
 if TYPE_CHECKING:
     from gossamer.server.group.node import GroupNode
+    from gossamer.server.group.sentinel_port import SentinelPort
 
 
 @final
@@ -31,6 +32,10 @@ class GroupSwitch:
         self.acceptor: Acceptor = acceptor
         self.listening: Listening = listening
         self.node: GroupNode | None = None
+        self.sentinel_port: SentinelPort | None = None
+        listening.accept_as_sentinel = acceptor.accept_as_sentinel
+        for name in ("group-sentinel-port", "group-sentinel-login"):
+            self.config.on_change(name, self.apply_sentinel_directives)
         for name in ("group-members", "group-election-timeout", "group-busy-timeout"):
             self.config.on_change(name, self.apply_directives)
         for implied, _ in IMPLIED:  # first, so that nothing is switched off before the refusal
@@ -46,11 +51,32 @@ class GroupSwitch:
     def start(self) -> None:
         """Begin before the data set is loaded, so that clients are forwarded meanwhile."""
         if self.config.settings.group_members and self.node is None:
-            from gossamer.server.group import node
+            from gossamer.server.group import node, sentinel_port
 
             self.node = node.GroupNode(self.quorum, self.environment, self.acceptor)
+            self.sentinel_port = sentinel_port.SentinelPort(self.node)
+        self.apply_sentinel_directives()
+
+    def apply_sentinel_directives(self) -> None:
+        settings = self.config.settings
+        if self.sentinel_port is not None:
+            self.sentinel_port.apply_login()
+        if settings.group_sentinel_port and not settings.group_members:
+            self.engine.backends.log.warning("group-sentinel-port stays closed until group-members is set")
+
+    def close_sentinel_port(self) -> None:
+        if self.sentinel_port is not None:
+            self.sentinel_port.close()
+            self.sentinel_port = None
+
+    def stop_listening(self) -> None:
+        """Make the clients of Sentinel queries, and all new ones, turn to another member."""
+        self.listening.suspend()
+        if self.sentinel_port is not None:
+            self.sentinel_port.close_clients()
 
     def close(self) -> None:
+        self.close_sentinel_port()
         node = self.node
         self.node = None
         if node is not None:
@@ -99,6 +125,7 @@ class GroupSwitch:
         node = self.node
         if node is not None and not self.config.settings.group_members:
             self.node = None
+            self.close_sentinel_port()
             node.leave()
         return -1
 
@@ -123,7 +150,7 @@ class GroupSwitch:
         """Waiting for replicas and saving may take long."""
         node = self.node
         if node is not None:
-            self.listening.suspend()
+            self.stop_listening()
             node.forwarder.close_clients()
             node.resign()
 
@@ -137,7 +164,7 @@ class GroupSwitch:
         """Before a primary blocks on a full disk: let the members and the clients go on as if it had crashed."""
         node = self.node
         if node is not None and not node.has_resigned:
-            self.listening.suspend()
+            self.stop_listening()
             node.forwarder.drop_clients()
             node.resign()
             self.environment.add_timer(0, self.resume)

@@ -22,7 +22,7 @@ from gossamer.server.network.listener import Listener, describe_listeners
 from gossamer.system.kind import system_name
 from gossamer.system.resources import processor_times, resident_bytes, system_memory_bytes
 
-LISTENER_FIELDS: Final = [b"listener0", b"listener1", b"listener2"]
+LISTENER_FIELDS: Final = [b"listener0", b"listener1", b"listener2", b"listener3"]
 RESIDENT_VALID_S: Final = 0.001  # reading it from /proc takes longer than the rest of INFO memory
 
 

@@ -4,7 +4,7 @@ Each client is a generator. Where it yields, other clients run, an administrator
 primary hands over, or a member stops or starts. The standalone server is never disturbed. Only these may differ:
 
 - Connections to a stopped member close. After a crash any may, and scripts that only EVAL has cached may be gone.
-- At a change of primary, subscribers and tracking clients close, and FT.CURSOR and EXEC after WATCH may fail.
+- At a change of primary, tracking clients lose their whole cache, and FT.CURSOR and EXEC after WATCH may fail.
 - A scan may return an element twice. Identifiers and cursors have other values.
 
 GOSSAMER_SEEDS=200 runs more seeds.
@@ -162,15 +162,16 @@ def watcher(run, session):
         assert got == session.single.call("EXEC")
 
 
-def listen(run, session):
-    term = run.term
-    while run.term == term:
+def listen(run, session, is_tracking=False):
+    while True:
         session.call("GET", session.name)
         run.call("SET", session.name, "value")
         run.call("PUBLISH", session.name, "message")
         session.call("PING")  # also compares the pushes before its reply
+        term = run.term
         yield
-    assert session.group.read() is None
+        for _ in range(run.term - term if is_tracking else 0):
+            assert session.group.read().plain() == [b"invalidate", None]
 
 
 def subscriber(run, session):
@@ -182,7 +183,7 @@ def subscriber(run, session):
 def tracker(run, session):
     session.call_each("HELLO", 3)
     session.call("CLIENT", "TRACKING", "ON")
-    yield from listen(run, session)
+    yield from listen(run, session, is_tracking=True)
 
 
 def search_cursor(run, session):

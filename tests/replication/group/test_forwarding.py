@@ -182,7 +182,9 @@ def test_connections_outlast_a_failover_in_any_state(group, is_on_primary):
     assert [blocked.read().plain(), blocked.read().plain()] == [[b"jobs", b"j"], 1]
     partial.send_raw(request[50_000:])
     assert partial.read().plain() == b"OK" and partial.call("STRLEN", "big").plain() == 100_000
-    assert subscriber.read_to_end() == cache.read_to_end() == []
+    group.value(member, "PUBLISH", "news", "n")
+    assert subscriber.read().plain() == [b"message", b"news", b"n"]
+    assert cache.call("CLIENT", "GETREDIR").plain() == 0
     for client in clients:
         client.close()
 

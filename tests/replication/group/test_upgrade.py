@@ -62,6 +62,12 @@ def test_a_group_upgrades_under_writes_and_then_refuses_clones_of_the_former_rel
             group.hand_over(first)  # the older members follow, vote for and forward to a newer one
             assert [each.value("INCR", "forwarded") for each in (second, last)] == [1, 2]
             assert second.value("ACL", "SETUSER", "app", "+ping") == b"OK"
+            with first.client() as direct, last.client() as forwarded:
+                for subscriber in (direct, forwarded):
+                    subscriber.call("SUBSCRIBE", "news")
+                group.hand_over(second)  # an older member would drop the subscriptions in silence
+                assert direct.read_to_end() == forwarded.read_to_end() == []
+            group.hand_over(first)
             upgrade(second)
             upgrade(last)
         assert not writer.lost_on(first)

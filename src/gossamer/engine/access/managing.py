@@ -67,7 +67,7 @@ def replace_users(engine: Engine, users: dict[bytes, User]) -> None:
     users[DEFAULT_USER] = acl.default
     acl.users = users
     for client in list(engine.clients.values()):
-        if client.user is acl.member:
+        if client.user is acl.member or engine.acl_of(client) is not acl:
             continue
         user = users.get(client.user.name)
         if user is None or (user is not acl.default and not engine.limits.compat.acl_load_keeps_clients):

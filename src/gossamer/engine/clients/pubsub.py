@@ -13,6 +13,7 @@ from gossamer.base.glob import match
 from gossamer.base.intrinsics import write_span
 from gossamer.base.numbers import format_int
 from gossamer.engine.client import CLIENT_PUBSUB, Client, LoopState
+from gossamer.engine.clients.recent_messages import RecentMessages
 from gossamer.engine.clients.shared_output import (
     SharedMessage,
     is_worth_sharing,
@@ -38,6 +39,7 @@ class PubSub:
         self.patterns: dict[bytes, dict[Client, None]] = {}
         self.shard_channels: dict[bytes, dict[Client, None]] = {}
         self.subscribed_clients: i64 = 0
+        self.recent: RecentMessages | None = None  # for a while after this server became a group's primary
 
     def update_subscribed_flag(self, client: Client) -> None:
         is_subscribed = bool(client.channels or client.patterns or client.shard_channels)
@@ -84,6 +86,8 @@ class PubSub:
     def publish(self, channel: bytes, message: bytes) -> i64:
         """Send a message to the subscribers of a channel and of patterns that match it; returns how many got it."""
         receivers: i64 = 0
+        if self.recent is not None:
+            self.recent.add(channel, message, False)
         subscribers = self.channels.get(channel)
         if subscribers is not None:
             receivers += send_message(self.loop_state, subscribers, [b"message", channel, message])
@@ -98,6 +102,8 @@ class PubSub:
     def publish_shard(self, channel: bytes, message: bytes) -> i64:
         """Send a message to a shard channel's subscribers; returns how many got it."""
         receivers: i64 = 0
+        if self.recent is not None:
+            self.recent.add(channel, message, True)
         subscribers = self.shard_channels.get(channel)
         if subscribers is not None:
             receivers += send_message(self.loop_state, subscribers, [b"smessage", channel, message])
@@ -117,7 +123,7 @@ class PubSub:
 
     def keyspace_event(self, mask: i64, event: bytes, key: bytes, db_index: i64) -> None:
         """Publish a keyspace event on the channels that the mask selects."""
-        if not (self.channels or self.patterns):
+        if not (self.channels or self.patterns) and self.recent is None:
             return
         if mask & NOTIFY_KEYSPACE:
             self.publish(b"".join([b"__keyspace@", format_int(db_index), b"__:", key]), event)

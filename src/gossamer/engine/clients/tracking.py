@@ -201,7 +201,7 @@ class Tracking:
                     self.invalidate_readers(key, None)
 
     def send_flush(self) -> None:
-        """Invalidate every client's entire cache, after a database was flushed."""
+        """Invalidate every client's entire cache, after a flush or before a handover."""
         self.flush_due = False
         self.table = {}
         if self.by_slot is not None:
@@ -212,9 +212,13 @@ class Tracking:
             return
         self.loop_state.record_message(0, self.tracking_clients, False)
         for client in list(self.clients.values()):
-            state = client.tracking
-            if state is not None:
-                self.send(client, state, SharedMessage(b"_\r\n" if client.reply.protocol > 2 else b"$-1\r\n"))
+            self.invalidate_all(client)
+
+    def invalidate_all(self, client: Client) -> None:
+        """Invalidate one client's entire cache, if it has tracking on."""
+        state = client.tracking
+        if state is not None:
+            self.send(client, state, SharedMessage(b"_\r\n" if client.reply.protocol > 2 else b"$-1\r\n"))
 
     def broadcast(self) -> None:
         """Send BCAST clients the keys that changed since the last call."""
@@ -245,6 +249,8 @@ class Tracking:
         """Send a message with these encoded keys to a client, or to the client that it redirects to."""
         receiver = client
         if state.redirect != 0:
+            if state.awaits_target:
+                return
             other = self.clients.get(state.redirect)
             if other is None:
                 state.is_broken = True

@@ -10,7 +10,7 @@ from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.table import Command
 from gossamer.engine.access.enforcing import act_as_default, log_in
 from gossamer.engine.access.users import DEFAULT_USER
-from gossamer.engine.client import CLIENT_ASKING, REPLY_OFF, REPLY_ON
+from gossamer.engine.client import CLIENT_ASKING, CLIENT_SENTINEL_PORT, REPLY_OFF, REPLY_ON
 from gossamer.engine.commands.module import module_list
 from gossamer.engine.engine import Caller
 from gossamer.resp.errors import DB_OUT_OF_RANGE, NOT_INTEGER, SYNTAX, quoted, wrong_arity
@@ -64,15 +64,16 @@ def quit_command(client: Caller, argv: list[bytes]) -> None:
 def auth(client: Caller, argv: list[bytes]) -> None:
     if len(argv) > 3:
         raise CommandError(SYNTAX)
+    acl = client.engine.acl_of(client)
     if len(argv) == 2:
-        if client.engine.acl.default.needs_no_password:
+        if acl.default.needs_no_password:
             raise CommandError(
                 b"ERR AUTH <password> called without any password configured for the default user. "
                 b"Are you sure your configuration is correct?"
             )
-        accepted = log_in(client.engine.acl, client, argv, DEFAULT_USER, argv[1])
+        accepted = log_in(acl, client, argv, DEFAULT_USER, argv[1])
     else:
-        accepted = log_in(client.engine.acl, client, argv, argv[1], argv[2])
+        accepted = log_in(acl, client, argv, argv[1], argv[2])
     if not accepted:
         raise CommandError(WRONG_PASSWORD)
     client.reply.ok()
@@ -86,6 +87,7 @@ def checked_client_name(name: bytes, what: bytes, compat: Compat) -> None:
 
 
 def hello(client: Caller, argv: list[bytes]) -> None:
+    acl = client.engine.acl_of(client)
     protocol: i64 = 0
     i: i64 = 1
     n: i64 = len(argv)
@@ -107,7 +109,7 @@ def hello(client: Caller, argv: list[bytes]) -> None:
             password = argv[i + 2]
             i += 3
             if not client.limits.compat.since_72:
-                if not log_in(client.engine.acl, client, argv, user, password):
+                if not log_in(acl, client, argv, user, password):
                     raise CommandError(WRONG_PASSWORD)
                 password = None
         elif option == b"setname" and more >= 1:
@@ -118,7 +120,7 @@ def hello(client: Caller, argv: list[bytes]) -> None:
                 client.name = name
         else:
             raise CommandError(b"ERR Syntax error in HELLO option '" + quoted(argv[i]) + b"'")
-    if password is not None and not log_in(client.engine.acl, client, argv, user, password):
+    if password is not None and not log_in(acl, client, argv, user, password):
         raise CommandError(WRONG_PASSWORD)
     if not client.authenticated:
         raise CommandError(
@@ -136,7 +138,7 @@ def hello(client: Caller, argv: list[bytes]) -> None:
 def write_hello(client: Caller, compat: Compat) -> None:
     """Write the HELLO reply."""
     reply = client.reply
-    mode = client.engine.mode
+    mode = b"sentinel" if client.flags & CLIENT_SENTINEL_PORT else client.engine.mode
     zone = client.engine.config.settings.availability_zone if compat.hello_availability_zone else b""
     reply.map((6 if mode == b"sentinel" else 7) + (1 if zone else 0))
     reply.bulk(b"server")
@@ -153,7 +155,10 @@ def write_hello(client: Caller, compat: Compat) -> None:
         reply.bulk(b"role")
         reply.bulk(b"replica" if client.engine.is_replica else b"master")
     reply.bulk(b"modules")
-    module_list(client, [])
+    if mode == b"sentinel":
+        reply.array(0)
+    else:
+        module_list(client, [])
     if zone:
         reply.bulks([b"availability_zone", zone])
 

@@ -30,13 +30,13 @@ def check_subscribed(client: Caller, name: bytes) -> None:
 
 def subscribe(client: Caller, argv: list[bytes]) -> None:
     for channel in argv[1:]:
-        client.engine.pubsub.subscribe(client, channel)
+        client.engine.pubsub_of(client).subscribe(client, channel)
         confirm(client, b"subscribe", channel, client.subscription_count())
 
 
 def psubscribe(client: Caller, argv: list[bytes]) -> None:
     for pattern in argv[1:]:
-        client.engine.pubsub.subscribe_pattern(client, pattern)
+        client.engine.pubsub_of(client).subscribe_pattern(client, pattern)
         confirm(client, b"psubscribe", pattern, client.subscription_count())
 
 
@@ -49,11 +49,15 @@ def ssubscribe(client: Caller, argv: list[bytes]) -> None:
 
 
 def unsubscribe(client: Caller, argv: list[bytes]) -> None:
-    unsubscribe_each(client, b"unsubscribe", argv, client.channels, client.engine.pubsub.unsubscribe)
+    unsubscribe_each(
+        client, b"unsubscribe", argv, client.channels, client.engine.pubsub_of(client).unsubscribe
+    )
 
 
 def punsubscribe(client: Caller, argv: list[bytes]) -> None:
-    unsubscribe_each(client, b"punsubscribe", argv, client.patterns, client.engine.pubsub.unsubscribe_pattern)
+    unsubscribe_each(
+        client, b"punsubscribe", argv, client.patterns, client.engine.pubsub_of(client).unsubscribe_pattern
+    )
 
 
 def sunsubscribe(client: Caller, argv: list[bytes]) -> None:

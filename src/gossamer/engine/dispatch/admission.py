@@ -30,6 +30,7 @@ from gossamer.engine.client import (
     CLIENT_NO_DATA_ACCESS,
     CLIENT_ON_PROBATION,
     CLIENT_PUBSUB,
+    CLIENT_SUSPENDED,
     Client,
 )
 from gossamer.engine.clients.pausing import BY_FAILOVER, BY_SAFE_START, Pausing
@@ -221,6 +222,8 @@ class Admission:
 
     def group_verdict(self, client: Client, command: Command) -> bytes | None:
         """The verdict if `group-members` does not let the request run here. The primary checks its ACL."""
+        if client.flags & CLIENT_SUSPENDED:
+            return PRIMARY.name
         if client.flags & CLIENT_NEEDS_AUTH and self.acl.default_needs_login():
             return None
         if client.queued is not None and command.name in SETTING_ROLE and self.config.is_role_elected:
@@ -344,11 +347,7 @@ class Admission:
                 client.note_refused_write()
                 return WRITE_PROTECTED
         if client.flags & CLIENT_PUBSUB and client.reply.protocol == 2 and command.name not in PUBSUB_CONTEXT:
-            text = b"ERR Can't execute '" + command.full_name
-            text += (
-                b"': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
-            )
-            return text
+            return refusal_while_subscribed(command)
         if against & SERVER_STALE:
             return PRIMARY_DOWN
         if against & (SERVER_ASYNC_LOADING | SERVER_LOADING):
@@ -392,6 +391,11 @@ def for_command(command: Command, refusal: bytes) -> bytes:
     if command.name == b"exec":
         return b"EXECABORT Transaction discarded because of: " + refusal.removeprefix(b"ERR ")
     return refusal
+
+
+def refusal_while_subscribed(command: Command) -> bytes:
+    allowed = b"(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET"
+    return b"ERR Can't execute '%b': only %b are allowed in this context" % (command.full_name, allowed)
 
 
 def unknown_command(commands: CommandTable, argv: list[bytes], compat: Compat) -> bytes:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final, final
 
 from gossamer.commands.table import Command
-from gossamer.engine.client import Client
+from gossamer.engine.client import CLIENT_SENTINEL_PORT, CLIENT_SUSPENDED, Client
 from gossamer.engine.reply_hold import accesses_data
 from gossamer.engine.waits.lifecycle import Waits
 from gossamer.engine.waits.queue import WaitQueue
@@ -39,9 +39,11 @@ def is_sentinel_name(name: bytes) -> bool:
 
 def stays_local(client: Client) -> bool:
     """Whether none of a client's requests is forwarded. A Sentinel would take each member for the primary."""
+    if client.flags & CLIENT_SUSPENDED:
+        return False
     if client.reads_replica or client.is_replica or client.is_replay_source or client.monitor:
         return True
-    return client.quorum_member != b"" or is_sentinel(client)
+    return client.quorum_member != b"" or client.flags & CLIENT_SENTINEL_PORT != 0 or is_sentinel(client)
 
 
 def needs_primary(client: Client, command: Command) -> bool:
@@ -53,7 +55,7 @@ def needs_primary(client: Client, command: Command) -> bool:
 
 
 def is_movable(client: Client) -> bool:
-    """Whether a connection can continue on another server. A listener must reconnect, to learn of the gap."""
+    """Whether a connection can continue on another server. Subscriptions and tracking must be suspended first."""
     return not (client.is_subscribed() or client.tracking is not None or client.monitor or client.is_replica)
 
 
@@ -67,7 +69,7 @@ class Forwarding:
         self.ping_error: bytes | None = None  # while this member has long been without a primary
         self.readiness_error: Callable[[], bytes | None] | None = None  # for PING, while it does not vote yet
         self.waiting: dict[Client, Wait] = queue.clients  # until they are forwarded, or this is the primary
-        # Clients that go to the next primary even without a request, because others may name their IDs there.
+        # Clients that go to the next primary even without a request, because they get pushes or are known by ID.
         self.idle: list[Client] = []
 
     def refusal_of_ping(self, client: Client) -> bytes | None:

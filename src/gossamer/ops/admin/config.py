@@ -40,7 +40,14 @@ from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.monitor.monitor_link import NO_PASSWORD_SET
 
 SECRETS: Final = frozenset(
-    ("requirepass", "masterauth", "primaryauth", "tls-key-file-pass", "tls-client-key-file-pass")
+    (
+        "requirepass",
+        "masterauth",
+        "primaryauth",
+        "tls-key-file-pass",
+        "tls-client-key-file-pass",
+        "group-sentinel-login",
+    )
 )
 LOGINS: Final = frozenset(("requirepass", "masterauth", "primaryauth", "masteruser", "primaryuser"))
 # Directives that are meant to differ from server to server.
@@ -48,6 +55,7 @@ OWN: Final = (
     "port", "tls-port", "bind", "bind-source-addr", "unixsocket", "dir", "dbfilename", "logfile", "pidfile", "aclfile",
     "appendfilename", "appenddirname", "slaveof", "replicaof", "cluster-config-file", "cluster-port", "*announce*",
     "syslog-ident", "server_cpulist", "server-cpulist", "availability-zone", "tls-cert-file", "tls-key-file",
+    "group-sentinel-port",
 )  # fmt: skip
 UNHEALTHY: Final = 3
 OWN_CERTIFICATE: Final = frozenset(("tls-cert-file", "tls-key-file"))

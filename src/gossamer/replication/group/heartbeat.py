@@ -57,6 +57,9 @@ class Heartbeat:
         self.successor: bytes = b""  # the ID of the member to which it last handed over
         self.resigned_term: i64 = 0
         self.resigned_for: bytes = b""
+        # Nor does 0.7.0 send these.
+        self.sentinel_port: i64 = UNREPORTED  # its `group-sentinel-port`
+        self.former_primary: bytes = b""  # the address of that member, while the sender announces a switch
 
     def group(self) -> bytes:
         """Unlike that of `position`, it is also known while the member loads."""
@@ -93,7 +96,10 @@ class Heartbeat:
         if self.replica_priority == UNREPORTED:
             return text
         text = b"%b %d %d %d" % (text, self.replica_priority, self.sync_us, int(self.has_slow_disk))
-        return b"%b %b %d %b" % (text, self.successor or b"-", self.resigned_term, self.resigned_for or b"-")
+        text = b"%b %b %d %b" % (text, self.successor or b"-", self.resigned_term, self.resigned_for or b"-")
+        if self.sentinel_port == UNREPORTED:
+            return text
+        return b"%b %d %b" % (text, self.sentinel_port, self.former_primary or b"-")
 
 
 def read_list(words: Words) -> list[bytes]:
@@ -128,4 +134,7 @@ def decode_heartbeat(text: bytes) -> Heartbeat:
         heartbeat.successor = words.text()
         heartbeat.resigned_term = words.number()
         heartbeat.resigned_for = words.text()
+    if words.has_more():
+        heartbeat.sentinel_port = words.number()
+        heartbeat.former_primary = words.text()
     return heartbeat

@@ -43,6 +43,7 @@ from gossamer.server.group.frames import (
 )
 from gossamer.server.group.sent_messages import SentMessages
 from gossamer.server.group.sessions import read_fields, restore_id, restore_session, take_session
+from gossamer.server.group.suspensions import Suspensions
 from gossamer.server.loop import Loop
 from gossamer.server.network.acceptor import Acceptor
 from gossamer.server.network.connection import Connection, stops_reading
@@ -113,10 +114,15 @@ def stream_of(connection: Connection) -> Stream:
 @final
 class Downlink(OutgoingHandler):
     def __init__(
-        self, acceptor: Acceptor, member: Connection, may_speak_for: Callable[[Client, bytes], bool]
+        self,
+        acceptor: Acceptor,
+        member: Connection,
+        may_speak_for: Callable[[Client, bytes], bool],
+        suspensions: Suspensions,
     ) -> None:
         """Take over the connection of a member that has sent REPLCONF GROUP FORWARD."""
         self.acceptor: Acceptor = acceptor
+        self.suspensions: Suspensions = suspensions
         self.engine: Engine = acceptor.engine
         self.loop: Loop = acceptor.loop
         self.entry: Client = member.client
@@ -227,7 +233,7 @@ class Downlink(OutgoingHandler):
             and (client.wait is None or client.wait.reason.moves)
         ):
             self.forget(stream_id)
-            self.writer.put(RETURN, stream_id, take_session(connection))
+            self.writer.put(RETURN, stream_id, take_session(connection, self.suspensions.take_fields(client)))
         connection.close()
 
     def close(self) -> None:
@@ -309,11 +315,12 @@ class Downlink(OutgoingHandler):
             client.address = fields.get(b"addr", b"")
             client.local_address = fields.get(b"laddr", b"")
             client.over_unix_socket = fields.get(b"unix") == b"1"
-            refusal = self.acceptor.refusal(client.address, client.over_unix_socket, is_full)
+            refusal = self.acceptor.refusal(engine.acl, client.address, client.over_unix_socket, is_full)
             if refusal:
                 refuse(client, refusal)
                 return
             restore_session(connection, fields)
+            self.suspensions.restore(client, fields, not self.is_retired)
         except CommandError as denial:
             refuse(client, b"-" + denial.message + b"\r\n")
             return

@@ -18,8 +18,10 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.waits.reasons import PRIMARY, SHUTDOWN
 from gossamer.replication.group.confirmation import is_confirmed
 from gossamer.replication.group.elector import Elector
+from gossamer.replication.group.heartbeat import UNREPORTED
 from gossamer.replication.primary_link import PrimaryLink
 from gossamer.server.group.downlink import Downlink, recall
+from gossamer.server.group.suspensions import Suspensions
 from gossamer.server.group.uplink import Uplink
 from gossamer.server.network.connection import connection_of
 from gossamer.server.replication import ServerEnvironment
@@ -37,6 +39,7 @@ class Forwarder(Stage):
         self.forwarding: Forwarding = environment.engine.forwarding
         self.uplinks: list[Uplink] = []  # the last is the newest
         self.downlinks: list[Downlink] = []
+        self.suspensions: Suspensions = Suspensions(self.engine)
         self.budget: Budget = Budget(self.engine.loop_state.budgets, SHORT)
         self.engine.loop_state.backlog.stages.append(self)
 
@@ -63,7 +66,9 @@ class Forwarder(Stage):
             for uplink in self.uplinks:
                 if not uplink.clients:
                     uplink.close()
-            self.uplinks.append(Uplink(self.environment, self.link, address, self.elector.process))
+            self.uplinks.append(
+                Uplink(self.environment, self.link, address, self.elector.process, self.suspensions)
+            )
 
     def tick(self, primary: bytes) -> None:
         """`primary` is the address of the member that leads, which may be this one; empty if none is known."""
@@ -81,6 +86,7 @@ class Forwarder(Stage):
             if self.has_vanished(downlink):
                 downlink.close()
         self.downlinks = [each for each in self.downlinks if not each.connection.is_closed()]
+        self.suspensions.tick()
         oldest_us = self.engine.loop_state.now_us - self.engine.config.settings.quorum_timeout * 1_000_000
         for client, wait in list(self.forwarding.waiting.items()):
             if wait.since_us <= oldest_us:
@@ -106,7 +112,17 @@ class Forwarder(Stage):
             return False
         return not any([each.heartbeat.process == downlink.process for each in self.elector.peers()])
 
+    def can_move_pushes(self) -> bool:
+        """Whether no member is of release 0.7.0 or older, which would ignore a session's subscriptions."""
+        heartbeats = [each.heartbeat for each in self.elector.views.values()]
+        others = [each for each in heartbeats if each.process not in (b"", self.elector.process)]
+        return all([each.sentinel_port != UNREPORTED for each in others])
+
     def flush(self) -> None:
+        if self.suspensions.clients and not self.can_move_pushes():
+            self.suspensions.close_suspended()
+        if self.suspensions.redirecting and not self.engine.loop_state.runs_command():
+            self.suspensions.connect_redirects(False)
         if self.forwarding.waiting and not self.engine.loop_state.runs_command():
             self.move_waiting()
         if self.forwarding.idle and not self.engine.loop_state.runs_command():
@@ -153,12 +169,13 @@ class Forwarder(Stage):
         if idle:
             self.engine.loop_state.is_behind = True
 
-    def stop_serving(self, can_move_sessions: bool, has_shared_scripts: bool) -> None:
+    def stop_serving(self, is_handover: bool, can_move_sessions: bool, has_shared_scripts: bool) -> None:
         """Prepare the clients of a former primary for the next one. Those with unconfirmed replies are gone.
 
         A client is closed if it may rely on something that the next primary lacks.
         """
         engine = self.engine
+        self.suspensions.stop_serving(is_handover and self.can_move_pushes())
         for client, wait in engine.waits.blocked():
             if wait.reason.moves and client.is_waiting() and not stays_local(client):
                 engine.waits.hold(
@@ -206,6 +223,8 @@ class Forwarder(Stage):
 
     def close(self) -> None:
         self.engine.loop_state.backlog.remove_stage(self)
+        self.suspensions.stop_serving(False)
+        self.suspensions.close_suspended()
         self.forwarding.idle = []
         for client in list(self.forwarding.waiting):
             client.close_soon()

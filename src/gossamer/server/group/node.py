@@ -19,6 +19,7 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.observation.info_values import InfoFields
 from gossamer.engine.server_flags import SERVER_FORWARDING
 from gossamer.persistence.aof_batches import CLONE_FIELD, MEMBERSHIP_FIELD
+from gossamer.replication.failover import IN_PROGRESS
 from gossamer.replication.group.clones import cloned_position, has_better_clone
 from gossamer.replication.group.confirmation import UNCONFIRMED, process_of
 from gossamer.replication.group.elector import Elector, ElectorBackend
@@ -139,6 +140,7 @@ class GroupNode(GroupHooks):
         self.was_linked: bool = False  # with a member, for votes; a clone never is
         self.foreign_log_ticks: i64 = 0
         self.refusal: bytes = b""  # see `refusal_to_serve`
+        self.former_primary: bytes = b""  # set by sentinel_events.py
         self.configure()
         mark_identifiers(engine, process)
         engine.forwarding.is_on = True
@@ -423,9 +425,13 @@ class GroupNode(GroupHooks):
                 self.machine.state == LEADER and self.sharing.leader is None
             )  # it stays the primary
             self.forwarder.stop_serving(
-                self.sharing.can_move_sessions(), is_founder or self.sharing.has_shared_scripts()
+                self.role.failover.state == IN_PROGRESS,
+                self.sharing.can_move_sessions(),
+                is_founder or self.sharing.has_shared_scripts(),
             )
         elif not is_forwarding:
+            if self.machine.is_serving:
+                self.forwarder.suspensions.start_serving(self.machine.vote.term)
             self.engine.forwarding.ping_error = None
             self.engine.forwarding.run_here()
         self.sharing.follow_role()
@@ -495,6 +501,8 @@ class GroupNode(GroupHooks):
         heartbeat.has_secret = self.watch.secret != b""
         heartbeat.listed = self.elector.listed
         heartbeat.connects = connectable(self.elector)
+        heartbeat.sentinel_port = self.config.settings.group_sentinel_port
+        heartbeat.former_primary = self.former_primary
         self.handover.preference.describe(heartbeat)
         client.reply.raw(HEARTBEAT_PREFIX + heartbeat.encode() + b"\r\n")
         if has_news:
@@ -528,7 +536,10 @@ class GroupNode(GroupHooks):
         if connection.closed or client.transport.unsent_bytes() > 0:
             connection.close()
         elif action == b"FORWARD":
-            self.forwarder.downlinks.append(Downlink(self.acceptor, connection, self.incoming.may_speak_for))
+            downlink = Downlink(
+                self.acceptor, connection, self.incoming.may_speak_for, self.forwarder.suspensions
+            )
+            self.forwarder.downlinks.append(downlink)
         elif action == b"STATE":
             loop = self.environment.loop
             self.watch.publications.append(

@@ -9,12 +9,14 @@ from typing import Final
 from gossamer.base.errors import CommandError
 from gossamer.commands.table import Command
 from gossamer.config.group import is_loopback_address, split_address
+from gossamer.engine.client import CLIENT_SENTINEL_PORT, Client
 from gossamer.engine.dispatch.admission import unknown_command
 from gossamer.engine.dispatch.lookup import CommandTable
 from gossamer.engine.engine import Caller
 from gossamer.replication.commands import group_of
 from gossamer.replication.group.elector import View
 from gossamer.replication.group.heartbeat import FOLLOWING, STANDING
+from gossamer.replication.quorum.machine import TICK_MS
 from gossamer.replication.quorum.messages import PENDING
 from gossamer.server.group.node import GroupNode
 from gossamer.server.group.reports import shown_views
@@ -59,7 +61,7 @@ def last_primary_of(node: GroupNode, client: Caller) -> bytes:
     return primary_of(node) or elector.backend.primary() or elector.own_address or client.server_address()
 
 
-def address_for(node: GroupNode, client: Caller, address: bytes) -> bytes:
+def address_for(node: GroupNode, client: Client, address: bytes) -> bytes:
     """N5: a member at a loopback address is on this host, which a remote client knows by another address."""
     if not is_loopback_address(address) or client.over_unix_socket or is_loopback_address(client.address):
         return address
@@ -84,14 +86,29 @@ def is_up(node: GroupNode, view: View) -> bool:
     return view.heartbeat.process == node.elector.process or node.elector.is_reachable(view)
 
 
+def sentinel_address(client: Client, view: View) -> bytes:
+    """Where another member has the kind of port to which this client has connected; empty if it has none."""
+    if not client.flags & CLIENT_SENTINEL_PORT:
+        return view.address
+    port = view.heartbeat.sentinel_port
+    return b"%b:%d" % (split_address(view.address)[0], port) if port > 0 else b""
+
+
+def other_sentinels(node: GroupNode, client: Client) -> list[View]:
+    return [each for each in others_than(node, node.elector.own_address) if sentinel_address(client, each)]
+
+
 def common_fields(
     node: GroupNode, client: Caller, address: bytes, flags: bytes, is_down: bool = False
 ) -> Fields:
+    """The first fields of a server. Some clients read them by position."""
+    view = node.elector.views.get(address)
+    if view is not None and flags == b"sentinel":
+        address = sentinel_address(client, view)
     shown = address_for(node, client, address)
     host, port = split_address(shown)
-    view = node.elector.views.get(address)
     is_down = is_down or (view is not None and not is_up(node, view))
-    return [
+    fields = [
         (b"name", node.config.settings.group_name if flags == b"master" else shown),
         (b"ip", host),
         (b"port", b"%d" % port),
@@ -99,6 +116,10 @@ def common_fields(
         (b"flags", b"s_down," + flags + b",disconnected" if is_down else flags),
         (b"down-after-milliseconds", b"%d" % node.config.settings.group_election_timeout),
     ]
+    if is_down:  # rueidis goes by this field instead of the flags
+        down_ticks = 0 if view is None else max(view.unreachable_ticks - node.elector.timeout_ticks, 0)
+        fields.append((b"s-down-time", b"%d" % (down_ticks * TICK_MS)))
+    return fields
 
 
 def primary_fields(node: GroupNode, client: Caller) -> Fields:
@@ -109,7 +130,7 @@ def primary_fields(node: GroupNode, client: Caller) -> Fields:
         (b"role-reported", b"master"),
         (b"config-epoch", b"%d" % node.machine.vote.term),
         (b"num-slaves", b"%d" % others),
-        (b"num-other-sentinels", b"%d" % others),
+        (b"num-other-sentinels", b"%d" % len(other_sentinels(node, client))),
         (b"quorum", b"%d" % ((others + 1) // 2 + 1)),
     ]
 
@@ -168,7 +189,7 @@ def replicas(client: Caller, argv: list[bytes]) -> None:
 
 def sentinels(client: Caller, argv: list[bytes]) -> None:
     node = named_node(client, argv)
-    others = others_than(node, node.elector.own_address)
+    others = other_sentinels(node, client)
     write_list(client, [common_fields(node, client, each.address, b"sentinel") for each in others])
 
 

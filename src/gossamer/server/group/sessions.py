@@ -41,7 +41,7 @@ def take_input(connection: Connection) -> bytes:
     return unparsed
 
 
-def take_session(connection: Connection) -> bytes:
+def take_session(connection: Connection, push_fields: list[bytes]) -> bytes:
     """Encode a client's session, and leave the connection without a transaction, a wait or input."""
     client = connection.client
     engine = connection.engine
@@ -53,7 +53,7 @@ def take_session(connection: Connection) -> bytes:
     wait = client.wait
     if wait is not None and wait.carried is not None:
         fields += [b"acl-file", wait.carried]
-    fields += fieldset_fields(client)
+    fields += fieldset_fields(client) + push_fields
     for name, value in [
         (b"id", int(client.client_id)),
         (b"knows-id", int(client.knows_its_id)),
@@ -87,14 +87,28 @@ def take_session(connection: Connection) -> bytes:
     return out.getvalue()
 
 
+def list_fields(name: bytes, values: list[bytes]) -> list[bytes]:
+    """A list as the fields `name-0`, `name-1` and so on."""
+    fields: list[bytes] = []
+    for number, value in enumerate(values):
+        fields += [b"%b-%d" % (name, number), value]
+    return fields
+
+
+def list_in(fields: dict[bytes, bytes], name: bytes) -> list[bytes]:
+    values: list[bytes] = []
+    while b"%b-%d" % (name, len(values)) in fields:
+        values.append(fields[b"%b-%d" % (name, len(values))])
+    return values
+
+
 def fieldset_fields(client: Client) -> list[bytes]:
     """The fieldsets of HIMPORT: `fieldset-N` is the name of one, and `fieldset-N-M` one of its fields."""
     fields: list[bytes] = []
     if client.fieldsets is not None:
         for number, (name, fieldset) in enumerate(client.fieldsets.by_name.items()):
             fields += [b"fieldset-%d" % number, name]
-            for at, field in enumerate(fieldset.fields):
-                fields += [b"fieldset-%d-%d" % (number, at), field]
+            fields += list_fields(b"fieldset-%d" % number, fieldset.fields)
     return fields
 
 
@@ -102,9 +116,7 @@ def fieldsets_in(fields: dict[bytes, bytes]) -> Fieldsets | None:
     fieldsets = Fieldsets()
     number = 0
     while b"fieldset-%d" % number in fields:
-        names: list[bytes] = []
-        while b"fieldset-%d-%d" % (number, len(names)) in fields:
-            names.append(fields[b"fieldset-%d-%d" % (number, len(names))])
+        names = list_in(fields, b"fieldset-%d" % number)
         if not names or len(set(names)) != len(names):
             raise ProtocolError(MALFORMED)
         fieldsets.prepare(fields[b"fieldset-%d" % number], names)

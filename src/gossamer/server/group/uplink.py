@@ -44,6 +44,7 @@ from gossamer.server.group.frames import (
 )
 from gossamer.server.group.logins import MemberConnection
 from gossamer.server.group.sessions import read_fields, restore_session, take_input, take_session
+from gossamer.server.group.suspensions import Suspensions
 from gossamer.server.network.connection import Connection, Relay
 from gossamer.server.replication import ServerEnvironment
 
@@ -132,7 +133,9 @@ class ForwardedClient(Relay):
             return
         self.uplink.engine.waits.end(client)
         try:
-            restore_session(connection, read_fields(connection, session + self.kept_input))
+            fields = read_fields(connection, session + self.kept_input)
+            restore_session(connection, fields)
+            self.uplink.suspensions.restore(client, fields, True)
         except (CommandError, ProtocolError):
             client.close_soon()  # no reply may be due, so an error could be mistaken for a later one
             return
@@ -144,8 +147,14 @@ class ForwardedClient(Relay):
 @final
 class Uplink(MemberConnection):
     def __init__(
-        self, environment: ServerEnvironment, link: PrimaryLink, address: bytes, process: bytes
+        self,
+        environment: ServerEnvironment,
+        link: PrimaryLink,
+        address: bytes,
+        process: bytes,
+        suspensions: Suspensions,
     ) -> None:
+        self.suspensions: Suspensions = suspensions
         self.process: bytes = process
         self.engine: Engine = environment.engine
         self.reader: FrameReader = FrameReader()
@@ -178,7 +187,8 @@ class Uplink(MemberConnection):
             is_once: bool = connection.client.waits_for(SHARED_CHANGE)
             if is_once:
                 client.kept_input = take_input(connection)
-            self.writer.put(OPEN, client.stream_id, take_session(connection))
+            session = take_session(connection, self.suspensions.take_fields(connection.client))
+            self.writer.put(OPEN, client.stream_id, session)
             connection.relay = client
             self.engine.waits.hold(connection.client, RELAYED, None, [])
             if is_once:

@@ -13,6 +13,8 @@ from mypy_extensions import i64
 from gossamer.base.errors import ConfigError, TlsConfigError
 from gossamer.config.config import Config
 from gossamer.config.directives import RELOADING
+from gossamer.engine.access.users import Acl
+from gossamer.engine.client import Client
 from gossamer.engine.dispatch.probation import why_full
 from gossamer.engine.engine import Engine
 from gossamer.engine.observation.info_values import InfoFields
@@ -128,14 +130,35 @@ class Acceptor:
 
     def accept_connection(self, sock: socket.socket, peer: bytes, local: bytes, over_tls: bool) -> None:
         """Create a client for an accepted socket, or reject it."""
-        statistics = self.engine.statistics
         is_unix = sock.family == UNIX_FAMILY
         descriptor: i64 = sock.fileno()
         is_surplus: bool = self.is_full() or not self.has_descriptor(descriptor)
-        refusal = self.refusal(peer, is_unix, is_surplus and not self.has_surplus_place(descriptor))
+        refusal = self.refusal(
+            self.engine.acl, peer, is_unix, is_surplus and not self.has_surplus_place(descriptor)
+        )
         if refusal:
             refuse(sock, refusal)
             return
+        client = self.new_client(sock, peer, local, over_tls)
+        if client is not None:
+            client.over_unix_socket = is_unix
+            if is_surplus:
+                self.places.add(client)
+
+    def accept_as_sentinel(self, sock: socket.socket, peer: bytes, local: bytes, over_tls: bool) -> None:
+        """The same for `group-sentinel-port`. Protected mode goes by that port's own users."""
+        sentinel_clients = self.engine.sentinel_clients
+        is_full: bool = self.is_full() or not self.has_descriptor(sock.fileno())
+        refusal = self.refusal(sentinel_clients.acl, peer, False, is_full)
+        if refusal:
+            refuse(sock, refusal)
+            return
+        client = self.new_client(sock, peer, local, over_tls)
+        if client is not None:
+            sentinel_clients.admit(client)
+
+    def new_client(self, sock: socket.socket, peer: bytes, local: bytes, over_tls: bool) -> Client | None:
+        """Create the client of a socket; if TLS cannot be set up, close the socket instead."""
         transport: Transport | None = None
         if over_tls:
             try:
@@ -143,14 +166,12 @@ class Acceptor:
             except TlsError as error:
                 self.log.warning(str(error))
                 sock.close()
-                return
+                return None
             self.loop.handshakes.arrivals += 1
-        statistics.connections_received += 1
+        self.engine.statistics.connections_received += 1
         connection = adopt(self.loop, sock, peer, local)
         connection.tls = transport
-        connection.client.over_unix_socket = is_unix
-        if is_surplus:
-            self.places.add(connection.client)
+        return connection.client
 
     def is_full(self) -> bool:
         bus_links = self.bus_links
@@ -167,15 +188,13 @@ class Acceptor:
         self.loop.descriptors.warn("Refusing clients below maxclients")
         return False
 
-    def refusal(self, peer: bytes, is_unix: bool, is_full: bool) -> bytes:
+    def refusal(self, acl: Acl, peer: bytes, is_unix: bool, is_full: bool) -> bytes:
         """The error line for a new client, if it is rejected."""
         engine = self.engine
         line = b""
         if is_full:
             line = b"-ERR %b\r\n" % why_full(engine.backends)
-        elif (
-            self.protected and engine.acl.default.needs_no_password and not is_unix and not is_loopback(peer)
-        ):
+        elif self.protected and acl.default.needs_no_password and not is_unix and not is_loopback(peer):
             is_member_host = self.is_member_host
             if is_member_host is None or not is_member_host(peer):
                 line = DENIED_BY_VALKEY if engine.limits.compat.valkey_wording else DENIED

@@ -878,7 +878,7 @@ class Connection(ClientEndpoint):
         if not was_established and tls.is_established():
             engine = self.loop.engine
             names = tls.peer_names(engine.config.settings.tls_auth_clients_user)
-            log_in_by_certificate(engine.acl, self.client, names)
+            log_in_by_certificate(engine.acl_of(self.client), self.client, names)
         answer = tls.output()
         if answer:
             self.send(answer)

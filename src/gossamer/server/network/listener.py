@@ -52,6 +52,7 @@ class Listener(Endpoint):
         self.socket = sock
         self.descriptor = sock.fileno()
         self.over_tls = over_tls
+        self.is_sentinel = False  # it is a member's `group-sentinel-port`
         self.accept_connection = accept_connection
         # socket.socket's accept() and `family` are Python code, which costs more than the system calls.
         self.accept_descriptor: Callable[[], tuple[int, object]] | None = None
@@ -130,6 +131,8 @@ def describe_listeners(listeners: list[Listener]) -> list[bytes]:
     for listener in listeners:
         name = listener.socket.getsockname()
         kind = "unix" if isinstance(name, str) else "tls" if listener.over_tls else "tcp"
+        if listener.is_sentinel:
+            kind = "sentinel"
         host = name if isinstance(name, str) else EVERYWHERE.get(name[0], name[0])
         addresses.setdefault(kind, []).append(f"bind={host}")
         if not isinstance(name, str):

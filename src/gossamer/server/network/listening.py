@@ -1,4 +1,4 @@
-"""The listening sockets: those that `bind`, `port`, `tls-port` and `unixsocket` ask for, now and after CONFIG SET.
+"""The listening sockets: those that `bind`, the ports and `unixsocket` ask for, now and after CONFIG SET.
 
 Owns: the listeners, and how CONFIG SET moves them. Must not know clients; an accepted socket goes to
 `accept_connection`. Invariant: after a failed change the server listens on the old addresses again (Config applies
@@ -17,7 +17,9 @@ from gossamer.server.network.listener import Listener, ListenError, listen_unix,
 from gossamer.system.resolver import Resolver, family_of
 
 AcceptCallback = Callable[[socket.socket, bytes, bytes, bool], None]
-BindPoint = tuple[str, int, bool]  # address as written in `bind`, port, whether TLS
+BindPoint = tuple[
+    str, int, bool, bool
+]  # address as written in `bind`, port, whether TLS, whether as a Sentinel
 
 
 def name_in(address: str) -> bytes:
@@ -50,6 +52,7 @@ class Listening:
         self.loop = loop
         self.log = log
         self.accept_connection = accept_connection
+        self.accept_as_sentinel = accept_connection  # replaced in a server that can be a member of a group
         self.listeners: list[Listener] = []
         self.by_bind_point: dict[BindPoint, list[Listener]] = {}
         self.unix_path = ""
@@ -71,6 +74,11 @@ class Listening:
         config.on_change("port", self.apply_port)
         config.on_change("tcp-keepalive", self.apply_keepalive)
         config.on_change("tls-port", self.apply_port)
+        config.on_change("group-sentinel-port", self.apply_port)
+        config.on_change("tls-replication", self.apply_port)
+        config.listeners.setdefault("group-members", []).insert(
+            0, self.apply_port
+        )  # before a group is joined
         config.on_change("max-new-connections-per-cycle", self.apply_batch)
 
     def close(self) -> None:
@@ -100,11 +108,15 @@ class Listening:
 
     def wanted(self) -> list[BindPoint]:
         """Every configured TCP address, including duplicates."""
+        settings = self.config.settings
+        ports = [(settings.port, False, False), (settings.tls_port, True, False)]
+        if settings.group_members:
+            ports.append((settings.group_sentinel_port, settings.tls_replication, True))
         bind_points: list[BindPoint] = []
-        for name, over_tls in (("port", False), ("tls-port", True)):
-            port = self.config.number(name)
+        for port, over_tls, is_sentinel in ports:
             if port:
-                bind_points += [(os.fsdecode(address), port, over_tls) for address in self.config.addresses()]
+                for address in self.config.addresses():
+                    bind_points.append((os.fsdecode(address), port, over_tls, is_sentinel))
         return bind_points
 
     def move(self) -> None:
@@ -116,21 +128,23 @@ class Listening:
                     self.drop(listener)
         seen: set[BindPoint] = set()
         for bind_point in wanted:
-            address, port, over_tls = bind_point
+            address, port, over_tls, is_sentinel = bind_point
             if bind_point in self.by_bind_point and bind_point not in seen:
                 seen.add(bind_point)
                 continue
             # As in Redis, a duplicate address is bound twice, which the system rejects.
             numeric = with_ip_address(self.loop.resolver, address, port)
             sockets = self.loop.host.listen([numeric], port, self.config.settings.tcp_backlog)
-            listeners = [self.add(sock, over_tls) for sock in sockets]
+            listeners = [self.add(sock, over_tls, is_sentinel) for sock in sockets]
             for listener in listeners:
                 listener.tune_clients(self.config.settings.tcp_keepalive)
             seen.add(bind_point)
             self.by_bind_point.setdefault(bind_point, []).extend(listeners)
 
-    def add(self, sock: socket.socket, over_tls: bool) -> Listener:
-        listener = Listener(sock, over_tls, self.accept_connection, names_local=False)
+    def add(self, sock: socket.socket, over_tls: bool, is_sentinel: bool = False) -> Listener:
+        accept = self.accept_as_sentinel if is_sentinel else self.accept_connection
+        listener = Listener(sock, over_tls, accept, names_local=False)
+        listener.is_sentinel = is_sentinel
         self.listeners.append(listener)
         self.apply_batch()
         self.loop.add(listener.descriptor, listener)
