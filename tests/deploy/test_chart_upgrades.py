@@ -200,6 +200,18 @@ def test_a_hook_runs_only_when_the_members_change(cluster, installed, change, ho
     assert f"--topology={installed.get('topology', 'sentinel')}" in container["args"]
 
 
+def test_a_group_can_take_over_the_service_of_its_sentinels(cluster):
+    cluster.install({})
+    before = cluster.objects["Service/orders-sentinels"]["spec"]
+    objects = objects_of(cluster.upgrade(merged(GROUP, {"group": {"listenAsSentinel": True}})))
+    after = objects["Service/orders-sentinels"]["spec"]
+    assert (after["ports"], after["clusterIP"]) == (before["ports"], before["clusterIP"])
+    assert after["selector"] == {"app": "orders"}
+    assert "\ngroup-sentinel-port 26379" in objects["ConfigMap/orders"]["data"]["server.conf"]
+    (container,) = objects["Job/orders-convert"]["spec"]["template"]["spec"]["containers"]
+    assert "--listen-as-sentinel" in container["args"]
+
+
 @pytest.mark.parametrize("installed", ["", "slow"])
 def test_the_global_storage_class_is_only_for_new_volumes(cluster, installed):
     cluster.install({"global": {"storageClass": installed}})

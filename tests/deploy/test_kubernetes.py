@@ -44,7 +44,7 @@ STANDBY = {"remote": {"seeds": ["a:1"], "existingSecret": "a"}, "extraArgs": ["-
 VARIANTS = [
     {"topology": "standalone", "persistence": {"enabled": False}, "standby": STANDBY},
     {"topology": "standalone"} | EVERYTHING,
-    {"topology": "group"} | EVERYTHING,
+    {"topology": "group", "group": {"listenAsSentinel": True}} | EVERYTHING,
     {"topology": "sentinel", "durability": "quorum"} | EVERYTHING,
     {"topology": "cluster"} | EVERYTHING | {"backup": {"mode": "scheduled", "store": "gs://b"}},
 ]

@@ -40,6 +40,7 @@ persistence: # cannot be changed in an installed release
 group:
   members: 3 # 3 to 9; three tolerate one failure, five tolerate two
   name: mymaster # for Sentinel clients
+  listenAsSentinel: false # the members also answer at NAME-sentinels:26379, as the topology sentinel does
 
 sentinel:
   replicas: 2 # besides the primary

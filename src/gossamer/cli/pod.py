@@ -134,7 +134,7 @@ def convert(given: Arguments) -> int:
 
     if given.topology != "sentinel":
         raise UsageError("only a release with --topology sentinel can be converted")
-    return member_pod.convert(release_of(given))
+    return member_pod.convert(release_of(given), given.listen_as_sentinel)
 
 
 EXAMPLE: Final = "--user gossamer.redis.orders --servers 'redis-{}.redis-nodes.orders.svc'"
@@ -174,7 +174,7 @@ SUBCOMMANDS: Final = tuple(
         (
             convert,
             "make the running servers of a Sentinel release a self-electing group",
-            (),
+            (flag("--listen-as-sentinel", help="the members also answer at --sentinel-port"),),
             "--topology sentinel --sentinels 's-{}.sentinels.orders.svc'",
         ),
     )

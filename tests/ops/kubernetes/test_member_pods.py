@@ -76,7 +76,9 @@ def test_a_sentinel_release_becomes_a_group_and_cannot_go_back(pods, durability,
     pods.wait_ready()
     with pods.writing(all_cases) as acknowledged:
         for _ in range(2):  # a hook that is run again
-            assert pods.spawn("convert", "convert").wait(300) == 0
+            assert pods.spawn("convert --listen-as-sentinel", "convert").wait(300) == 0
+        for ip in SERVERS:
+            assert pods.call(ip, "CONFIG", "GET", "group-sentinel-port")[1] == b"%d" % pods.sentinel_port
         pods.topology = "group"
         pods.configure(sentinels=0)
         pods.stop(*SENTINELS)

@@ -155,6 +155,12 @@ def test_tls_with_client_certificates(tmp_path):
             value = bytes(range(256)) * 12_000
             assert client.set("big", value) and client.get("big") == value
             assert client.acl_whoami() in ("client", b"client")
+        sentinel_port = free_port()
+        assert follower.value("CONFIG", "SET", "group-sentinel-port", sentinel_port) == b"OK"
+        client.get_connection_kwargs()["port"] = sentinel_port
+        client.connection_pool.reset()
+        with client:
+            assert client.info("server")["redis_mode"] == "sentinel"
         with primary.client() as busy:  # the echo works on these connections too
             busy.send("DEBUG", "SLEEP", 3)
             wait_until(lambda: "state=busy" in str(group.info(follower, "replication")))

@@ -10,6 +10,7 @@ import gossamer
 from gossamer.base.errors import CommandError
 from support.servers import free_port, wait_until
 from support.systems.groups import GroupOfProcesses
+from support.tools.data_path import succeeds
 from support.wire import WireClient
 
 
@@ -93,8 +94,8 @@ def test_the_port_takes_the_groups_users_or_only_its_own(group):
         with WireClient(port) as client:
             return [error_of(client.call(*each.split())) for each in requests]
 
-    group.value(member, "ACL", "SETUSER", "app", "on", ">pw", "+sentinel")
-    assert errors("PING", "AUTH app pw", "SENTINEL MASTERS", "INFO") == [b"NOAUTH", None, None, b"NOPERM"]
+    group.value(member, "ACL", "SETUSER", "app", "on", ">pw", "-@all")
+    assert errors("PING", "AUTH app pw", "SENTINEL MASTERS", "INFO") == [b"NOAUTH", None, None, None]
     login = f"default >old >new watcher #{hashlib.sha256(b'hashed').hexdigest()}"
     with sentinel_of(member) as earlier:
         assert group.value(member, "CONFIG", "SET", "group-sentinel-login", login) == b"OK"
@@ -133,6 +134,16 @@ def test_the_port_follows_its_directive_bind_and_the_membership(group):
         assert client.read_to_end() == [] and not listens()
     assert configure("group-members", group.listed) == b"OK"
     sentinel_of(member).close()
+
+
+@pytest.mark.processes
+def test_the_tools_find_the_group_behind_the_port(group, monkeypatch):
+    monkeypatch.setenv("REDISCLI_AUTH", "data")
+    former = group.primary()
+    target = f"sentinel://127.0.0.1:{former.sentinel_port}/mymaster"
+    succeeds("failover", target, "--yes")
+    assert group.wait_until_whole() is not former
+    succeeds("config", "diff", target)
 
 
 @pytest.mark.parametrize(

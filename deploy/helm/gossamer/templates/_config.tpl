@@ -13,6 +13,9 @@ durability quorum
 group-name {{ include "gossamer.groupName" . }}
 save ""
 {{- end }}
+{{- if include "gossamer.listensAsSentinel" . }}
+group-sentinel-port 26379
+{{- end }}
 {{- if eq .Values.topology "cluster" }}
 cluster-node-timeout 5000
 {{- if .Values.tls.enabled }}

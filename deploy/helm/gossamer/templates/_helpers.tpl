@@ -92,6 +92,10 @@ and claim templates. 0.3.0 could not install two subcharts without fullnameOverr
 {{- toJson $hosts -}}
 {{- end -}}
 
+{{- define "gossamer.listensAsSentinel" -}}
+{{- if and (eq .Values.topology "group") (.Values.group).listenAsSentinel }}true{{ end -}}
+{{- end -}}
+
 {{- define "gossamer.groupName" -}}
 {{- (.Values.group).name | default "mymaster" -}}
 {{- end -}}

@@ -34,7 +34,7 @@
 {{- end }}
 {{- end }}
 {{- range $text := list $v.config $v.sentinel.config }}
-{{- with regexFind "(?mi)^[ \t]*(requirepass|(master|primary)(auth|user)|aclfile|(replica|slave)(of|-priority)|(tls-)?port|daemonize|dir|durability|group-(members|name)|cluster-enabled|cluster-config-file)[ \t]" $text }}
+{{- with regexFind "(?mi)^[ \t]*(requirepass|(master|primary)(auth|user)|aclfile|(replica|slave)(of|-priority)|(tls-)?port|daemonize|dir|durability|group-(members|name|sentinel-port)|cluster-enabled|cluster-config-file)[ \t]" $text }}
 {{- fail (printf "config: `%s` is set by the chart" (trim .)) }}
 {{- end }}
 {{- end }}

@@ -34,6 +34,9 @@ spec:
         {{- if $isCluster }}
         - {name: bus, containerPort: 16379}
         {{- end }}
+        {{- if include "gossamer.listensAsSentinel" . }}
+        - {name: sentinel, containerPort: 26379}
+        {{- end }}
         - {name: status, containerPort: 9379}
       {{- include "gossamer.probes" . | nindent 6 }}
       resources: {{- toYaml .Values.resources | nindent 8 }}

@@ -49,6 +49,9 @@ spec: {{- toYaml $spec | nindent 2 }}
 {{- include "gossamer.service" (list . "-replicas" $given (dict "selector" (dict "app" $name "gossamer/role" "replica") "ports" (list $redis))) }}
 {{- $spec := dict "selector" (dict "app" (print $name "-sentinel")) "ports" (list (dict "name" "sentinel" "port" 26379)) }}
 {{- include "gossamer.service" (list . "-sentinels" $services.sentinels (merge $spec $headless)) }}
+{{- else if include "gossamer.listensAsSentinel" . }}
+{{- $spec := dict "clusterIP" "None" "selector" (dict "app" $name) "ports" (list (dict "name" "sentinel" "port" 26379)) }}
+{{- include "gossamer.service" (list . "-sentinels" $services.sentinels $spec) }}
 {{- end }}
 
 {{- if .Values.metrics.enabled }}

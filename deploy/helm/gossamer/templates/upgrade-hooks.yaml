@@ -14,7 +14,9 @@ spec:
 {{- if and (eq $.Values.topology "group") (eq (dig "metadata" "annotations" "gossamer/topology" "" .) "sentinel") }}
 {{- /* It runs before anything changes, so it sees the ConfigMap and the pods of the Sentinel topology. */}}
 {{- $before := set (omit $ "Values") "Values" (set (deepCopy $.Values) "topology" "sentinel") }}
-{{- include "gossamer.hook" (list $ "-convert" "pre-upgrade" (include "gossamer.taskPod" (list $before "convert"))) }}
+{{- $task := list $before "convert" }}
+{{- if include "gossamer.listensAsSentinel" $ }}{{ $task = append $task "--listen-as-sentinel" }}{{ end }}
+{{- include "gossamer.hook" (list $ "-convert" "pre-upgrade" (include "gossamer.taskPod" $task)) }}
 {{- else if and (include "gossamer.isOneQuorum" $) (ne (int .spec.replicas) (include "gossamer.servers" $ | int)) }}
 {{- /* The members change after the pods. Helm waits for a hook until its own --timeout. */}}
 {{- include "gossamer.hook" (list $ "-scale" "post-upgrade" (include "gossamer.taskPod" (list $ "test" "--service=$(NAME)" "--wait=1h"))) }}

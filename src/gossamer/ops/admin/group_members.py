@@ -166,6 +166,7 @@ class GroupSwitch:
             )
         if self.system.sentinels:
             self.session.print_line(
-                "*** Give Sentinel clients the members' addresses, then stop the Sentinels. "
+                "*** Stop each Sentinel, and give its port to the member on its host as group-sentinel-port. "
+                "Clients of Sentinels on other hosts need the members' addresses first. "
                 f"group-name must be {self.system.sentinel_name}."
             )

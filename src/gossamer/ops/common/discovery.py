@@ -168,11 +168,26 @@ def system_behind(connection: Connection, target: Target, connect: Connect) -> S
         system.is_managed = (info.get("executable") or "-") == "-"
         return system
     if mode == "sentinel":
-        return read_sentinel(connection, target.sentinel_name)
+        view = read_sentinel(connection, target.sentinel_name)
+        return group_behind(view, target.access, connect) if info.get("group_name") else view
     system = managed_cluster(connection, info) or read_replication(connection, target.access, connect)
     if system.shards[0].primary.address == connection.address:
         system.shards[0].primary.run_id, system.primary_process = info.run_id or "", info
     return system
+
+
+def group_behind(view: System, access: Access, connect: Connect) -> System:
+    """The group that a member's `group-sentinel-port` reports. It has no Sentinels that a tool could instruct."""
+    problems: list[Unreachable] = []
+    for node in sorted(view.nodes(), key=lambda each: not each.is_connected):
+        try:
+            with connect(node.address, access) as connection:
+                system = read_replication(connection, access, connect)
+        except Unreachable as error:
+            problems.append(error)
+        else:
+            return replace(system, sentinel_name=view.sentinel_name)
+    raise problems[0]
 
 
 def unreported_mode(connection: Connection) -> str:

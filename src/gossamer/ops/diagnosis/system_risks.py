@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Final
 
+from gossamer.config.group import MEMBERS_MAX, MEMBERS_MIN
 from gossamer.ops.admin.config import differences
 from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.common.amounts import number_of, size_text
@@ -101,8 +102,21 @@ def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) 
         yield Finding(
             NOTICE, "no-sentinel", node.address, "There is no automatic failover",
             f"Without Sentinel or Cluster, an operator has to run `{command}`.",
-            "Start three Sentinels: `gossamer sentinel`. If there are some: `gossamer doctor sentinel://HOST/NAME`.",
+            f"{failover_advice(node, mine)} If Sentinels watch them: `gossamer doctor sentinel://HOST/NAME`.",
         )  # fmt: skip
+
+
+def failover_advice(primary: NodeSample, replicas: Sequence[NodeSample]) -> str:
+    """Say how these servers get automatic failover: as a group, if they all run Gossamer."""
+    servers = [primary, *replicas]
+    if not all("gossamer_version" in each.info for each in servers):
+        return "Start three Sentinels: `gossamer sentinel`."
+    members = [each.address for each in servers][:MEMBERS_MAX]
+    action = "Make the servers a group"
+    if len(members) < MEMBERS_MIN:
+        members.append("NEW_HOST:PORT")
+        action = "Start a third, empty server with the same password, and make the three a group"
+    return f"{action}: {typed('config', 'set', primary.address, 'group-members', ','.join(members))}."
 
 
 def sentinels(evidence: Evidence) -> Iterator[Finding]:

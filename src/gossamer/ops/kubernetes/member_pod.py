@@ -118,9 +118,11 @@ class MemberPod(ServerPod):
             log_reason("waiting for another member to be in sync, or the group would lose its majority")
 
 
-def convert(release: Release) -> int:
+def convert(release: Release, listens_as_sentinel: bool) -> int:
     """Make the running servers of a Sentinel release a group. Raises Stop, Unreachable and Refused."""
     access = Credentials(release).access()
     session = Session(SessionOptions(yes=True, wait_s=CONVERT_WAIT_S, extends_wait=True))
     wanted = {"group-name": release.group(), GROUP_MEMBERS: member_list(release)}
+    if listens_as_sentinel:  # the Sentinels' Service leads here before the pods restart
+        wanted["group-sentinel-port"] = str(release.sentinels.port)
     return run_set(session, Target(tuple(release.server_addresses()), access), wanted)

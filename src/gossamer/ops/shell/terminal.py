@@ -25,7 +25,16 @@ from gossamer.ops.shell import command_help
 from gossamer.ops.shell.command_help import typed_words
 from gossamer.system.files import open_file
 
-SECRETS: Final = ("auth", "requirepass", "setuser", "hello", "migrate", "key-file-pass", "sentinel-pass")
+SECRETS: Final = (
+    "auth",
+    "requirepass",
+    "setuser",
+    "hello",
+    "migrate",
+    "key-file-pass",
+    "sentinel-pass",
+    "sentinel-login",
+)
 
 Look = Callable[[bytes, bytes], list[bytes]]  # (prefix, hash key or b"") -> the matching keys or fields
 

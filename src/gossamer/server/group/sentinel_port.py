@@ -1,6 +1,7 @@
 """`group-sentinel-port`: the commands and the users with which a member appears as a Sentinel.
 
-The commands only report. They also run while the member loads, is paused or has no primary.
+The commands only report addresses and states, so every user that can log in may run them all. They also run while the
+member loads, is paused or has no primary.
 """
 
 from typing import Final
@@ -9,7 +10,6 @@ from gossamer import __version__
 from gossamer.base.errors import CommandError
 from gossamer.commands.table import NO_AUTH, Command
 from gossamer.config.group import sentinel_logins
-from gossamer.engine.access.enforcing import refusal_text
 from gossamer.engine.access.users import Acl
 from gossamer.engine.client import CLIENT_SENTINEL_PORT, Client
 from gossamer.engine.commands import client as client_commands
@@ -86,9 +86,6 @@ class SentinelPort:
         acl = self.engine.acl_of(client)
         if not client.authenticated and not command.flags & NO_AUTH and acl.default_needs_login():
             raise CommandError(errors.NO_AUTH)
-        refusal = refusal_text(acl, client, acl.catalogue.find(command.full_name) or command, argv)
-        if refusal is not None:
-            raise CommandError(refusal)
         if client.is_subscribed() and client.reply.protocol == 2 and command.name not in PUBSUB_CONTEXT:
             raise CommandError(refusal_while_subscribed(command))
         return command
@@ -101,7 +98,7 @@ def own_users(server_acl: Acl, login: bytes) -> Acl:
     acl.with_rules(acl.default, [b"off", b"resetpass"])
     for name, passwords in sentinel_logins(login).items():
         user = acl.users.setdefault(name, acl.new_user(name))
-        acl.with_rules(user, [b"on", b"+@all", b"~*", b"&*", *passwords])
+        acl.with_rules(user, [b"on", *passwords])
     return acl
 
 
@@ -133,6 +130,7 @@ def server_lines(node: GroupNode) -> list[bytes]:
         b"redis_version:" + compat.redis_version(),
         b"gossamer_version:" + __version__.encode(),
         b"redis_mode:sentinel",
+        b"group_name:" + node.config.settings.group_name,
         b"run_id:" + node.elector.process,
         b"tcp_port:%d" % node.config.settings.group_sentinel_port,
         b"uptime_in_seconds:%d" % ((engine.loop_state.now_us - engine.statistics.started_us) // 1_000_000),
