@@ -1,6 +1,7 @@
 """The tools on a self-electing group (`group-members`), from the address of any member."""
 
 import json
+import shlex
 from contextlib import ExitStack, closing
 
 import pytest
@@ -477,3 +478,17 @@ def test_members_with_only_requirepass_are_healthy_and_need_masterauth_to_leave(
     assert group.value(primary, "SET", "after", 1) == b"OK"
     wait_until(lambda: group.value(follower, "GET", "after") == b"1")
     assert "group_state" not in group.info(follower)
+
+
+@pytest.mark.processes
+def test_the_doctors_advice_makes_a_pair_a_group(stack):
+    primary, third = (stack.enter_context(ServerProcess("gossamer", STEADY)) for _ in range(2))
+    replica = stack.enter_context(
+        ServerProcess("gossamer", [*STEADY, "--replicaof", "127.0.0.1", str(primary.port)])
+    )
+    do(primary, "SET order 1")
+    replica.wait_for_info(master_link_status="up")
+    command = findings(primary)["no-sentinel"]["advice"].split("`")[1].replace("NEW_HOST:PORT", at(third))
+    run_tool(*shlex.split(command)[1:], "--yes")
+    assert third.value("INCR", "order") == primary.value("INCRBY", "order", 0) == 2
+    assert "no-sentinel" not in findings(primary)
