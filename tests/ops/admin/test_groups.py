@@ -438,7 +438,7 @@ def test_a_sentinel_group_becomes_a_group(stack, kind):
     servers = watched.servers
     with PacedWriter(servers) as writer:
         output = fails("config", "set", watched.sentinels[0], "group-members", listed(*servers), "--yes")
-        assert "3 of 3 members online" in output and "stop the Sentinels" in output
+        assert "3 of 3 members online" in output and "group-sentinel-port" in output
         assert "3 could not save them" in output  # they have no files
         succeeds("failover", servers[1], "--to", servers[1], "--yes")  # the Sentinel still runs
         writer.await_more()
@@ -488,7 +488,7 @@ def test_the_doctors_advice_makes_a_pair_a_group(stack):
     )
     do(primary, "SET order 1")
     replica.wait_for_info(master_link_status="up")
-    command = findings(primary)["no-sentinel"]["advice"].split("`")[1].replace("NEW_HOST:PORT", at(third))
-    run_tool(*shlex.split(command)[1:], "--yes")
+    command = findings(primary)["no-sentinel"]["remedy"].split("`")[1].replace("NEW_HOST:PORT", at(third))
+    succeeds(*shlex.split(command)[1:], "--yes")
     assert third.value("INCR", "order") == primary.value("INCRBY", "order", 0) == 2
     assert "no-sentinel" not in findings(primary)

@@ -53,12 +53,16 @@ class SentinelEvents:
         node = self.node
         self.publish_member_changes()
         primary = node.primary_address()
-        if primary and primary != self.primary:
+        is_new = primary != self.primary
+        if primary and is_new:
             leader = node.elector.leader()  # it knows the former primary if this member has just started
             self.begin_switch(self.primary or (b"" if leader is None else leader.heartbeat.former_primary))
             self.primary = primary
         if primary and node.former_primary:
             self.publish_switch()
+            if is_new:  # as a Sentinel does; node-redis acts on these events, but not on +switch-master
+                for view in others_than(node, primary):
+                    self.publish_server(b"+slave", view)
 
     def subscriptions(self, channel: bytes) -> Iterator[tuple[Client, Header]]:
         engine = self.node.engine
@@ -122,21 +126,26 @@ class SentinelEvents:
             if not self.primary or is_up == was_up:
                 continue
             if was_up is None:
-                self.publish_member(view, b"+slave", b"+sentinel")
+                self.publish_server(b"+slave", view)
+                self.publish_sentinel(b"+sentinel", view)
             else:
                 channel = b"-sdown" if is_up else b"+sdown"
-                self.publish_member(view, channel, channel)
+                self.publish_server(channel, view)
+                self.publish_sentinel(channel, view)
 
-    def publish_member(self, view: View, as_server: bytes, as_sentinel: bytes) -> None:
-        """Publish an event for each of a member's two roles, on these channels."""
-        for client, header in self.subscriptions(as_server):
+    def publish_server(self, channel: bytes, view: View) -> None:
+        """Publish an event about a member as the primary or a replica."""
+        for client, header in self.subscriptions(channel):
             if view.address == self.primary:
                 self.send(client, header, b"master", self.describe_primary(client))
             else:
                 name = address_for(self.node, client, view.address)
                 place = self.host_and_port(client, view.address)
                 self.send(client, header, b"slave", name, place, b"@", self.describe_primary(client))
-        for client, header in self.subscriptions(as_sentinel):
+
+    def publish_sentinel(self, channel: bytes, view: View) -> None:
+        """Publish an event about a member as a Sentinel."""
+        for client, header in self.subscriptions(channel):
             address = sentinel_address(client, view)
             if address:
                 place = self.host_and_port(client, address)
