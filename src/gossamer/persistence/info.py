@@ -65,6 +65,9 @@ class PersistenceInfo:
         info_fields[b"rdb_saves"] = int(snapshots.saves)
         info_fields[b"rdb_last_load_keys_expired"] = int(snapshots.keys_expired_at_load)
         info_fields[b"rdb_last_load_keys_loaded"] = int(snapshots.keys_loaded)
+        shutdown_run_id = persistence.loaded_aux.get(b"shutdown-run-id", b"")
+        if shutdown_run_id.isalnum():
+            info_fields[b"rdb_shutdown_run_id"] = shutdown_run_id
         if snapshots.load_warnings:
             info_fields[b"rdb_last_load_warning"] = "; ".join(snapshots.load_warnings).encode()
         unusable = self.unusable_indexes()

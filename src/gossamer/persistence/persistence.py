@@ -89,6 +89,7 @@ class Persistence:
         self.start_deadline_us: i64 = 0  # deadline for that wait
         self.replacing = False  # a replica's data set is being replaced and must not be saved
         self.has_replayed_writes: bool = False  # from an AOF, at startup
+        self.run_id: bytes = b""  # of this process
         self.loaded_aux: dict[bytes, bytes] = {}  # aux fields of the snapshot loaded at startup
         # Replication position and membership in the AOF of a server with `durability quorum` (aof_batches.py).
         self.loaded_position: dict[bytes, bytes] = {}
@@ -542,7 +543,11 @@ class Persistence:
         if not wanted:
             return True
         self.log.notice("Saving the final RDB snapshot before exiting.")
-        if self.snapshots.save():
+        # With this, the tools that move slots can tell deleted keys from those that a crash has lost.
+        self.snapshots.content.shutdown_run_id = self.run_id if self.config.settings.cluster_enabled else b""
+        is_saved = self.snapshots.save()
+        self.snapshots.content.shutdown_run_id = b""
+        if is_saved:
             return True
         if force:
             self.log.warning("Error trying to save the DB. Exit anyway.")

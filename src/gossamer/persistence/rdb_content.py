@@ -49,6 +49,7 @@ class SnapshotContent:
         self.functions: list[bytes] = []  # the code of every function library
         # repl-stream-db, repl-id, repl-offset: the data set's replication position, if it has one
         self.replication_aux: list[tuple[bytes, bytes]] = []
+        self.shutdown_run_id: bytes = b""  # set while a cluster node writes its final snapshot
         self.readers: i64 = READERS_UNKNOWN
         self.wanted_version: int = 0  # overrides the configured version, for a replica
         # The listpack back-length form that a replica needs (datatypes/back_lengths.py).
@@ -183,6 +184,8 @@ class RdbEncoder(Encoder):
             aux = content.find_replication_aux()
         for name, value in aux:
             writer.aux(name, value)
+        if content.shutdown_run_id:
+            writer.aux(b"shutdown-run-id", content.shutdown_run_id)
         writer.aux(b"aof-base", b"1" if self.aof_base else b"0")
         for record in aux_records(keyspace.modules.aux()) + keyspace.modules.opaque_aux:
             writer.module_aux(keyspace.modules.original_aux.get(record, record))

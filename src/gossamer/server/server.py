@@ -186,6 +186,7 @@ class Server:
             INFO_PERSISTENCE | INFO_MEMORY, PersistenceInfo(self.persistence).add_info_fields
         )
         self.persistence.call_soon = self.call_soon
+        self.persistence.run_id = self.run_id
         jobs = self.persistence.jobs
         jobs.background = (
             self.host.new_background()

@@ -158,6 +158,7 @@ SECTIONS: Final = {
         rdb_last_load_keys_expired 0
         rdb_last_load_keys_loaded 0
         rdb_last_load_warning -
+        rdb_shutdown_run_id -
         rdb_unusable_indexes -
         aof_enabled 0
         aof_rewrite_in_progress 0

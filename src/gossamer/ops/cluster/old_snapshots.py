@@ -1,7 +1,7 @@
 """Looks for evidence that a primary without an AOF has restarted from an outdated snapshot during a move.
 
-A clean shutdown saves every key, but the new process does not tell how the old one ended. So a restart alone is no
-evidence, and neither are a few missing keys, which clients may have deleted.
+A clean shutdown saves every key, but a new process cannot tell whether another has crashed since. So a restart alone is
+no evidence, and neither are a few missing keys, which clients may have deleted.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Collection
 from typing import Final
 
 from gossamer.ops.cluster.move_checks import may_have_deleted
-from gossamer.ops.cluster.moved_keys import Baseline, end_of_previous_history, removed_by_server
+from gossamer.ops.cluster.moved_keys import Baseline, end_of_previous_history, removed_by_server, run_id_of
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.waiting import wait_for
@@ -134,6 +134,17 @@ def lacks_whole_slots(view: ClusterView, primary: Member, baseline: Baseline) ->
     return False
 
 
+def has_final_snapshot(view: ClusterView, primary: Member, baseline: Baseline) -> bool:
+    """Whether it has loaded what the job's first process saved at its shutdown. Only Gossamer tells.
+
+    That says nothing about keys that the job has since moved to a process that has ended too.
+    """
+    saved_by = primary.info("persistence").get("rdb_shutdown_run_id")
+    return saved_by == baseline.run_ids[primary.node_id] and set(baseline.restarts).issubset(
+        map(run_id_of, view.members)
+    )
+
+
 def has_old_keys(view: ClusterView, primary: Member, baseline: Baseline, slots: Collection[int]) -> bool:
     """The evidence in the keys. It is gone once the move continues."""
     if baseline.has_continued(view, primary):
@@ -141,7 +152,7 @@ def has_old_keys(view: ClusterView, primary: Member, baseline: Baseline, slots: 
     if has_moved_keys_again(view, primary, slots):
         return True
     if primary.node_id in baseline.run_ids:
-        return lacks_whole_slots(view, primary, baseline)
+        return lacks_whole_slots(view, primary, baseline) and not has_final_snapshot(view, primary, baseline)
     sources = filter(None, map(view.find, set(primary.me.importing.values())))
     return loaded_keys(primary) == 0 and (
         bool(primary.me.migrating)
