@@ -1,4 +1,4 @@
-"""Random commands, file edits, restarts, replacements and rollbacks, against a model of docs/reference/groups.md.
+"""Random commands, file edits, restarts, replacements and rollbacks, against a model of docs/design/group.md.
 
 After each step the model says who may log in on each member, and what `doctor` must name. A user is a pair: whether it
 is on, and its passwords. GOSSAMER_SEEDS=200 runs more seeds.
