@@ -251,6 +251,7 @@ def test_the_same_seed_gives_the_same_run():
         {"members": 2},
         {"members": 10},
         {"replicas": 2},
+        {"group_sentinel_port": 26379},
         {"group_members": "a:1,b:1,c:1"},
         {"tls": ("certificate", "key")},
         {"process": True},

@@ -70,6 +70,10 @@ class Group(Topology):
         for name in ("replicas", "group_members"):
             if options.pop(name, None):
                 raise ValueError(f"Group does not take {name}=: give the number of servers as members=")
+        if options.get("group_sentinel_port"):
+            raise ValueError(
+                "Group does not take group_sentinel_port=: its members share a host; use manager()"
+            )
         super().__init__(seed, real_time, {"durability": "quorum", **options}, members - 1)
         self._data = Options(data=self.options.pop("data", None)).data
         ports = [self.runtime.ports.reserve_port() for _ in range(members)]

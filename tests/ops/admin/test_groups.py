@@ -489,6 +489,12 @@ def test_the_doctors_advice_makes_a_pair_a_group(stack):
     do(primary, "SET order 1")
     replica.wait_for_info(master_link_status="up")
     command = findings(primary)["no-sentinel"]["remedy"].split("`")[1].replace("NEW_HOST:PORT", at(third))
+    listener = stack.enter_context(primary.client(protocol=3))
+    listener.send("SUBSCRIBE", "news")
+    listener.call("CLIENT", "TRACKING", "ON")
     succeeds(*shlex.split(command)[1:], "--yes")
+    assert third.value("PUBLISH", "news", "n") == 1
+    assert [listener.read().plain() for _ in range(2)] == [[b"invalidate", None], [b"message", b"news", b"n"]]
     assert third.value("INCR", "order") == primary.value("INCRBY", "order", 0) == 2
     assert "no-sentinel" not in findings(primary)
+    assert listener.call("CLIENT", "GETREDIR").plain() == 0

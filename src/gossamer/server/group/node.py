@@ -425,7 +425,7 @@ class GroupNode(GroupHooks):
                 self.machine.state == LEADER and self.sharing.leader is None
             )  # it stays the primary
             self.forwarder.stop_serving(
-                self.role.failover.state == IN_PROGRESS,
+                is_founder or self.role.failover.state == IN_PROGRESS,
                 self.sharing.can_move_sessions(),
                 is_founder or self.sharing.has_shared_scripts(),
             )

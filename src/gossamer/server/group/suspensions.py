@@ -1,7 +1,8 @@
 """Moves subscriptions and CLIENT TRACKING to the next primary in a handover.
 
 The former primary suspends them, and they travel with the session. The next primary resumes them, and first sends a
-subscriber what it has published meanwhile. A tracking client's whole cache is invalidated.
+subscriber what it has published meanwhile. A tracking client's whole cache is invalidated. A running server that
+founds a group hands over to itself, from term 0.
 
 Invariants: a suspended client gets no push, and none of its requests runs. A subscriber that stays connected has
 received every message once, in order.
