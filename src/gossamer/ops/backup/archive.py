@@ -219,6 +219,7 @@ class Window:
     flushes: list[Flush] = field(default_factory=list)  # by time; releases up to 0.5.0 recorded none
     restarted_after: str = ""  # the backup whose archive may have writes that the source then lost
     restarted_shards: list[int] = field(default_factory=list)
+    snapshot_damage: list[str] = field(default_factory=list)  # from the same listing
 
     def periods(self) -> list[tuple[int, int]]:
         """The periods of time to which the backup can be restored."""
@@ -253,7 +254,7 @@ def window_text(window: Window) -> str:
 
 def notes_in(files: list[str], kind: str) -> list[tuple[int, int]]:
     """The numbers in the names of all marker files of a kind, sorted."""
-    found = (re.search(rf"/{kind}-(\d+)-(\d+)$", file) for file in files)
+    found = map(re.compile(rf"/{kind}-(\d+)-(\d+)$").search, files)
     return sorted((int(each[1]), int(each[2])) for each in found if each)
 
 
@@ -264,17 +265,18 @@ def late_in(files: list[str]) -> list[tuple[int, int]]:
     return [(from_ms, to_ms) for from_ms, to_ms in notes if to_ms != NO_END_MS or from_ms not in ended]
 
 
-def listed_window(store: Store, manifest: Manifest) -> Window:
-    files = list(store.files(manifest.name))
+def listed_window(manifest: Manifest, sizes: dict[str, int]) -> Window:
+    files = list(sizes)
     first_ms = max((shard.taken_ms for shard in manifest.shards), default=0)
-    window = Window(first_ms, NO_END_MS, [], late_in(files))
+    window = Window(first_ms, NO_END_MS, [], late_in(files), snapshot_damage=snapshot_damage(manifest, sizes))
     window.is_closed = stream_marker(manifest.name, "closed") in files
     window.has_unknown_commands = stream_marker(manifest.name, "unknown-commands") in files
     window.has_flush = stream_marker(manifest.name, "flushed") in files
     flushes = filter(None, map(FLUSH_NAME.search, files))
     window.flushes = sorted(Flush(int(each[1]), int(each[2]), int(each[3] or -1)) for each in flushes)
     for index, shard in enumerate(manifest.shards):
-        own = [file for file in files if file.startswith(stream_folder(manifest.name, index) + "/")]
+        folder = stream_folder(manifest.name, index)
+        own = [file for file in files if file.startswith(folder + "/")]
         marker = restart_marker(manifest.name, index, "")
         if previous := next((file[len(marker) :] for file in own if file.startswith(marker)), ""):
             window.restarted_after = previous
@@ -284,7 +286,7 @@ def listed_window(store: Store, manifest: Manifest) -> Window:
         checkpoint_ms, promised = max(notes_in(own, "checkpoint"), default=(0, 0))
         counts = [KeyCount(*note) for note in notes_in(own, "keys")]
         ends = [each.end for each in filter(None, map(Segment.of_file, own))]
-        if not checkpoint_ms and archived_marker(stream_folder(manifest.name, index)) in files:
+        if not checkpoint_ms and archived_marker(folder) in files:
             lack = "has lost its checkpoints" if own else "is missing"
             window.damage.append(f"the archive of shard {index + 1} {lack}")
         elif max([promised, *ends, *(count.offset for count in counts)]) > end:
@@ -300,8 +302,10 @@ def listed_window(store: Store, manifest: Manifest) -> Window:
 
 def archive_of(store: Store, manifest: Manifest) -> Window:
     """The window of a backup, which may be empty. A listing can miss files while segments are being joined."""
-    window = listed_window(store, manifest)
-    return listed_window(store, manifest) if window.damage or not window.periods() else window
+    window = listed_window(manifest, store.files(manifest.name))
+    if window.damage or not window.periods():
+        return listed_window(manifest, store.files(manifest.name))
+    return window
 
 
 def window_of(store: Store, manifest: Manifest) -> Window | None:
@@ -312,10 +316,12 @@ def window_of(store: Store, manifest: Manifest) -> Window | None:
     return window if window.periods() else None
 
 
-def backup_damage(store: Store, manifest: Manifest) -> list[str]:
-    """The damage that prevents any restore of a backup. Only the file listing is checked."""
-    damage = snapshot_damage(store, manifest)
-    if not damage and manifest.needs_replay() and window_of(store, manifest) is None:
+def backup_damage(store: Store, manifest: Manifest, archive: Window | None = None) -> list[str]:
+    """The damage that prevents any restore of a backup, judged by a listing: that of `archive`, if it is given."""
+    if archive is None and manifest.follows:
+        archive = archive_of(store, manifest)
+    damage = archive.snapshot_damage if archive else snapshot_damage(manifest, store.files(manifest.name))
+    if not damage and manifest.needs_replay() and not (archive and archive.periods()):
         return ["slots moved between its snapshots, and its archive has no recovery window"]
     return damage
 

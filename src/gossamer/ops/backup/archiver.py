@@ -575,7 +575,7 @@ class Archiver:
             except Absent:
                 found.append(f"{MANIFEST} is missing")
             if self.stopping.is_set() or runtime.monotonic() - self.inspected_s > INSPECT_S:
-                found += snapshot_damage(store, manifest)
+                found += snapshot_damage(manifest, store.files(manifest.name))
                 self.inspected_s = runtime.monotonic()
             if found:
                 self.damage = f"{store.where(manifest.name)} was removed or damaged: {found[0]}"

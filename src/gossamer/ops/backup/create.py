@@ -407,7 +407,7 @@ class Backup:
             self.print_line(f"{line}, which is pinned")
         if prepare is not None:
             prepare(earlier)
-        for damage in snapshot_damage(self.store, manifest):
+        for damage in snapshot_damage(manifest, self.store.files(manifest.name)):
             raise BackupError(f"no backup: {self.store.where(manifest.name)} was changed meanwhile: {damage}")
         write_census(self.store, manifest, self.census)
         if self.options.keep:  # before the manifest, or a later run would keep it in place of a good one

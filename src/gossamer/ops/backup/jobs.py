@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 import threading
-from dataclasses import asdict, replace
+from dataclasses import replace
 from typing import Final
 
 from gossamer.base.errors import CorruptError
@@ -78,7 +78,7 @@ def run_backup(source: Target, location: str, options: BackupOptions, document: 
         return UNHEALTHY if planned.stale and options.keep else 0
     manifest = create_backup(source, store, options, print_line)
     document.update(
-        asdict(manifest), keys=manifest.key_count(), stored_bytes=manifest.stored_bytes(), problems=[]
+        manifest.document(), keys=manifest.key_count(), stored_bytes=manifest.stored_bytes(), problems=[]
     )
     if manifest.stale and not is_rescue(store, manifest, options):
         document["problems"] = [manifest.stale]

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import time
 from contextlib import closing, suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.backup.archive import Window, archive_of, backup_damage, moment_text, window_text
@@ -72,7 +72,7 @@ class ListedBackup:
         periods = self.window.periods() if self.window else []
         flushes = [each.document(store, request) for each in self.recoveries]
         return {
-            **asdict(self.backup),
+            **self.backup.document(),
             "windows_ms": periods,
             "damage": self.damage,
             "flushes": flushes,
@@ -81,10 +81,14 @@ class ListedBackup:
 
 
 def inspect(store: Store, backup: Manifest) -> ListedBackup:
-    damage = backup_damage(store, backup)
-    if damage or not backup.follows:
+    window = archive_of(store, backup) if backup.follows else None
+    return listed_backup(store, backup, window)
+
+
+def listed_backup(store: Store, backup: Manifest, window: Window | None) -> ListedBackup:
+    damage = backup_damage(store, backup, window)
+    if damage or window is None:
         return ListedBackup(backup, None, damage)
-    window = archive_of(store, backup)
     return ListedBackup(backup, window if window.periods() else None, window.damage)
 
 
@@ -124,9 +128,12 @@ def list_backups(
     catalog = read_catalog(store)
     backups = catalog.of_system(system) if system else catalog.backups
     check_key_fits_any(store, catalog, backups, key)
-    entries = [inspect(store, backup) for backup in backups]
-    systems: dict[str, list[ListedBackup]] = {}
     names = {each.name: name for name in catalog.systems() for each in catalog.of_system(name)}
+    listed_systems = sorted({names[each.name] for each in backups})
+    all_states = {name: states_of(store, catalog.of_system(name)) for name in listed_systems}
+    archives = {state.backup.name: state.archive for states in all_states.values() for state in states}
+    entries = [listed_backup(store, backup, archives[backup.name]) for backup in backups]
+    systems: dict[str, list[ListedBackup]] = {}
     for each in entries:
         if key is not None and each.backup.encrypted and not catalog.fits(key, each.backup):
             if decrypts(store, each.backup, key):
@@ -145,7 +152,7 @@ def list_backups(
             print_error(f"warning: this key cannot restore {newest.backup.name}, the newest backup of {name}")
         if newest.backup.stale:
             print_error(f"warning: backup {newest.backup.name} has stale data: {newest.backup.stale}")
-        states = states_of(store, catalog.of_system(name))
+        states = all_states[name]
         for line in doubtful_archives(store, states):
             print_error(line)
         censuses[name] = restorable_census(store, states, states[-1])

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from gossamer.ops.backup.archive import archive_of
 from gossamer.ops.backup.records import MANIFEST, Manifest, is_name
 from gossamer.ops.backup.states import State
 from gossamer.ops.data.dataset import now_ms
@@ -18,15 +17,22 @@ from gossamer.ops.stores.stores import Absent, Store
 STARTING_MS: Final = 60_000  # an archiver stores its first checkpoint well within this time
 
 
-def last_archived(states: Sequence[State]) -> Manifest | None:
-    """The last backup of `backup follow`. Its archive may end after all later backups."""
-    return next((each.backup for each in reversed(states) if each.backup.follows and not each.window), None)
+def last_archived(states: Sequence[State]) -> State | None:
+    """The last snapshot of `backup follow`. Its archive may end after all later backups."""
+    return next((each for each in reversed(states) if each.archive and not each.window), None)
 
 
-def is_archive_lost(store: Store, backup: Manifest) -> bool:
-    """Whether a shard has certainly had checkpoints, and has none left to show where its archive ended."""
-    window = archive_of(store, backup)
-    return bool(window.damage) and not all(at_ms for at_ms, _ in window.checkpoints)
+def lost_archive(states: Sequence[State]) -> Manifest | None:
+    """The last backup of `backup follow`, if a shard has lost all checkpoints that show where its archive ended."""
+    last = last_archived(states)
+    if (
+        last
+        and last.archive
+        and last.archive.damage
+        and not all(at_ms for at_ms, _ in last.archive.checkpoints)
+    ):
+        return last.backup
+    return None
 
 
 def has_lost_manifest(store: Store, name: str) -> bool:
@@ -47,8 +53,8 @@ def doubtful_archives(store: Store, states: Sequence[State]) -> list[str]:
         for name in store.folders()
         if is_name(name) and name > newest and has_lost_manifest(store, name)
     ]
-    if (backup := last_archived(states)) and now_ms() - backup.ended_ms > STARTING_MS:
-        window = archive_of(store, backup)
+    if (last := last_archived(states)) and last.archive and now_ms() - last.backup.ended_ms > STARTING_MS:
+        backup, window = last.backup, last.archive
         has_begun = [at_ms > 0 for at_ms, _ in window.checkpoints]
         if not backup.has_checkpoints:
             has_begun = list(map(bool, window.segments))

@@ -18,23 +18,16 @@ from gossamer.ops.backup.aof_source import aof_source
 from gossamer.ops.backup.archive import (
     NO_END_MS,
     Window,
-    archive_of,
     backup_damage,
     frames_of,
     moment_text,
-    window_of,
     window_text,
     with_counts,
 )
 from gossamer.ops.backup.drops import FEW_KEYS, is_almost_empty, restorable_census
 from gossamer.ops.backup.flush_notes import notes, recoveries
 from gossamer.ops.backup.flushes import Request
-from gossamer.ops.backup.missing_archives import (
-    doubtful_archives,
-    has_lost_manifest,
-    is_archive_lost,
-    last_archived,
-)
+from gossamer.ops.backup.missing_archives import doubtful_archives, has_lost_manifest, lost_archive
 from gossamer.ops.backup.records import (
     MANIFEST,
     Manifest,
@@ -214,15 +207,15 @@ def check_newest(
 
 def check_latest_archive(store: Store, states: Sequence[State], print_line: PrintLine) -> None:
     """Refuse the latest state if a part of its archive is missing, and warn if a missing archive may be later."""
-    latest = states[-1].backup
-    if latest.follows and (window := archive_of(store, latest)).damage:
+    latest, window = states[-1].backup, states[-1].archive
+    if window and window.damage:
         remedy = (
             "choose an earlier time with --to"
             if window.periods()
             else "without --to, its snapshot is restored"
         )
         raise DataError(f"backup {latest.name} is damaged: {window.damage[0]}; {remedy}")
-    if (archived := last_archived(states)) and is_archive_lost(store, archived):
+    if archived := lost_archive(states):
         print_line(f"warning: the archive of backup {archived.name} is lost, and may have had later writes")
     for line in doubtful_archives(store, states):
         print_line(line)
@@ -269,7 +262,7 @@ def check_restarts(
             return  # `check_key_count` judges an emptied source
         assert before.window is not None
         earlier, later = (shlex.quote(store.where(each.backup.name)) for each in (before, chosen))
-        if not before.window.periods() or backup_damage(store, before.backup):
+        if not before.window.periods() or backup_damage(store, before.backup, before.archive):
             print_line(f"warning: the source restarted after {earlier}, which is too damaged to compare")
             continue
         if any(has_other_key(store, each.backup, choice.key) for each in (before, after)):
@@ -320,9 +313,9 @@ def parts_of_backups(
         for line in notes(store, [each for each in found if each.until_ms <= choice.to_ms], request):
             print_line(line)
     manifest, window = chosen.backup, chosen.window
-    for damage in backup_damage(store, manifest):
+    for damage in backup_damage(store, manifest, chosen.archive):
         raise DataError(f"backup {manifest.name} is damaged: {damage}")
-    if window is None and manifest.needs_replay() and (window := window_of(store, manifest)):
+    if window is None and manifest.needs_replay() and (window := chosen.archive):
         if choice.to_ms == NEWEST_SNAPSHOT:
             choice = replace(choice, to_ms=window.periods()[0][0])
             print_line(
@@ -357,13 +350,11 @@ def resumed_state(
     recorded = choice.interrupted() if choice.interrupted else None
     if recorded is None or (recorded.requested_ms, recorded.is_named) != (choice.to_ms, is_named):
         return None
-    backup = recorded.backup_in([state.backup for state in states])
-    if backup is None or backup_damage(store, backup):
+    state = recorded.state_in(states)
+    if state is None or backup_damage(store, state.backup, state.archive):
         return None
-    window = window_of(store, backup) if recorded.to_ms else None
-    if recorded.to_ms and (window is None or end_of(backup, window) < recorded.to_ms):
+    if state.window and (not state.window.periods() or end_of(state.backup, state.window) < recorded.to_ms):
         return None
-    state = next(each for each in states if each.backup is backup and bool(each.window) == bool(window))
     at_ms = recorded.to_ms or state.at_ms
     latest = states[-1] if choice.to_ms == LATEST else newest_snapshot(states)
     if choice.to_ms in (LATEST, NEWEST_SNAPSHOT) and latest.at_ms > at_ms:
@@ -381,7 +372,9 @@ def archive_with(
     archives = [(state, state.window) for state in states if state.window and state.window.periods()]
     covering = [state for state, window in archives if window.holds(at_ms)]
     if covering:
-        intact = [state for state in covering if not backup_damage(store, state.backup)] or covering
+        intact = [
+            state for state in covering if not backup_damage(store, state.backup, state.archive)
+        ] or covering
         readable = [state for state in intact if not has_other_key(store, state.backup, key)] or intact
         chosen = max(readable, key=lambda state: state.backup.position_ms())
         for other in intact:

@@ -10,9 +10,10 @@ from __future__ import annotations
 import hmac
 import json
 import os
+import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field, fields, replace
+from dataclasses import dataclass, field, fields, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
@@ -24,6 +25,7 @@ from gossamer.ops.stores.stores import Absent, Store, StoreError, open_location
 
 MANIFEST: Final = "manifest.json"
 NAME_FORM: Final = "%Y%m%d-%H%M%S"
+NAME: Final = re.compile(r"[0-9]{8}-([01][0-9]|2[0-3])[0-9]{4}")
 FORMAT: Final = 1
 
 
@@ -97,8 +99,12 @@ class Manifest:
     def is_whole(self) -> bool:
         return self.kind != "cluster" or self.slot_count() == SLOTS
 
+    def document(self) -> dict[str, Any]:
+        """Its fields, for JSON."""
+        return vars(self) | {"shards": [vars(shard).copy() for shard in self.shards]}
+
     def text(self, key: bytes | None) -> bytes:
-        body = asdict(self)
+        body = self.document()
         for name in ("order_ms", "shares_definitions", "stale", "stale_source"):
             if not body[name]:
                 del body[name]  # earlier releases refuse fields that they do not know
@@ -160,11 +166,13 @@ def checked(manifest: Manifest) -> Manifest:
 
 
 def is_name(text: str) -> bool:
+    if not NAME.fullmatch(text):
+        return False
     try:
-        datetime.strptime(text, NAME_FORM)
+        datetime.fromisoformat(text)
     except ValueError:
         return False
-    return len(text) == 15
+    return True
 
 
 def read_manifest(store: Store, name: str, key: bytes | None = None) -> Manifest:
@@ -348,9 +356,8 @@ def open_shard(store: Store, manifest: Manifest, shard: ShardRecord, key: bytes 
     return SealedReader(store.open(name), name, key, shard.sha256)
 
 
-def snapshot_damage(store: Store, manifest: Manifest) -> list[str]:
-    """The snapshots that are missing or have the wrong size, judged by a listing alone."""
-    sizes = store.files(manifest.name)
+def snapshot_damage(manifest: Manifest, sizes: dict[str, int]) -> list[str]:
+    """The snapshots that are missing or have the wrong size, judged by a listing of the backup's files."""
     found = []
     for shard in manifest.shards:
         size = sizes.get(f"{manifest.name}/{shard.file}")

@@ -9,7 +9,7 @@ from typing import Final
 
 from gossamer.base.quoting import quote
 from gossamer.ops.backup.drops import restorable_census
-from gossamer.ops.backup.missing_archives import doubtful_archives, is_archive_lost, last_archived
+from gossamer.ops.backup.missing_archives import doubtful_archives, lost_archive
 from gossamer.ops.backup.origins import NEWEST_SNAPSHOT, Choice, check_newest, may_be_store, parts_of
 from gossamer.ops.backup.records import Manifest, backups_at
 from gossamer.ops.backup.restore import restore
@@ -51,7 +51,7 @@ def run_verify(word: str, choice: Choice, show_progress: bool | None, document: 
     require_libraries(choice.key)  # their absence says nothing about the backup
     states = states_of(store, backups)
     names = {newest_snapshot(states).backup.name, states[-1].backup.name}
-    if (archived := last_archived(states)) and is_archive_lost(store, archived):
+    if archived := lost_archive(states):
         names.add(archived.name)  # it may have had the latest writes
     for line in doubtful_archives(store, states):
         print_error(line)

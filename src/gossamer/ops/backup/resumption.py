@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from gossamer.ops.backup.records import Manifest
+from gossamer.ops.backup.states import State
 
 
 @dataclass(frozen=True)
@@ -29,9 +29,12 @@ class ChosenState:
             return cls(**marker_state["state"])
         return None
 
-    def backup_in(self, backups: Sequence[Manifest]) -> Manifest | None:
-        wanted = self.backup, self.sha256
-        return next((each for each in backups if (each.name, each.shards[0].sha256) == wanted), None)
+    def state_in(self, states: Sequence[State]) -> State | None:
+        for state in states:
+            is_same_backup = (state.backup.name, state.backup.shards[0].sha256) == (self.backup, self.sha256)
+            if is_same_backup and bool(state.window) == bool(self.to_ms):
+                return state
+        return None
 
     def has_data_of(self, other: ChosenState | None) -> bool:
         return other is not None and (self.sha256, self.to_ms) == (other.sha256, other.to_ms)

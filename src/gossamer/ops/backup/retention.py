@@ -75,8 +75,8 @@ def newest_by_period(backups: Iterable[Manifest], period: str, count: int) -> di
 def kept_by_rules(backups: Sequence[Manifest], rules: Rules) -> Reasons:
     for backup in backups[-max(1, rules.get("last", 0)) :]:
         yield backup.name, "last"
-    for period in PERIODS:
-        for name in newest_by_period(backups, period, rules.get(period, 0)).values():
+    for period in filter(rules.get, PERIODS):
+        for name in newest_by_period(backups, period, rules[period]).values():
             yield name, period
 
 
@@ -158,7 +158,10 @@ def reasons_to_keep(
     states = states_of(store, [*others, newest])
     backups = [state.backup for state in states if state.window is None]
     earlier = [each for each in backups[: backups.index(newest)] if each.begun_ms < newest.begun_ms]
-    intact = [each for each in earlier if not each.stale and not backup_damage(store, each)]
+    archives = {state.backup.name: state.archive for state in states}
+    intact = [
+        each for each in earlier if not each.stale and not backup_damage(store, each, archives[each.name])
+    ]
     reasons = {each.name: ["dated after the newest"] for each in backups}
     reasons.update({each.name: [] for each in (*earlier, newest)})
     for name, reason in (

@@ -24,6 +24,7 @@ class State:
     at_ms: int  # its time, by the clock of the process that stored it
     shards: list[Copy]
     window: Window | None = None  # the archive's restorable times; None if the state is a snapshot
+    archive: Window | None = None  # of its backup, even if the state is a snapshot or no time is restorable
 
     def order_ms(self) -> int:
         return self.at_ms + max(0, self.backup.order_ms - self.backup.begun_ms)
@@ -46,9 +47,9 @@ class State:
         return f"{'the end of the archive of ' if self.window else ''}backup {self.backup.name}"
 
 
-def snapshot_state(backup: Manifest) -> State:
+def snapshot_state(backup: Manifest, archive: Window | None = None) -> State:
     shards = [Copy(shard.key_count(), shard.replication_id, shard.offset) for shard in backup.shards]
-    return State(backup, backup.begun_ms, shards)
+    return State(backup, backup.begun_ms, shards, archive=archive)
 
 
 def end_of(manifest: Manifest, window: Window) -> int:
@@ -58,11 +59,8 @@ def end_of(manifest: Manifest, window: Window) -> int:
     return max(segments[-1].last_ms for segments in window.segments if segments)
 
 
-def archive_state(store: Store, backup: Manifest) -> State | None:
+def archive_state(backup: Manifest, window: Window) -> State | None:
     """The state at the end of a backup's archive. A damaged archive keeps its original end, so it is not skipped."""
-    if not backup.follows or not backup.name:  # a dry run's backup has no name
-        return None
-    window = archive_of(store, backup)
     checkpoint_ms = min(at_ms for at_ms, _ in window.checkpoints)
     end_ms = end_of(backup, window) if window.periods() else 0
     if window.damage:
@@ -77,7 +75,7 @@ def archive_state(store: Store, backup: Manifest) -> State | None:
         )
         for shard, counts, (_, offset) in zip(backup.shards, window.counts, window.checkpoints, strict=True)
     ]
-    return State(backup, end_ms, shards, window)
+    return State(backup, end_ms, shards, window, window)
 
 
 def in_order(states: Sequence[State]) -> list[State]:
@@ -101,9 +99,13 @@ def in_order(states: Sequence[State]) -> list[State]:
 
 
 def states_of(store: Store, backups: Sequence[Manifest]) -> list[State]:
-    """All states of one system's backups, the latest last."""
-    ends = [state for backup in backups if (state := archive_state(store, backup))]
-    return in_order([*map(snapshot_state, backups), *ends])
+    """All states of one system's backups, the latest last. Each archive is listed here, for all later checks."""
+    snapshots = [  # a dry run's backup has no name
+        snapshot_state(each, archive_of(store, each) if each.follows and each.name else None)
+        for each in backups
+    ]
+    ends = [archive_state(each.backup, each.archive) for each in snapshots if each.archive]
+    return in_order([*snapshots, *filter(None, ends)])
 
 
 def newest_snapshot(states: Sequence[State]) -> State:

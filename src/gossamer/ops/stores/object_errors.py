@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import html
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import Final
+from collections.abc import Callable
+from typing import Final, TypeVar
 
 from gossamer.ops.stores.retries import TemporaryFailure
 
@@ -31,6 +30,8 @@ NETWORK_CAUSES: Final = (  # (pattern, explanation); the first pattern found in 
     ("kind: (Request|Interrupted|Body)|hyper::Error", "the connection was lost"),
 )
 BODY_MAX: Final = 200
+
+T = TypeVar("T")
 
 
 def element(name: str, text: str) -> str:
@@ -59,14 +60,15 @@ def explained(error: Exception) -> tuple[str, bool]:
     return re.sub(r"\?\S+", "", text.strip().partition("\n")[0]) or type(error).__name__, False
 
 
-@contextmanager
-def translated() -> Iterator[None]:
-    """Turn the library's errors into TemporaryFailure, or re-raise permanent ones with a readable message."""
-    from obstore.exceptions import BaseError
-
+def translated(call: Callable[[], T]) -> T:
+    """Call the library. Turn its errors into TemporaryFailure, or re-raise permanent ones with a readable message."""
     try:
-        yield
-    except (BaseError, FileNotFoundError) as error:
+        return call()
+    except Exception as error:
+        from obstore.exceptions import BaseError
+
+        if not isinstance(error, (BaseError, FileNotFoundError)):
+            raise
         reason, is_temporary = explained(error)
         if is_temporary:
             is_connected = "kind: Connect," not in str(error) and not CREDENTIAL_REQUEST.search(str(error))

@@ -203,7 +203,7 @@ def aws_session() -> Any:
 
 def request(retries: Retries, step: Callable[[], T]) -> T:
     """Run a repeatable call of the library; waits while the store is unavailable."""
-    return retries.run(translated()(step))
+    return retries.run(partial(translated, step))
 
 
 def list_objects(store: Any, prefix: str, retries: Retries) -> list[Any]:
@@ -343,8 +343,9 @@ class UploadAttempt:
 
     def run(self, store: Any, path: str) -> None:
         try:
-            with translated():
-                store.put(path, self.content(), chunk_size=PART_BYTES, max_concurrency=PARTS_AT_ONCE)
+            translated(
+                lambda: store.put(path, self.content(), chunk_size=PART_BYTES, max_concurrency=PARTS_AT_ONCE)
+            )
         except TemporaryFailure as error:
             # After any other failure the library has used up the retry period.
             may_restart = self.retries.period_s and re.search(r"\(HTTP 40[039]\b", str(error))

@@ -184,7 +184,7 @@ class Store:
 
     def get(self, name: str) -> bytes:
         """Read a small file completely."""
-        with closing(self.open(name)) as reader:
+        with failures(self.where(name)), closing(self.backend.open(name)) as reader:
             return b"".join(iter(lambda: reader.read(READ_BYTES), b""))
 
     def claim(self, folder: str) -> bool:
