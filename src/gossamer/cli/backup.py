@@ -133,6 +133,7 @@ def list_backups(arguments: Arguments) -> int:
         form,
         arguments.system,
         arguments.key_file or "",
+        arguments.max_archive_age,
     )
 
 
@@ -285,6 +286,12 @@ SUBCOMMANDS: Final = (
                 metavar="DURATION",
                 help="exit with 3 if the newest is older",
                 overridable=True,
+            ),
+            Option(
+                "--max-archive-age",
+                type=duration_s,
+                metavar="DURATION",
+                help="exit with 3 if no archive reaches into this recent period",
             ),
             flag("--metrics", help="print Prometheus metrics", not_with="--json"),
             SYSTEM,

@@ -135,3 +135,14 @@ def test_an_archive_that_never_began_is_no_alarm(server, tmp_path, archiver):
             archived_until(tmp_path, now_ms())
     for status, output in outputs(tmp_path, server):
         assert status == 0 and "warning" not in output, output
+
+
+def test_a_deleted_last_checkpoint_is_a_warning(server, tmp_path):
+    folder, _ = archive(server, tmp_path)
+    max(folder.glob("stream/0/checkpoint-*")).unlink()
+    assert "warning" not in succeeds("backup", "list", tmp_path)  # the archiver may be about to store it
+    (folder / "stream/closed").touch()
+    assert all("checkpoint was deleted" in output for _, output in outputs(tmp_path, server))
+    assert sorted(data(server)) == [(0, b"0"), (0, b"1"), (0, b"old")]
+    succeeds("backup", server, tmp_path)
+    assert "checkpoint" not in succeeds("backup", "list", tmp_path)

@@ -218,3 +218,10 @@ def test_only_the_temporary_server_gets_the_data(tmp_path):
         with ExitStack() as link, pytest.raises(DataError, match="another process"):
             load_aof(aof, start, link, Progress())
         assert other.makefile("rb").read() == b"+OK\r\n"
+
+
+def test_a_script_in_an_archive_is_replayed_with_a_warning_about_its_ttls(server, tmp_path):
+    script = ["EVAL", "redis.call('SET', KEYS[1], 1, 'EX', 1000)", 1, "key"]
+    (store, *options), _ = recordings(server, tmp_path, logged(script))
+    assert "will expire too late" in succeeds("restore", store, server, *options)
+    assert do(server, "GET key") == b"1"

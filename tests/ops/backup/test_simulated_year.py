@@ -166,3 +166,27 @@ def test_a_backup_without_a_name_at_a_new_address_says_so_and_breaks_no_job():
         for job in site.jobs:
             site.run_job(job)
         assert not site.inbox
+
+
+def test_nightly_backups_do_not_hide_a_stopped_archiver():
+    with calendar_of("both") as (site, rules, events):
+        site.stop_service()
+        rules.disturb()
+        site.skip(7200)
+        site.run_job(site.backup_job)
+        site.run_job(site.list_job)
+        assert "the newest archive is 2" in site.inbox[0].text
+        events.operator.read_mail()
+
+
+def test_a_running_archiver_takes_a_new_key_only_after_a_backup_has_it():
+    with calendar_of("archiver") as (site, rules, events):
+        archiver, first = site.archiver, site.archive()
+        site.keep_key(site.new_key())
+        site.skip(60)
+        assert site.archive() is first
+        events.operator.back_up(options="--new-key")
+        site.skip(60)
+        assert site.archiver is archiver and site.archive().key == site.kept_keys[-1]
+        site.stop_service()
+        restores_latest(site, rules, site.world.unix_time())

@@ -1,6 +1,5 @@
 """`restore --undo-flush` on the AOFs of running servers, and on made-up ones."""
 
-import errno
 import re
 import shutil
 from contextlib import closing
@@ -143,13 +142,12 @@ def test_writes_that_fail_their_checksum_are_not_restored(tmp_path):
 
 
 @pytest.mark.processes
-@pytest.mark.parametrize("can_link", [True, False])
-def test_the_aof_is_copied_only_to_keep_it_where_it_cannot_be_linked(tmp_path, state, monkeypatch, can_link):
+def test_editing_the_kept_copy_leaves_the_aof_unchanged(tmp_path, state):
     (path := tmp_path / "appendonly.aof").write_bytes(content := logged("SET a 1", "FLUSHALL"))
-    if not can_link:
-        monkeypatch.setattr("os.link", mock.Mock(side_effect=OSError(errno.EXDEV, "another file system")))
     with ServerProcess("gossamer") as server:
         succeeds("restore", path, server, "--undo-flush")
         assert do(server, "GET a") == b"1"
     [kept] = state.rglob("*.aof")
-    assert kept.samefile(path) == can_link and kept.read_bytes() == path.read_bytes() == content
+    assert kept.read_bytes() == content
+    kept.write_bytes(logged("SET a 1"))
+    assert path.read_bytes() == content

@@ -23,7 +23,7 @@ class Operator:
             r"a clock was wrong": self.set_clock,
             r"the last full one is": self.handle_loss,
             r"out of the store: (.*)": self.move_backups,
-            r"the newest backup.* is (absent|.* old)|no backup\n": self.inspect_machine,
+            r"the newest (?:backup|archive).* is (absent|.* old)|no backup\n": self.inspect_machine,
             r"cannot be read back|The backup is damaged": self.back_up,
         }
 

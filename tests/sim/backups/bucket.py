@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 from obstore import exceptions
 
+from gossamer.ops.backup.records import is_authentic
 from sim.tools.scheduler import never
 
 LATENCY_S = 0.001
@@ -49,6 +50,7 @@ class Record:
     live_s: float = 0  # when the first checkpoint was stored
     latest_s: float = 0  # and the last one
     manifest: dict | None = None  # None before it is stored, and after it is deleted
+    key: str = ""  # the one that authenticates the manifest
     is_damaged: bool = False  # a snapshot is
     archive_damage: str = ""  # "segment": one is missing; "expired": any files may be
 
@@ -67,6 +69,7 @@ class Bucket:
         self.objects = {}  # by path
         self.paths = {}  # by folder, as the keys of a dictionary
         self.records = {}  # by folder, the oldest first
+        self.keys = []  # all that were ever created
         self.denied = set()  # of PERMISSIONS
         self.outage_until_s = 0
         self.corrupts_next_snapshot = False
@@ -202,6 +205,7 @@ class Bucket:
             self.records[name] = Record(name, self.world.scheduler.current.process, now_s)
         elif file == "manifest.json":
             record.manifest, record.ended_s = json.loads(data), now_s
+            (record.key,) = [key for key in self.keys if is_authentic(data, bytes.fromhex(key))]
         elif "/checkpoint-" in file:
             record.live_s, record.latest_s = record.live_s or now_s, now_s
         elif file.startswith("shard-") and self.corrupts_next_snapshot:

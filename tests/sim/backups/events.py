@@ -256,7 +256,7 @@ class Events:
     def roll_back(self):
         """The operator restores one of the last backups over the running system."""
         site = self.site
-        usable = [r for r in self.bucket.backups() if r.is_good and r.maker.key == site.kept_keys[-1]]
+        usable = [r for r in self.bucket.backups() if r.is_good and r.key == site.kept_keys[-1]]
         full = [r for r in usable if sum(sum(s["keys"].values()) for s in r.manifest["shards"]) > 40]
         if full:
             source = f"{site.store}/{self.random.choice(full[-3:]).name}"
@@ -321,7 +321,7 @@ class Events:
         if (run := self.operator.back_up(options="--new-key")).status:
             self.world.note(f"== the operator repeats it: {run.status}")
             self.operator.back_up(options="--new-key")
-        site.restart_service()
+        site.skip(60)
         self.later(self.random.randint(1, 40), remove_old_keys)
 
     def rebuild_without_key(self):

@@ -29,13 +29,18 @@ def block(page, language):
     return re.search(rf"```{language}\n(.*?)```", (DOCS / page).read_text("utf-8"), re.DOTALL)[1]
 
 
-def crontab():
+def crontab(has_archiver):
     """The nightly backup, the check of its age, and the weekly verification."""
     jobs = []
     for line in block("guides/backups.md", "crontab").splitlines()[1:]:
         minute, hour, weekday, command, subject = CRON_LINE.fullmatch(line).groups()
         second = int(hour) * 3600 + int(minute) * 60
         jobs.append(CronJob(second, None if weekday == "*" else int(weekday), command, subject))
+    if has_archiver:
+        option = re.search(
+            r"`(.*)` to the `backup list` job", (DOCS / "reference/backups.md").read_text("utf-8")
+        )[1]
+        jobs[1] = jobs[1]._replace(command=f"{jobs[1].command} {option}")
     return jobs
 
 

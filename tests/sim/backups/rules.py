@@ -116,11 +116,11 @@ class Rules:
 
     def check_time(self, record, at_ms):
         text = datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(" ", "milliseconds")
-        if record.maker.key in self.site.kept_keys:
+        if record.key in self.site.kept_keys:
             periods = [each for each in self.true_periods(at_ms / 1000) if each[1] >= record.begun_s]
             is_damaged = any(each.is_damaged or each.archive_damage for each in self.bucket.backups())
             source = self.site.store + f"/{record.name}" * is_damaged
-            self.restore("window", source, record.maker.key, periods, "--to", text)
+            self.restore("window", source, record.key, periods, "--to", text)
 
     def check_windows(self, count, since_s=0):
         """Restore some times: the ends of the windows, and the moments around writes, where errors show."""
@@ -155,7 +155,7 @@ class Rules:
 
     def check_removal(self, record):
         """The policy, applied to the good backups alone, must not select what a tool removes."""
-        if not record.is_good or record.maker.key not in self.site.kept_keys:
+        if not record.is_good or record.key not in self.site.kept_keys:
             return
         if record.maker is self.world.scheduler.current.process and record.manifest["follows"]:
             if not record.live_s:
@@ -164,9 +164,7 @@ class Rules:
         good = [
             each
             for each in self.bucket.backups()
-            if each.is_good
-            and each.maker.key in self.site.kept_keys
-            and each.manifest["begun_ms"] <= latest_ms
+            if each.is_good and each.key in self.site.kept_keys and each.manifest["begun_ms"] <= latest_ms
         ]
         if record.name in selected(good, self.policy):
             self.world.violate("retention", f"{record.name} was removed, and no good backup replaces it")
@@ -184,7 +182,7 @@ class Rules:
     def check_bounds(self):
         """While the jobs are quiet, nothing outlasts the policy for long. The manual names the exceptions."""
         site, day, now_ms = self.site, self.site.day(), self.world.unix_time() * 1000
-        own = [each for each in self.bucket.backups() if each.maker.key == site.kept_keys[-1]]
+        own = [each for each in self.bucket.backups() if each.key == site.kept_keys[-1]]
         past = [each for each in own if each.manifest["begun_ms"] <= now_ms]
         kept = selected(past, self.policy) | selected([each for each in past if each.is_good], self.policy)
         kept |= {name for name in self.bucket.folders() if self.dated_ms(name) > now_ms}

@@ -31,7 +31,7 @@ class Mail(NamedTuple):
 class Site:
     def __init__(self, world, topology, setup):
         self.world, self.bucket, self.topology, self.setup = world, world.bucket, topology, setup
-        self.backup_job, self.list_job, self.verify_job = self.jobs = manual.crontab()
+        self.backup_job, self.list_job, self.verify_job = self.jobs = manual.crontab(setup != "nightly")
         if setup == "archiver":
             self.jobs = self.jobs[1:]
         self.service = None if setup == "nightly" else manual.archiver()
@@ -69,7 +69,8 @@ class Site:
         return TOPOLOGIES[self.topology](self.world, f"n{len(self.world.servers)}")
 
     def new_key(self):
-        return self.world.random.randbytes(32).hex()
+        self.bucket.keys.append(self.world.random.randbytes(32).hex())
+        return self.bucket.keys[-1]
 
     def keep_key(self, key):
         self.kept_keys.append(key)
@@ -100,7 +101,6 @@ class Site:
         machine = machine or self.machine
         run = self.world.start(manual.words_of(command, self.variables, machine.home))
         run.machine, run.is_job = machine, is_job
-        run.key = (machine.home / "backup.key").read_text()
         return run
 
     def run(self, command):

@@ -55,7 +55,7 @@ def load_aof(
     snapshot = aof.files[0].chunks(0, size_bytes) if size_bytes else iter([EMPTY_SNAPSHOT])
     with progress.showing(f"replaying {os.path.basename(aof.path)}", aof.size_bytes()):
         with replaying(aof.path, start, link, memory_limit_bytes) as replay:
-            replay.load(ChunkReader(snapshot), size_bytes or len(EMPTY_SNAPSHOT), progress)
+            replay.load(ChunkReader(snapshot), size_bytes or len(EMPTY_SNAPSHOT), progress, db_index=0)
             started_ms = now_ms()
             for _, pieces in aof.writes(replay.scanner, progress, cut):
                 replay.apply(pieces, started_ms)

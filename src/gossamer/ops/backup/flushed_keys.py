@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from contextlib import closing, suppress
+from contextlib import closing
 from typing import Final
 
 from gossamer.ops.backup.aof_source import replayed
@@ -26,7 +26,6 @@ from gossamer.ops.data.removed_keys import NOWHERE, PRIVATE, default_directory
 from gossamer.ops.files.aof_flushes import AofFlush, FlushSearch
 from gossamer.ops.files.aof_reading import FilePrefix, OpenAof
 from gossamer.ops.files.check_rdb import time_text
-from gossamer.system.files import sync_file
 
 KEPT_PREFIX: Final = "flushed-aof-"
 LISTED: Final = 10  # of the latest flushes, and as many of the largest
@@ -50,7 +49,6 @@ def flushed_keys(
             print_line(
                 f"if the server rewrites its AOF before you have all keys, restore from this copy: {kept}"
             )
-            print_line("note: do not edit that copy: its files may be hard links to those of the AOF")
         name = f"{os.path.abspath(aof.path)} before flush {flush.number}"
         return replayed(name, aof, options.replay_server, progress, search.cut_for(flush)).part()
 
@@ -120,13 +118,7 @@ def keep_copy(aof: OpenAof, directory: str) -> str:
 
 
 def keep_file(file: FilePrefix, path: str) -> None:
-    """A hard link needs no space, and suffices: a rewrite writes new files, and unlinks the old ones."""
-    with suppress(OSError):  # the link is on another file system or forbidden, or the file is gone
-        os.link(os.path.realpath(file.path), path)
-        if os.path.samestat(os.stat(path), os.fstat(file.fileno())):
-            sync_file(file.fileno())
-            sync_directory(path)
-            return
+    """Copy a file. With a hard link, editing or repairing either AOF would change the other too."""
     with WholeFile(path, PRIVATE) as copy:
         for data in file.chunks(0, file.size_bytes):
             copy.write(data)

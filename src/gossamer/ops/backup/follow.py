@@ -1,8 +1,8 @@
 """`gossamer backup follow`: makes a backup and then archives every write, for point-in-time recovery.
 
 A backup's archive is the replication stream since its snapshots; an `Archiver` (archiver.py) writes one backup with
-its archive. This module owns when a new backup begins: when the last one is old enough, when the stream has a gap, or
-when there are new shards.
+its archive. This module owns when a new backup begins: when the last one is old enough, when the stream has a gap,
+when there are new shards, or when the key was rotated.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Final
 from gossamer.base.errors import CorruptError
 from gossamer.ops.backup.archiver import ITERATION_S, Archiver
 from gossamer.ops.backup.create import Backup, BackupError, BackupOptions, summary_line
+from gossamer.ops.backup.key_changes import rotated_key
 from gossamer.ops.backup.records import open_store
 from gossamer.ops.backup.retention import remove_backup
 from gossamer.ops.common import runtime
@@ -31,6 +32,7 @@ from gossamer.ops.stores.stores import Store, StoreError, WriteAgain
 from gossamer.ops.topology.tracking import tracked
 
 RETRY_S: Final = 10.0
+KEY_CHECK_S: Final = 60.0
 FAILURES: Final = (Unreachable, Refused, SnapshotRefused, StoreError, CorruptError, BackupError, DataError)
 
 
@@ -69,6 +71,8 @@ def follow(
 
     try:
         while not stop.is_set():
+            if archiver is not None and (key := new_key_of(archiver.backup)):
+                options = replace(options, key=key)
             try:
                 backup = Backup(target, open_store(), options, print_line)
                 if archiver is None:
@@ -108,6 +112,14 @@ def follow(
         archiver.check()
 
 
+def new_key_of(backup: Backup) -> bytes | None:
+    try:
+        return rotated_key(backup.store, backup.manifest.system, backup.options.key, backup.options.key_file)
+    except StoreError as error:
+        backup.print_line(f"warning: cannot tell whether the key was rotated: {error}")
+        return None
+
+
 def is_archiving(archiver: Archiver | None) -> bool:
     return archiver is not None and archiver.problem is None and archiver.failure is None
 
@@ -135,7 +147,7 @@ def watch(archiver: Archiver, previous_ms: int, backup_every_s: float, stop: thr
     """Wait until a new backup is due. Retention is applied once the archive has passed the previous one's end."""
     backup = archiver.backup
     previous_ms = min(previous_ms, archiver.timeline.now_ms())  # the clock may have been set back
-    is_applied = False
+    is_applied, key_checked_s = False, runtime.monotonic()
     while True:
         archiver.check()
         if not is_applied and archiver.is_live.is_set() and archiver.checkpoint_ms > previous_ms:
@@ -150,3 +162,8 @@ def watch(archiver: Archiver, previous_ms: int, backup_every_s: float, stop: thr
         if archiver.problem is not None:
             backup.print_line(f"{archiver.problem}; a new backup begins")
             return
+        if runtime.monotonic() - key_checked_s >= KEY_CHECK_S:
+            key_checked_s = runtime.monotonic()
+            if new_key_of(backup):
+                backup.print_line("the key was rotated; a new backup begins")
+                return

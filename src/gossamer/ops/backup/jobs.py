@@ -173,12 +173,11 @@ def list_all(
     form: str,
     system: str = "",
     key_file: str = "",
+    max_archive_age_s: float | None = None,
 ) -> int:
-    return (
-        0
-        if list_backups(outcome, open_store(location), key, system, max_age_s, form, key_file)
-        else UNHEALTHY
-    )
+    store = open_store(location)
+    is_healthy = list_backups(outcome, store, key, system, max_age_s, form, key_file, max_archive_age_s)
+    return 0 if is_healthy else UNHEALTHY
 
 
 def prune(location: str, options: BackupOptions, document: Document) -> int:

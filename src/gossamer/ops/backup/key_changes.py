@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from gossamer.ops.backup.records import Catalog
+import os
+
+from gossamer.ops.backup.records import Catalog, read_catalog
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.errors import NeedsOperator
 from gossamer.ops.common.targets import without_passwords
+from gossamer.ops.stores.encryption import read_key
 from gossamer.ops.stores.stores import Store, StoreError
 
 
@@ -33,3 +36,16 @@ def warn_of_key(store: Store, catalog: Catalog, system: str, key: bytes | None) 
             else f"none with this key; it becomes the key of the new system {system}"
         )
         print_error(f"warning: {without_passwords(store.location)} has encrypted backups, but {problem}")
+
+
+def rotated_key(store: Store, system: str, key: bytes | None, key_file: str) -> bytes | None:
+    """The key that has replaced `key` in its file, once the system's newest encrypted backup has it too.
+
+    Raises StoreError.
+    """
+    # A pipe can be read only once.
+    if not os.path.isfile(key_file) or (new_key := read_key(key_file)) == key:
+        return None
+    catalog = read_catalog(store)
+    encrypted = [each for each in catalog.of_system(system) if each.encrypted]
+    return new_key if encrypted and catalog.fits(new_key, encrypted[-1]) else None

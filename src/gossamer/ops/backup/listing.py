@@ -122,6 +122,7 @@ def list_backups(
     max_age_s: float | None,
     form: str,
     key_file: str = "",
+    max_archive_age_s: float | None = None,
 ) -> bool:
     """Print the backups as "text", "json" or "metrics". Returns whether the store is healthy."""
     location = without_passwords(store.location)
@@ -178,7 +179,7 @@ def list_backups(
     damage += [f"{location}/{each.backup.name}: {text}" for each in entries for text in each.damage]
     if damaged := [f"{location}/{each.backup.name}" for each in entries if each.damage]:
         damage.append(f"{DAMAGE_ADVICE}: {' '.join(damaged)}")
-    stale = [] if max_age_s is None else too_old(location, systems or {system: []}, max_age_s)
+    stale = too_old(location, systems or {system: []}, max_age_s, max_archive_age_s)
     for line in [*damage, *stale]:
         print_error(line)
     # A failure status would stop the metrics file from being updated.
@@ -187,18 +188,25 @@ def list_backups(
     return not stale and (is_reported or not (is_empty or damage or is_emptied))
 
 
-def too_old(location: str, systems: dict[str, list[ListedBackup]], max_age_s: float) -> list[str]:
+def too_old(
+    location: str,
+    systems: dict[str, list[ListedBackup]],
+    max_age_s: float | None,
+    max_archive_age_s: float | None,
+) -> list[str]:
     lines = []
     for name, entries in systems.items():
-        newest_s = max(newest_times_s(entries))
-        if runtime.unix_time() - newest_s > max_age_s or not newest_s:
-            age = duration_text(runtime.unix_time() - newest_s) + " old" if newest_s else "absent"
-            where = f"{location}: {name}" if name else location
-            kind = " of current data" * bool(entries and entries[-1].backup.stale)
-            kind += " with this key" * bool(entries and entries[-1].has_other_key)
-            lines.append(
-                f"{where}: the newest backup{kind} is {age}; the limit is {duration_text(max_age_s)}"
-            )
+        begun_s, archived_s = newest_times_s(entries)
+        limits = ("backup", max(begun_s, archived_s), max_age_s), ("archive", archived_s, max_archive_age_s)
+        for kind, newest_s, limit_s in limits:
+            if limit_s is not None and (runtime.unix_time() - newest_s > limit_s or not newest_s):
+                age = duration_text(runtime.unix_time() - newest_s) + " old" if newest_s else "absent"
+                where = f"{location}: {name}" if name else location
+                detail = " of current data" * bool(entries and entries[-1].backup.stale)
+                detail += " with this key" * bool(entries and entries[-1].has_other_key)
+                lines.append(
+                    f"{where}: the newest {kind}{detail} is {age}; the limit is {duration_text(limit_s)}"
+                )
     return lines
 
 

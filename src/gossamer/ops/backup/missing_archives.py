@@ -1,20 +1,24 @@
 """Warns if a store may have had later writes than the latest state that it can restore.
 
 A missing part of an archive is damage (`Window.damage`) if other files show that it existed. This module covers what
-that leaves open: an archive whose end is unknown, one that may never have begun, and one without its manifest.
+that leaves open: an archive whose end is unknown or has no checkpoint, one that may never have begun, and one without
+its manifest.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
+from gossamer.ops.backup.archive import moment_text
 from gossamer.ops.backup.records import MANIFEST, Manifest, is_name
 from gossamer.ops.backup.states import State
 from gossamer.ops.data.dataset import now_ms
 from gossamer.ops.stores.stores import Absent, Store
 
-STARTING_MS: Final = 60_000  # an archiver stores its first checkpoint well within this time
+STARTING_MS: Final = (
+    60_000  # an archiver stores the checkpoint for a snapshot or segment well within this time
+)
 
 
 def last_archived(states: Sequence[State]) -> State | None:
@@ -44,6 +48,20 @@ def has_lost_manifest(store: Store, name: str) -> bool:
     return False
 
 
+def unconfirmed_ends(store: Store, states: Sequence[State]) -> Iterator[str]:
+    """Warnings of segments that are later than every state, and whose checkpoint is no longer to be expected."""
+    for state in states:
+        if (window := state.window) and state.backup.has_checkpoints and not window.damage:
+            stored_ms = max((chain[-1].last_ms for chain in window.segments if chain), default=0)
+            excess_ms = stored_ms - window.last_ms
+            is_latest = state is states[-1] or state.order_ms() + excess_ms > states[-1].order_ms()
+            if excess_ms > 0 and is_latest and (window.is_closed or now_ms() - stored_ms > STARTING_MS):
+                yield (
+                    f"warning: {store.where(state.backup.name)} may have writes up to {moment_text(stored_ms)} "
+                    "that cannot be restored: their checkpoint was deleted, or `backup follow` has not stored it"
+                )
+
+
 def doubtful_archives(store: Store, states: Sequence[State]) -> list[str]:
     """Warnings of archives that may be missing, without proof that they had writes of this system."""
     # Retention also removes a manifest first, but only from older backups.
@@ -64,4 +82,4 @@ def doubtful_archives(store: Store, states: Sequence[State]) -> list[str]:
                 f"warning: only the snapshot of {store.where(backup.name)} can be restored: "
                 "its archive was deleted, or `backup follow` has not stored one"
             )
-    return lines
+    return [*lines, *unconfirmed_ends(store, states)]

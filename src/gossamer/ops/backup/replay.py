@@ -29,6 +29,7 @@ from gossamer.ops.backup.unknown_commands import INTERPRETED, remedy_for, unknow
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Unreachable
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.replication import ReplicationStatus
@@ -45,6 +46,7 @@ READ_BYTES: Final = 1 << 18
 PROMPT_CHECKS: Final = 8
 HISTORY: Final = b"b" * 40
 MEMORY_CHECK_BYTES: Final = 4 << 20
+SCRIPT_CALLS: Final = frozenset((b"EVAL", b"EVALSHA"))  # only Redis before 7.0 replicates them
 ADVICE: Final = (
     "for data of modules, install their extras or name a server that has them with --replay-server"
 )
@@ -83,7 +85,10 @@ class Replay:
         if not is_ours:
             raise DataError("another process has connected in place of the temporary server, and got no data")
 
-    def load(self, snapshot: Readable, size_bytes: int, progress: Progress) -> None:
+    def load(
+        self, snapshot: Readable, size_bytes: int, progress: Progress, db_index: int | None = None
+    ) -> None:
+        """Send the snapshot. The writes begin in `db_index`, or else in the database that its header names."""
         self.peer.sendall(b"+FULLRESYNC %b 0\r\n$%d\r\n" % (HISTORY, size_bytes))
 
         def pass_on(size: int) -> bytes:
@@ -93,15 +98,17 @@ class Replay:
             return data
 
         try:
-            reader = EntryReader(pass_on, False, Discarding())
-            reader.batch(1)
+            if db_index is None:
+                reader = EntryReader(pass_on, False, Discarding())
+                reader.batch(1)
+                db_index = first_database(dict(reader.aux()))
             while pass_on(READ_BYTES):
                 pass
         except ConnectionError:
             while snapshot.read(READ_BYTES):  # if it is damaged, its own checksum gives the better message
                 pass
             raise
-        self.scanner.db_index = first_database(dict(reader.aux()))
+        self.scanner.db_index = db_index
         self.wait()
 
     def apply(self, pieces: Iterable[Piece], at_ms: int) -> None:
@@ -295,6 +302,11 @@ class ReplayedSnapshot:
                 with closing(snapshot.opener()) as source:
                     replay.load(source, snapshot.size_bytes, progress)
                 self.send_stream(replay, stream, snapshot.clock_lead_ms, progress)
+            if replay.scanner.names & SCRIPT_CALLS:
+                print_error(
+                    "warning: the source has replicated scripts instead of their effects. "
+                    "Keys to which a script gave a relative TTL will expire too late"
+                )
             part.key_estimate = replay.server.key_count()
             part.importing = replay.importing()
             self.read = resources.enter_context(closing(replay.server.snapshot())).read
