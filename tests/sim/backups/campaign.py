@@ -11,12 +11,14 @@ fault TASK FAULT NUMBER
 """
 
 import argparse
+import gc
 import multiprocessing
 import os
 import random
 import sys
 from collections import Counter
 from itertools import product
+from pathlib import Path
 
 from sim.backups.events import Events
 from sim.backups.mutants import MUTANTS
@@ -31,18 +33,29 @@ def play_briefly(case):
     return play(case)._replace(transcript=[])
 
 
+def passed_earlier(path):
+    """The cases whose last line in a file of results says that they have passed."""
+    lines = Path(path).read_text().splitlines() if os.path.exists(path) else []
+    verdicts = {case: verdict for verdict, case, *_ in (line.split("\t") for line in lines)}
+    return {case for case, verdict in verdicts.items() if verdict == "passed"}
+
+
 def run(name, cases, options, lifetime=50):
     """Returns the number of failures. Each is printed as the arguments that replay it."""
-    counts = Counter()
+    counts, passed = Counter(), passed_earlier(options.results)
     if 0 < options.count < len(cases):
         cases = random.Random(options.seed).sample(cases, options.count)
+    cases = [case for case in cases if str(case) not in passed]
+    gc.freeze()
     with multiprocessing.get_context("fork").Pool(options.jobs, maxtasksperchild=lifetime) as pool:
         for result in pool.imap_unordered(play_briefly, cases):
             counts.update(result.counts, cases=1, failed=bool(result.violations))
-            if result.violations:
-                print(f"FAILED {result.case}: {result.violations[0]!r}", flush=True)
-            elif isinstance(result.case, Year):
-                print(f"passed {result.case}: {result.counts['cpu_s']:.0f} s", *result.case.kind, flush=True)
+            verdict, cost = "FAILED" if result.violations else "passed", f"{result.counts['cpu_s']:.1f} s"
+            detail = repr(result.violations[0]) if result.violations else " ".join(result.case.kind)
+            with open(options.results, "a") as results:
+                print(verdict, result.case, cost, options.label, detail, sep="\t", file=results)
+            if result.violations or isinstance(result.case, Year):
+                print(f"{verdict} {result.case}: {cost}, {detail}", flush=True)
     print(f"{name:10}", "  ".join(f"{what} {number:.0f}" for what, number in counts.items()), flush=True)
     return counts["failed"]
 
@@ -68,6 +81,10 @@ def main():
     parser.add_argument("--days", type=int, default=Year(0).days, help="the length of a year")
     parser.add_argument("--events", type=int, default=Year(0).events, help="about so many in a year")
     parser.add_argument("--jobs", type=int, default=os.cpu_count())
+    parser.add_argument(
+        "--results", default=os.devnull, help="append to this file, and skip its passed cases"
+    )
+    parser.add_argument("--label", default="", help="stored with each result, such as the commit")
     options = parser.parse_args()
     mode, words = options.mode, options.words
     replays = {

@@ -181,12 +181,15 @@ class Site:
         self.skip(goal_s - self.world.unix_time())
 
     def skip(self, seconds):
-        """The archiver takes a skip for a pause, so writes and expiry wait until it has caught up."""
+        """The archiver takes a skip for a pause, so no write may be on its way, nor the deletion of an expired key.
+
+        A group's follower forwards a write only after the next heartbeat has committed it.
+        """
         world = self.world
 
         def is_idle():
-            has_arrived = world.unix_time() - self.application.versions[-1].ended_s > 0.11
-            return has_arrived and world.now() - world.sent_s > 0.005
+            changed_s = max(self.application.versions[-1].ended_s, world.last_expiry_s())
+            return world.unix_time() - changed_s > 0.11 and world.now() - world.sent_s > 0.005
 
         self.supervise()
         if self.is_service_on:

@@ -27,6 +27,7 @@ from gossamer.ops.common import runtime
 from gossamer.ops.data import replica_feed
 from gossamer.ops.stores import encryption, object_store, retries
 from sim.backups.bucket import Bucket
+from sim.backups.caches import cache_pure_functions
 from sim.backups.temporary import replaced, simulate_temporary_servers
 from sim.tools.kit import KitWorld
 from sim.tools.processes import UPTIME_S, ToolRun
@@ -39,7 +40,7 @@ PART_BYTES = 1000
 def small_blocks(compressor, level, write_checksum):
     """A reader decompresses whole blocks, which are no larger than the window: here 1 KiB."""
     parameters = zstandard.ZstdCompressionParameters.from_level(
-        level, window_log=10, write_checksum=write_checksum
+        level, window_log=10, source_size=READ_BYTES, write_checksum=write_checksum
     )
     return compressor(compression_params=parameters)
 
@@ -91,6 +92,7 @@ class BackupWorld(KitWorld):
         self.bucket = Bucket(self)
         self.ended_threads = []
         self.sent_s = 0  # when a tool has last sent something to a server
+        self.expired_keys, self.expired_s = 0, -math.inf
 
     def __enter__(self):
         super().__enter__()
@@ -101,9 +103,8 @@ class BackupWorld(KitWorld):
         self.replace(socket, gethostname=lambda: self.machine().name if self.machine() else "rehearsal")
         self.replace(obstore.store, S3Store=self.bucket)
         threads = replaced(threading, Thread=runtime.new_thread, Event=runtime.new_event)
-        self.replace(
-            retries.Retries, watching=lambda _: nullcontext()
-        )  # a thread for each request, to report a slow one
+        # It starts a thread for each request, to report a slow one.
+        self.replace(retries.Retries, watching=nullcontext)
         self.replace(retries, threading=threads, time=replaced(time, monotonic=self.monotonic), REACHED=set())
         queues = replaced(queue, Queue=lambda size: Queue(self.scheduler, size))
         self.replace(object_store, threading=threads, queue=queues)
@@ -115,6 +116,7 @@ class BackupWorld(KitWorld):
         self.replace(archive, PIECE_BYTES=READ_BYTES)
         self.replace(replica_feed, runtime=replaced(runtime, monotonic=lambda: UPTIME_S + self.now_s))
         simulate_temporary_servers(self)
+        cache_pure_functions(self)
         return self
 
     def replace(self, module, **names):
@@ -162,6 +164,13 @@ class BackupWorld(KitWorld):
         for instance in self.runtime.instances:
             instance.server.engine.debug.active_expire = is_allowed
 
+    def last_expiry_s(self):
+        """When this method has first seen the servers' present count of expired keys."""
+        count = sum(instance.server.engine.state.expired_keys for instance in self.runtime.instances)
+        if count != self.expired_keys:
+            self.expired_keys, self.expired_s = count, self.unix_time()
+        return self.expired_s
+
     def forget_ended(self, collects):
         """Keep a year's cost and memory from growing with the runs that have ended."""
         threads = self.scheduler.threads
@@ -173,4 +182,4 @@ class BackupWorld(KitWorld):
         threads[:] = [thread for thread in threads if not thread.process.has_ended]
         self.runs.clear()
         if collects:
-            gc.collect()
+            gc.collect(0)  # what was created since the last time

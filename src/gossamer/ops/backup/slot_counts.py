@@ -10,6 +10,8 @@ import struct
 import zlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
+from itertools import compress
 from typing import Final
 
 from gossamer.base.copies import has_collapsed
@@ -17,6 +19,7 @@ from gossamer.ops.common.discovery import SLOTS
 from gossamer.rdb.transfer.entries import Entry
 from gossamer.rdb.transfer.entry_batches import count_by_slot
 
+EACH_SLOT: Final = tuple(range(SLOTS))
 PACKED: Final = struct.Struct(f"<{2 * SLOTS}Q")
 # A range is lost if its collapsed slots outnumber three times its intact ones by this much. Deleting half of all keys
 # at random does that less than once in a million times.
@@ -35,8 +38,9 @@ class SlotCounts:
         count_by_slot(entries, self.keys, self.persistent)
 
     def add(self, other: SlotCounts) -> None:
-        self.keys = [a + b for a, b in zip(self.keys, other.keys, strict=True)]
-        self.persistent = [a + b for a, b in zip(self.persistent, other.persistent, strict=True)]
+        for slot in compress(EACH_SLOT, other.keys):
+            self.keys[slot] += other.keys[slot]
+            self.persistent[slot] += other.persistent[slot]
 
     def encode(self) -> str:
         return base64.b64encode(zlib.compress(PACKED.pack(*self.keys, *self.persistent), 1)).decode()
@@ -44,11 +48,17 @@ class SlotCounts:
     @staticmethod
     def decode(text: str) -> SlotCounts:
         """Raises ValueError."""
-        try:
-            counts = PACKED.unpack(zlib.decompressobj().decompress(base64.b64decode(text), PACKED.size + 1))
-        except (zlib.error, struct.error) as error:
-            raise ValueError(f"invalid slot counts: {error}") from None
-        return SlotCounts(list(counts[:SLOTS]), list(counts[SLOTS:]))
+        keys, persistent = decoded_counts(text)
+        return SlotCounts(list(keys), list(persistent))
+
+
+@lru_cache(maxsize=2)  # several checks of one command read the same census
+def decoded_counts(text: str) -> tuple[tuple[int, ...], tuple[int, ...]]:
+    try:
+        counts = PACKED.unpack(zlib.decompressobj().decompress(base64.b64decode(text), PACKED.size + 1))
+    except (zlib.error, struct.error) as error:
+        raise ValueError(f"invalid slot counts: {error}") from None
+    return counts[:SLOTS], counts[SLOTS:]
 
 
 def sum_in(counts: list[int], ranges: Ranges) -> int:
@@ -63,11 +73,10 @@ def lost_range(before: SlotCounts, after: SlotCounts) -> tuple[int, int] | None:
     if has_collapsed(sum(before.persistent), sum(after.persistent)):
         return None  # that is a drop already, and leaves some ranges empty by chance
     found, best, score, first = None, LOST_RANGE_SCORE - 1, 0, 0
-    for slot, (count, left) in enumerate(zip(before.persistent, after.persistent, strict=True)):
-        if count or left:
-            if score <= 0:
-                score, first = 0, slot
-            score += 1 if has_collapsed(count, left) else -INTACT_SLOT_WEIGHT
-            if score > best:
-                found, best = (first, slot), score
+    for slot in sorted({*compress(EACH_SLOT, before.persistent), *compress(EACH_SLOT, after.persistent)}):
+        if score <= 0:
+            score, first = 0, slot
+        score += 1 if has_collapsed(before.persistent[slot], after.persistent[slot]) else -INTACT_SLOT_WEIGHT
+        if score > best:
+            found, best = (first, slot), score
     return found

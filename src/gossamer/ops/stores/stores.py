@@ -14,11 +14,11 @@ from __future__ import annotations
 import errno
 import os
 import re
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from collections.abc import Callable
+from contextlib import AbstractContextManager, closing, suppress
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Final, ParamSpec, Protocol, TypeVar
 from urllib.parse import unquote, urlsplit
 
 from gossamer.ops.common.amounts import number_of
@@ -49,6 +49,9 @@ SMALL_BYTES: Final = 1 << 18  # an upload that even a slow link completes within
 # shell has expanded.
 NOT_LOCAL: Final = re.compile(r"[\w.-]+:(/(?!/)|~)|[\w.-]+@[\w.-]+:|(s3|gs|az|azure|sftp):|~/")
 CLAIMED: Final = "begun"  # the name of the empty object that reserves a folder in an object store
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
 class StoreError(LocationError):
@@ -88,20 +91,31 @@ def reason_line(error: Exception) -> str:
     return reason.splitlines()[0] if reason else type(error).__name__
 
 
-@contextmanager
-def failures(location: str) -> Iterator[None]:
-    """Turn every error of a store's library into a StoreError."""
-    try:
-        yield
-    except (StoreError, AssertionError, MemoryError):
-        raise
-    except UploadLost as error:
-        raise WriteAgain(f"{location}: {error}") from None
-    except ExtraMissing as error:
-        raise StoreError(str(error)) from None
-    except Exception as error:
+class StoreErrors:
+    """A block in which every error of a store's library becomes a StoreError."""
+
+    def __init__(self, location: str) -> None:
+        self.location = location
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, error_type: object, error: BaseException | None, traceback: object) -> None:
+        if not isinstance(error, Exception) or isinstance(error, (StoreError, AssertionError, MemoryError)):
+            return
+        if isinstance(error, UploadLost):
+            raise WriteAgain(f"{self.location}: {error}") from None
+        if isinstance(error, ExtraMissing):
+            raise StoreError(str(error)) from None
         kind = Absent if is_absent(error) else StoreRefused if is_refusal(error) else StoreError
-        raise kind(f"{location}: {reason_line(error)}") from error
+        raise kind(f"{self.location}: {reason_line(error)}") from error
+
+    def around(self, function: Callable[P, T]) -> Callable[P, T]:
+        def call(*arguments: P.args, **options: P.kwargs) -> T:
+            with self:
+                return function(*arguments, **options)
+
+        return call
 
 
 class Upload(Protocol):
@@ -136,7 +150,7 @@ class GuardedUpload(AbstractContextManager["GuardedUpload"]):
     """An upload whose failures are StoreErrors. A `with` block that fails abandons it."""
 
     def __init__(self, location: str, upload: Upload) -> None:
-        guarded = failures(location)
+        guarded = StoreErrors(location).around
         self.write = guarded(upload.write)
         self.finish = guarded(upload.finish)
         self.abandon = guarded(upload.abandon)
@@ -150,7 +164,7 @@ class GuardedReader:
     """A file that is being read; its failures are StoreErrors."""
 
     def __init__(self, location: str, raw: Readable) -> None:
-        guarded = failures(location)
+        guarded = StoreErrors(location).around
         self.read = guarded(raw.read)
         self.close = guarded(raw.close)
 
@@ -169,7 +183,7 @@ class Store:
     def begin(self, name: str) -> GuardedUpload:
         """Begin to write a file."""
         check_change(f"write {self.where(name)}")
-        with failures(self.where(name)):
+        with StoreErrors(self.where(name)):
             return GuardedUpload(self.where(name), self.backend.begin(name))
 
     def put(self, name: str, data: bytes) -> None:
@@ -179,40 +193,40 @@ class Store:
             upload.finish()
 
     def open(self, name: str) -> GuardedReader:
-        with failures(self.where(name)):
+        with StoreErrors(self.where(name)):
             return GuardedReader(self.where(name), self.backend.open(name))
 
     def get(self, name: str) -> bytes:
         """Read a small file completely."""
-        with failures(self.where(name)), closing(self.backend.open(name)) as reader:
+        with StoreErrors(self.where(name)), closing(self.backend.open(name)) as reader:
             return b"".join(iter(lambda: reader.read(READ_BYTES), b""))
 
     def claim(self, folder: str) -> bool:
         """Atomically create a top-level folder. Returns False if it already exists."""
         check_change(f"create {self.where(folder)}")
-        with failures(self.where(folder)):
+        with StoreErrors(self.where(folder)):
             return self.backend.claim(folder)
 
     def folders(self) -> list[str]:
         """The names of the folders at the top, sorted."""
-        with failures(self.location):
+        with StoreErrors(self.location):
             return sorted(self.backend.folders())
 
     def files(self, folder: str = "") -> dict[str, int]:
         """All complete files in a folder and below, with their sizes in bytes."""
-        with failures(self.where(folder)):
+        with StoreErrors(self.where(folder)):
             return dict(sorted(self.backend.files(folder).items()))
 
     def delete(self, names: list[str]) -> None:
         """Delete files in this order. Missing files are ignored."""
         check_change(f"delete {number_of(len(names), 'file')} in {self.location}")
-        with failures(self.location):
+        with StoreErrors(self.location):
             self.backend.delete(names)
 
     def remove_folder(self, folder: str) -> None:
         """Remove a top-level folder with its subfolders and incomplete files, unless it has a complete file."""
         check_change(f"delete {self.where(folder)}")
-        with failures(self.where(folder)):
+        with StoreErrors(self.where(folder)):
             if not self.backend.files(folder):
                 self.backend.remove_folder(folder)
 
@@ -424,7 +438,7 @@ def open_location(text: str) -> Store:
         and (cut := re.search("#" if is_object_url(text) else "[?#]", text))
     ):
         print_error(f"warning: {without_passwords(text)}: the path of a URL ends at {cut[0]}")
-    with failures(text):
+    with StoreErrors(text):
         retries = Retries(text.rstrip("/"))
         if text.startswith("sftp://"):
             return Store(text.rstrip("/"), Sftp(text, retries), retries)
