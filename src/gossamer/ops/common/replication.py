@@ -48,7 +48,7 @@ class ReplicationStatus:
         self.guard_refuses_replicas = self.guard_refuses_writes or self.guard == "conflict"
 
         # Its replicas. A stream reader, such as `backup follow`, is one that listens on no port.
-        entries = [fields.parts(name) for name in fields if is_numbered(name, "slave")]
+        entries = [fields.parts(name) for name in fields if "slave" in name and is_numbered(name, "slave")]
         readers = [each for each in entries if each.get("port") == "0"]
         self.entries = {
             address: each

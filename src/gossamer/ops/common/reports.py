@@ -6,6 +6,7 @@ fields and whole sections, so no read has a default: it returns None, or raises 
 
 from __future__ import annotations
 
+import re
 from collections.abc import ItemsView, Iterator, KeysView, Mapping
 from functools import cached_property
 from typing import Final, Self
@@ -17,6 +18,7 @@ from gossamer.ops.common.targets import Address
 from gossamer.resp.reply_reader import ErrorReply
 
 NO_ADDRESS: Final = Address("", 0, "the server")
+KEYSPACE_HEADING: Final = re.compile(r"\n# (?i:keyspace)\r*\n")
 
 
 class Unreported(Refused):
@@ -96,7 +98,7 @@ class Info(Report):
 
     @cached_property
     def _databases(self) -> list[int]:
-        return databases_in({name: "" for name in self._fields if name[:2] == "db"})
+        return databases_in({name: "" for name in self._fields if "db" in name})
 
     @property
     def has_keyspace(self) -> bool:
@@ -179,7 +181,7 @@ class Info(Report):
 
 
 def has_keyspace_section(text: str) -> bool:
-    return "# keyspace" in text.lower().replace("\r", "").split("\n")
+    return KEYSPACE_HEADING.search(f"\n{text}\n") is not None
 
 
 NO_INFO: Final = Info({})
