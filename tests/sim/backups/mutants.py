@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable
 from typing import NamedTuple
 
-from gossamer.ops.backup import archive, create, jobs, retention
+from gossamer.ops.backup import archive, create, jobs, listing, retention
 from sim.backups.sweep import Faulted, operations
 from sim.backups.year import Script, play
 from sim.simulation import edit, patched
@@ -53,8 +53,11 @@ MUTANTS = {
         lambda: [Script("cluster", "archiver", "lose_segment")],
         "window",
     ),
-    "accepts another key": Mutant(
-        [(create, "refuse_other_key", lambda _: lambda *_: None)],
+    "accepts another key, and ignores the age of the archive": Mutant(
+        [
+            (create, "refuse_other_key", lambda _: lambda *_: None),
+            *edit(listing, "too_old", "archived_s, max_archive_age_s", "archived_s, None"),
+        ],
         lambda: [Script("single", "archiver", "rebuild_without_key", seed) for seed in range(8)],
         "quiet day",
     ),
