@@ -1,6 +1,8 @@
 """A sample of the simulated year. `make campaign NAME=sim-backups` runs all of it."""
 
 import random
+import re
+import shutil
 from contextlib import contextmanager
 
 import pytest
@@ -186,7 +188,54 @@ def test_a_running_archiver_takes_a_new_key_only_after_a_backup_has_it():
         site.skip(60)
         assert site.archive() is first
         events.operator.back_up(options="--new-key")
+        assert site.run(site.list_job.command).status == 0
         site.skip(60)
         assert site.archiver is archiver and site.archive().key == site.kept_keys[-1]
         site.stop_service()
         restores_latest(site, rules, site.world.unix_time())
+
+
+@pytest.mark.parametrize("loss", ["flush", "empty restart"])
+def test_all_advice_names_the_archive_that_has_later_writes_than_the_nightly_backup(loss):
+    with calendar_of("both") as (site, _, _):
+        site.skip(60)
+        site.run_job(site.backup_job)
+        site.application.fill()
+        site.application.is_paused = True
+        site.skip(60)
+        name, values = site.archive().name, {key: value for key, (value, _) in site.application.data.items()}
+        if loss == "flush":
+            site.system.call("FLUSHALL")
+        else:
+            for server in site.system.servers:
+                server.kill()
+                shutil.rmtree(server.directory / "appendonlydir")
+                (server.directory / "dump.rdb").unlink(missing_ok=True)
+                server.start()
+        site.busy(3)
+        site.skip(60)
+        texts = [site.run(job.command).text for job in (site.list_job, site.backup_job, site.list_job)]
+        assert set(re.findall(r"last full one is \S+/(\S+ \S+)", "".join(texts))) == {f"{name} --to"}
+        (command,) = re.findall(r"that, run: gossamer (.*)", texts[-1])
+        assert site.run(command).status == 0
+        assert {key: value for key, (value, _) in site.application.read().items()} == values
+
+
+def test_the_shutdown_of_a_replica_does_not_wait_for_the_archivers_store():
+    with calendar_of("archiver") as (site, _, events):
+        site.busy(0.5, 0.5)
+        begun_s = site.world.now()
+        events.replica().restart()
+        assert site.world.now() - begun_s < 2
+
+
+@pytest.mark.parametrize("form", ["{}", "redis://{}/0"])
+def test_the_advice_for_conflicts_names_the_primary_of_a_replica(form):
+    with calendar_of("nightly") as (site, _, events):
+        site.system.call("SET", "key", "old")
+        site.run_job(site.backup_job)
+        site.system.call("SET", "key", "new")
+        target = form.format(events.replica())
+        text = site.run(f"restore {site.store} {target} --keys key --db 0 --key-file ~/backup.key").text
+        assert site.run(re.search(r"in conflict, run: gossamer (.*)", text)[1]).status == 0
+        assert site.system.call("GET", "key") == b"old"

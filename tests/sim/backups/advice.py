@@ -4,6 +4,7 @@ import math
 import re
 
 from sim.backups.application import live_at
+from sim.backups.rules import PRECISION_S
 
 ROUNDS = 4
 
@@ -108,6 +109,11 @@ class Operator:
         notes = re.findall(r"that, run: gossamer (.*)", site.run(site.list_job.command).text)
         if not notes:
             return self.world.violate("advice", "`backup list` does not say how to undo the flush")
+        for record, first_ms, last_ms in self.rules.list_windows():
+            if record.begun_s <= last_s <= record.latest_s and first_ms <= last_s * 1000 <= last_ms:
+                first_s = max(
+                    first_s, last_s - PRECISION_S
+                )  # an archive has the last moment before the flush
         present = application.read()
         with application.changed_by_others():
             run = site.run(notes[-1])

@@ -12,7 +12,7 @@ thread confirms that all writes up to a moment have arrived, and stores them:
 A late period is one whose writes arrived too late for their times to be known; no moment in it can be restored.
 
 Invariants: a moment can be restored only if the archiver was replicating every primary that held keys. An offset is
-acknowledged to the server only once a stored checkpoint covers it.
+acknowledged to a primary only once a stored checkpoint covers it.
 """
 
 from __future__ import annotations

@@ -19,7 +19,7 @@ from typing import Final
 
 from gossamer.base.copies import CONTINUES, UNRELATED, relation
 from gossamer.base.errors import CorruptError, NewerVersionError
-from gossamer.ops.backup.drops import take_census, write_census
+from gossamer.ops.backup.drops import for_recovery, take_census, write_census
 from gossamer.ops.backup.evidence import read_reports
 from gossamer.ops.backup.key_changes import OtherKey, refuse_other_key, warn_of_key
 from gossamer.ops.backup.records import (
@@ -403,7 +403,7 @@ class Backup:
             self.store, earlier, snapshot_state(manifest), self.reports, self.complete_slot_counts()
         )
         manifest.is_baseline = not self.census.drops and not catalog.unreadable
-        for line in self.census.messages(self.store, manifest.begun_ms):
+        for line in for_recovery(self.census, states).messages(self.store, manifest.begun_ms):
             self.print_line(f"{line}, which is pinned")
         if prepare is not None:
             prepare(earlier)

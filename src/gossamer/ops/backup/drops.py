@@ -322,10 +322,42 @@ def census_at(store: Store, states: Sequence[State], state: State) -> Census:
     return census
 
 
+def with_latest_source(drop: Drop, census: Census, states: Sequence[State]) -> Drop | None:
+    """Name the archive of an earlier backup instead of the drop's snapshot, if that has the keys at a later time."""
+    own = next((state for state in reversed(states) if state.backup.name == drop.backup), None)
+    if own is None:
+        return None
+    db_index = drop.db_index() if drop.db_index() >= 0 else fullest_database(own.backup)
+    for end in states[: states.index(own) : -1]:
+        window, name = end.window, end.backup.name
+        if window is None or window.snapshot_damage or end.backup.position_ms() > own.backup.position_ms():
+            continue
+        flush = worst_flush(window.flushes, db_index)
+        if (
+            flush
+            and FLUSH in drop.text
+            and own.at_ms < recovery_from(end.backup, window, flush).to_ms <= drop.at_ms
+        ):
+            return replace(drop, backup=name, to_latest=False)
+        precedes_loss = any(
+            (each.backup, each.at_ms) == (name, drop.at_ms) and each.is_after(window) for each in census.drops
+        )
+        if precedes_loss and not window.damage and not has_collapsed(own.key_count(), end.key_count()):
+            return replace(drop, backup=name, to_latest=True)
+    return drop
+
+
+def for_recovery(census: Census, states: Sequence[State]) -> Census:
+    """The census for messages, in which each drop names the last of these states that has its keys.
+
+    It lacks the drops whose backup is deleted or, after STORE/NAME, not among `states`.
+    """
+    drops = [with_latest_source(drop, census, states) for drop in census.drops]
+    return replace(census, drops=list(filter(None, drops)))
+
+
 def restorable_census(store: Store, states: Sequence[State], state: State) -> Census:
-    """Like `census_at`, without the drops whose backup is deleted or, after STORE/NAME, not among `states`."""
-    census, names = census_at(store, states, state), {each.backup.name for each in states}
-    return replace(census, drops=[drop for drop in census.drops if drop.backup in names])
+    return for_recovery(census_at(store, states, state), states)
 
 
 def drops_inside(end: State, after: Census) -> Iterator[Drop]:

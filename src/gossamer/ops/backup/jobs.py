@@ -20,7 +20,14 @@ from gossamer.ops.backup.create import (
     fetch_site,
     shards_to_save,
 )
-from gossamer.ops.backup.drops import census_at, counted, read_census, take_census, write_census
+from gossamer.ops.backup.drops import (
+    census_at,
+    counted,
+    read_census,
+    take_census,
+    with_latest_source,
+    write_census,
+)
 from gossamer.ops.backup.evidence import read_reports
 from gossamer.ops.backup.follow import follow
 from gossamer.ops.backup.listing import list_backups
@@ -86,6 +93,8 @@ def run_backup(source: Target, location: str, options: BackupOptions, document: 
         return UNHEALTHY
     census = read_census(store, manifest)
     if options.keep and census and (drop := census.emptied()) and drop.at_ms == census.at_ms:
+        states = states_of(store, read_catalog(store).of_system(manifest.system))
+        drop = with_latest_source(drop, census, states) or drop
         document["problems"] = [drop.describe(store)]
         print_error(f"the backup is stored, but {drop.describe(store)}")
         return UNHEALTHY

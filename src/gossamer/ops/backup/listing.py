@@ -188,6 +188,13 @@ def list_backups(
     return not stale and (is_reported or not (is_empty or damage or is_emptied))
 
 
+def archived_before_rotation_s(entries: list[ListedBackup]) -> float:
+    """Where the archives with another key end, but no later than the first backup with the given key."""
+    ends_ms = [each.window.periods()[-1][1] for each in entries if each.window and each.has_other_key]
+    rotated_ms = next((each.backup.begun_ms for each in entries if not each.has_other_key), 0)
+    return min(max(ends_ms, default=0), rotated_ms) / 1000
+
+
 def too_old(
     location: str,
     systems: dict[str, list[ListedBackup]],
@@ -197,7 +204,9 @@ def too_old(
     lines = []
     for name, entries in systems.items():
         begun_s, archived_s = newest_times_s(entries)
-        limits = ("backup", max(begun_s, archived_s), max_age_s), ("archive", archived_s, max_archive_age_s)
+        latest_s = max(begun_s, archived_s)
+        archived_s = archived_s or archived_before_rotation_s(entries)
+        limits = ("backup", latest_s, max_age_s), ("archive", archived_s, max_archive_age_s)
         for kind, newest_s, limit_s in limits:
             if limit_s is not None and (runtime.unix_time() - newest_s > limit_s or not newest_s):
                 age = duration_text(runtime.unix_time() - newest_s) + " old" if newest_s else "absent"

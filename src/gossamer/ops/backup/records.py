@@ -276,7 +276,11 @@ def authenticate(store: Store, backup: Manifest, key: bytes | None) -> None:
     if has_other_key(store, backup, key):
         catalog = read_catalog(store)
         usable = [each.name for each in catalog.of_system(backup.system) if catalog.fits(key, each)]
-        hint = f"; the key fits {store.where(usable[-1])}, which you can name" if usable else ""
+        hint = (
+            f"; the key fits {store.where(usable[-1])}, which you can name if you lack this backup's key"
+            if usable
+            else ""
+        )
         raise StoreError(
             f"{store.where(backup.name)}/{MANIFEST}: wrong key, or the manifest was changed{hint}"
         )

@@ -170,6 +170,7 @@ class ServerRestore:
             primary := unnamed_primary(self.router.failover_check)
         ):
             self.print_line(f"{self.target} is a replica: the keys go to its primary, {primary}")
+            options.recommend_address(primary)
         count = self.site.key_count(info_snapshot, options.into_db)
         if not (count and options.if_empty):
             self.site.check_writable()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 from collections.abc import Callable, Generator, Iterable
 from contextlib import closing, suppress
@@ -13,6 +14,7 @@ from gossamer.ops.backup.flushes import Request
 from gossamer.ops.backup.origins import Choice
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.key_names import pattern_text
+from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import (
     MARKER,
     DataError,
@@ -35,6 +37,8 @@ FIELDS_EXPIRED: Final = (
     "hashes with fields that have expired since they were saved (--ttl drop-all keeps them)"
 )
 
+SERVER_IN_TARGET: Final = re.compile(r"^(\w+://(?:[^/@]*@)?)?[^/@?]+(?=(/\d*)?(\?.*)?$)")
+
 
 @dataclass
 class BackupRestoreOptions(Choice):
@@ -54,6 +58,10 @@ class BackupRestoreOptions(Choice):
     connection_words: tuple[
         str, ...
     ] = ()  # the options that such a command needs to connect, without secrets
+
+    def recommend_address(self, address: Address) -> None:
+        """Name another server in recommended commands. An entry of the targets file stays, because it has the login."""
+        self.target_word = SERVER_IN_TARGET.sub(lambda found: f"{found[1] or ''}{address}", self.target_word)
 
     def command_for(self, paths: Iterable[str], ttl: str = "keep") -> str:
         """The command line that writes the keys of these files, and no others, into the target."""

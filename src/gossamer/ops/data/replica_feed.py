@@ -12,7 +12,8 @@ Invariant: the bytes returned by `read` end at `offset`; no byte is returned twi
 caught up with the server.
 
 The server treats acknowledged data as replicated (WAIT). A consumer that keeps data in memory for a while
-sets `stored_offset`, and nothing beyond it is acknowledged.
+sets `stored_offset`, and nothing beyond it is acknowledged to a primary. A replica gets the received offset,
+because only its shutdown waits for that, and its promotion ends the connection.
 """
 
 from __future__ import annotations
@@ -89,6 +90,7 @@ class ReplicaFeed:
         self.has_started = False  # the server has started the stream
         self.target_offset = -1  # the offset at which we have caught up; -1 while unknown
         self.stored_offset: int | None = None
+        self.is_from_replica = False  # as reported after the stream has started
         self.acknowledged = -1
         self.acknowledgement: list[str] = []  # the REPLCONF ACK for the current node, without the offset
         self.retry_limit = RetryLimit()
@@ -138,6 +140,7 @@ class ReplicaFeed:
     def note_connection(self, node: DiscoveredNode, info: Info) -> None:
         self.evidence = LinkEvidence(node.address, self.access, info, self.connect)
         self.evidence.share = 1.0
+        self.is_from_replica = False
         self.acknowledged_s = 0.0
 
     def begin_after(self, node: DiscoveredNode, replication_id: str, offset: int) -> None:
@@ -217,13 +220,15 @@ class ReplicaFeed:
             raise Unreachable(self.node.address, str(error)) from error
         if self.has_started:
             self.target_offset = status.info.history().offset
+            self.is_from_replica = status.is_replica
 
     def acknowledge(self, at_once: bool = False) -> None:
         """Send our offset, as replicas do each second: a server disconnects a silent replica."""
         now_s = runtime.monotonic()
         pause_s = 0.0 if at_once else ACKNOWLEDGE_S if self.is_live() else EAGER_S
-        offset = self.offset if self.stored_offset is None else self.stored_offset
-        is_due = now_s - self.acknowledged_s >= pause_s or self.stored_offset not in (None, self.acknowledged)
+        stored_offset = None if self.is_from_replica else self.stored_offset
+        offset = self.offset if stored_offset is None else stored_offset
+        is_due = now_s - self.acknowledged_s >= pause_s or stored_offset not in (None, self.acknowledged)
         if self.connection is not None and is_due and not self.is_silent:
             if self.evidence is not None and self.acknowledged_s:
                 self.evidence.pause_s = max(self.evidence.pause_s, now_s - self.acknowledged_s)
