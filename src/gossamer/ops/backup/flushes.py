@@ -75,6 +75,8 @@ class Recovery:
             event = f"{what} was flushed at {moment_text(self.until_ms, 'milliseconds')}"
         else:
             event = f"{what} lost keys between {moment_text(self.after_ms)} and {moment_text(self.until_ms)}"
+        if len(self.backup.shards) > 1:
+            event += ". A restore also brings back the keys that clients have since deleted in intact shards"
         overwrites = not {"--replace", "--exact"}.isdisjoint(request.options or ())
         action = "overwrite the target with" if overwrites else "get the missing keys from"
         return f"{event}. To {action} the last moment before that, run: {self.command(store, request)}"
