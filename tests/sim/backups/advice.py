@@ -111,9 +111,7 @@ class Operator:
             return self.world.violate("advice", "`backup list` does not say how to undo the flush")
         for record, first_ms, last_ms in self.rules.list_windows():
             if record.begun_s <= last_s <= record.latest_s and first_ms <= last_s * 1000 <= last_ms:
-                first_s = max(
-                    first_s, last_s - PRECISION_S
-                )  # an archive has the last moment before the flush
+                first_s = max(first_s, last_s - PRECISION_S)  # an archive has the last moment
         present = application.read()
         with application.changed_by_others():
             run = site.run(notes[-1])
