@@ -239,3 +239,14 @@ def test_the_advice_for_conflicts_names_the_primary_of_a_replica(form):
         text = site.run(f"restore {site.store} {target} --keys key --db 0 --key-file ~/backup.key").text
         assert site.run(re.search(r"in conflict, run: gossamer (.*)", text)[1]).status == 0
         assert site.system.call("GET", "key") == b"old"
+
+
+def test_an_archiver_that_is_killed_in_its_daily_backup_is_restarted_at_once():
+    with BackupWorld() as world:
+        calendar = Calendar(world, "single", "archiver")
+        first = calendar.site.archive()
+        calendar.events.kill_backup()
+        calendar.skip_to(8 * 3600, 1)
+        restarted_s = calendar.site.archive().begun_s
+        assert first.maker.status == 137 and restarted_s < first.begun_s + DAY_S + 60
+        assert calendar.calm_s > restarted_s

@@ -173,12 +173,16 @@ class Site:
     def skip_to(self, second, day=None):
         """Skip to a second of the day. It stops on the way for the archiver's restart, and for its daily backup."""
         goal_s = (self.first_day + (self.day() if day is None else day)) * DAY_S + second
-        if self.is_service_on and self.archiver and self.archiver.has_ended:
-            self.skip(self.service.restart_s)
+        self.await_restart()
         record = self.archive()
         if record and self.world.unix_time() < record.begun_s + DAY_S < goal_s:
             self.skip(record.begun_s + DAY_S + 1 - self.world.unix_time())
+            self.await_restart()
         self.skip(goal_s - self.world.unix_time())
+
+    def await_restart(self):
+        if self.is_service_on and self.archiver and self.archiver.has_ended:
+            self.skip(self.service.restart_s)
 
     def skip(self, seconds):
         """The archiver takes a skip for a pause, so no write may be on its way, nor the deletion of an expired key.

@@ -58,9 +58,9 @@ class Calendar:
         self.world.forget_ended(collects=day % 30 == 29)
 
     def skip_to(self, second, day):
+        self.site.skip_to(second, day)  # a fault may happen on the way
         if self.site.troubles or self.rules.is_disturbed or self.events.mend_link:
             self.calm_s = (self.site.first_day + day) * 86_400 + second + 60
-        self.site.skip_to(second, day)
 
     def happen(self, event, is_during_backup=False):
         site = self.site
