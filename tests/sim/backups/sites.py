@@ -31,7 +31,7 @@ class Mail(NamedTuple):
 class Site:
     def __init__(self, world, topology, setup):
         self.world, self.bucket, self.topology, self.setup = world, world.bucket, topology, setup
-        self.backup_job, self.list_job, self.verify_job = self.jobs = manual.crontab()
+        self.backup_job, self.list_job, self.verify_job = self.jobs = manual.crontab(setup != "nightly")
         if setup == "archiver":
             self.jobs = self.jobs[1:]
         self.service = None if setup == "nightly" else manual.archiver()
@@ -69,7 +69,8 @@ class Site:
         return TOPOLOGIES[self.topology](self.world, f"n{len(self.world.servers)}")
 
     def new_key(self):
-        return self.world.random.randbytes(32).hex()
+        self.bucket.keys.append(self.world.random.randbytes(32).hex())
+        return self.bucket.keys[-1]
 
     def keep_key(self, key):
         self.kept_keys.append(key)
@@ -100,7 +101,6 @@ class Site:
         machine = machine or self.machine
         run = self.world.start(manual.words_of(command, self.variables, machine.home))
         run.machine, run.is_job = machine, is_job
-        run.key = (machine.home / "backup.key").read_text()
         return run
 
     def run(self, command):
@@ -173,20 +173,27 @@ class Site:
     def skip_to(self, second, day=None):
         """Skip to a second of the day. It stops on the way for the archiver's restart, and for its daily backup."""
         goal_s = (self.first_day + (self.day() if day is None else day)) * DAY_S + second
-        if self.is_service_on and self.archiver and self.archiver.has_ended:
-            self.skip(self.service.restart_s)
+        self.await_restart()
         record = self.archive()
         if record and self.world.unix_time() < record.begun_s + DAY_S < goal_s:
             self.skip(record.begun_s + DAY_S + 1 - self.world.unix_time())
+            self.await_restart()
         self.skip(goal_s - self.world.unix_time())
 
+    def await_restart(self):
+        if self.is_service_on and self.archiver and self.archiver.has_ended:
+            self.skip(self.service.restart_s)
+
     def skip(self, seconds):
-        """The archiver takes a skip for a pause, so writes and expiry wait until it has caught up."""
+        """The archiver takes a skip for a pause, so no write may be on its way, nor the deletion of an expired key.
+
+        A group's follower forwards a write only after the next heartbeat has committed it.
+        """
         world = self.world
 
         def is_idle():
-            has_arrived = world.unix_time() - self.application.versions[-1].ended_s > 0.11
-            return has_arrived and world.now() - world.sent_s > 0.005
+            changed_s = max(self.application.versions[-1].ended_s, world.last_expiry_s())
+            return world.unix_time() - changed_s > 0.11 and world.now() - world.sent_s > 0.005
 
         self.supervise()
         if self.is_service_on:

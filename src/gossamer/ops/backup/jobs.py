@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 import threading
-from dataclasses import asdict, replace
+from dataclasses import replace
 from typing import Final
 
 from gossamer.base.errors import CorruptError
@@ -20,7 +20,14 @@ from gossamer.ops.backup.create import (
     fetch_site,
     shards_to_save,
 )
-from gossamer.ops.backup.drops import census_at, counted, read_census, take_census, write_census
+from gossamer.ops.backup.drops import (
+    census_at,
+    counted,
+    read_census,
+    take_census,
+    with_latest_source,
+    write_census,
+)
 from gossamer.ops.backup.evidence import read_reports
 from gossamer.ops.backup.follow import follow
 from gossamer.ops.backup.listing import list_backups
@@ -78,7 +85,7 @@ def run_backup(source: Target, location: str, options: BackupOptions, document: 
         return UNHEALTHY if planned.stale and options.keep else 0
     manifest = create_backup(source, store, options, print_line)
     document.update(
-        asdict(manifest), keys=manifest.key_count(), stored_bytes=manifest.stored_bytes(), problems=[]
+        manifest.document(), keys=manifest.key_count(), stored_bytes=manifest.stored_bytes(), problems=[]
     )
     if manifest.stale and not is_rescue(store, manifest, options):
         document["problems"] = [manifest.stale]
@@ -86,6 +93,8 @@ def run_backup(source: Target, location: str, options: BackupOptions, document: 
         return UNHEALTHY
     census = read_census(store, manifest)
     if options.keep and census and (drop := census.emptied()) and drop.at_ms == census.at_ms:
+        states = states_of(store, read_catalog(store).of_system(manifest.system))
+        drop = with_latest_source(drop, census, states) or drop
         document["problems"] = [drop.describe(store)]
         print_error(f"the backup is stored, but {drop.describe(store)}")
         return UNHEALTHY
@@ -173,12 +182,11 @@ def list_all(
     form: str,
     system: str = "",
     key_file: str = "",
+    max_archive_age_s: float | None = None,
 ) -> int:
-    return (
-        0
-        if list_backups(outcome, open_store(location), key, system, max_age_s, form, key_file)
-        else UNHEALTHY
-    )
+    store = open_store(location)
+    is_healthy = list_backups(outcome, store, key, system, max_age_s, form, key_file, max_archive_age_s)
+    return 0 if is_healthy else UNHEALTHY
 
 
 def prune(location: str, options: BackupOptions, document: Document) -> int:

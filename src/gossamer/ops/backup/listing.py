@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import time
 from contextlib import closing, suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.backup.archive import Window, archive_of, backup_damage, moment_text, window_text
@@ -72,7 +72,7 @@ class ListedBackup:
         periods = self.window.periods() if self.window else []
         flushes = [each.document(store, request) for each in self.recoveries]
         return {
-            **asdict(self.backup),
+            **self.backup.document(),
             "windows_ms": periods,
             "damage": self.damage,
             "flushes": flushes,
@@ -81,10 +81,14 @@ class ListedBackup:
 
 
 def inspect(store: Store, backup: Manifest) -> ListedBackup:
-    damage = backup_damage(store, backup)
-    if damage or not backup.follows:
+    window = archive_of(store, backup) if backup.follows else None
+    return listed_backup(store, backup, window)
+
+
+def listed_backup(store: Store, backup: Manifest, window: Window | None) -> ListedBackup:
+    damage = backup_damage(store, backup, window)
+    if damage or window is None:
         return ListedBackup(backup, None, damage)
-    window = archive_of(store, backup)
     return ListedBackup(backup, window if window.periods() else None, window.damage)
 
 
@@ -118,15 +122,19 @@ def list_backups(
     max_age_s: float | None,
     form: str,
     key_file: str = "",
+    max_archive_age_s: float | None = None,
 ) -> bool:
     """Print the backups as "text", "json" or "metrics". Returns whether the store is healthy."""
     location = without_passwords(store.location)
     catalog = read_catalog(store)
     backups = catalog.of_system(system) if system else catalog.backups
     check_key_fits_any(store, catalog, backups, key)
-    entries = [inspect(store, backup) for backup in backups]
-    systems: dict[str, list[ListedBackup]] = {}
     names = {each.name: name for name in catalog.systems() for each in catalog.of_system(name)}
+    listed_systems = sorted({names[each.name] for each in backups})
+    all_states = {name: states_of(store, catalog.of_system(name)) for name in listed_systems}
+    archives = {state.backup.name: state.archive for states in all_states.values() for state in states}
+    entries = [listed_backup(store, backup, archives[backup.name]) for backup in backups]
+    systems: dict[str, list[ListedBackup]] = {}
     for each in entries:
         if key is not None and each.backup.encrypted and not catalog.fits(key, each.backup):
             if decrypts(store, each.backup, key):
@@ -145,7 +153,7 @@ def list_backups(
             print_error(f"warning: this key cannot restore {newest.backup.name}, the newest backup of {name}")
         if newest.backup.stale:
             print_error(f"warning: backup {newest.backup.name} has stale data: {newest.backup.stale}")
-        states = states_of(store, catalog.of_system(name))
+        states = all_states[name]
         for line in doubtful_archives(store, states):
             print_error(line)
         censuses[name] = restorable_census(store, states, states[-1])
@@ -171,7 +179,7 @@ def list_backups(
     damage += [f"{location}/{each.backup.name}: {text}" for each in entries for text in each.damage]
     if damaged := [f"{location}/{each.backup.name}" for each in entries if each.damage]:
         damage.append(f"{DAMAGE_ADVICE}: {' '.join(damaged)}")
-    stale = [] if max_age_s is None else too_old(location, systems or {system: []}, max_age_s)
+    stale = too_old(location, systems or {system: []}, max_age_s, max_archive_age_s)
     for line in [*damage, *stale]:
         print_error(line)
     # A failure status would stop the metrics file from being updated.
@@ -180,18 +188,34 @@ def list_backups(
     return not stale and (is_reported or not (is_empty or damage or is_emptied))
 
 
-def too_old(location: str, systems: dict[str, list[ListedBackup]], max_age_s: float) -> list[str]:
+def archived_before_rotation_s(entries: list[ListedBackup]) -> float:
+    """Where the archives with another key end, but no later than the first backup with the given key."""
+    ends_ms = [each.window.periods()[-1][1] for each in entries if each.window and each.has_other_key]
+    rotated_ms = next((each.backup.begun_ms for each in entries if not each.has_other_key), 0)
+    return min(max(ends_ms, default=0), rotated_ms) / 1000
+
+
+def too_old(
+    location: str,
+    systems: dict[str, list[ListedBackup]],
+    max_age_s: float | None,
+    max_archive_age_s: float | None,
+) -> list[str]:
     lines = []
     for name, entries in systems.items():
-        newest_s = max(newest_times_s(entries))
-        if runtime.unix_time() - newest_s > max_age_s or not newest_s:
-            age = duration_text(runtime.unix_time() - newest_s) + " old" if newest_s else "absent"
-            where = f"{location}: {name}" if name else location
-            kind = " of current data" * bool(entries and entries[-1].backup.stale)
-            kind += " with this key" * bool(entries and entries[-1].has_other_key)
-            lines.append(
-                f"{where}: the newest backup{kind} is {age}; the limit is {duration_text(max_age_s)}"
-            )
+        begun_s, archived_s = newest_times_s(entries)
+        latest_s = max(begun_s, archived_s)
+        archived_s = archived_s or archived_before_rotation_s(entries)
+        limits = ("backup", latest_s, max_age_s), ("archive", archived_s, max_archive_age_s)
+        for kind, newest_s, limit_s in limits:
+            if limit_s is not None and (runtime.unix_time() - newest_s > limit_s or not newest_s):
+                age = duration_text(runtime.unix_time() - newest_s) + " old" if newest_s else "absent"
+                where = f"{location}: {name}" if name else location
+                detail = " of current data" * bool(entries and entries[-1].backup.stale)
+                detail += " with this key" * bool(entries and entries[-1].has_other_key)
+                lines.append(
+                    f"{where}: the newest {kind}{detail} is {age}; the limit is {duration_text(limit_s)}"
+                )
     return lines
 
 
