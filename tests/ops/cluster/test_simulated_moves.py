@@ -499,3 +499,45 @@ def test_an_atomic_move_hands_over_a_bounded_number_of_keys_at_a_time(slots, is_
         cluster.assert_whole(world.run(command))
         assert sorted(set(left)) == [4, 8, 12] and max(pipelines) <= 64
         assert cluster.target.value("DBSIZE") == 12
+
+
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("method", ["--atomic", "--no-atomic"])
+@pytest.mark.parametrize("shard", [0, 1], ids=["source", "target"])
+def test_a_reshard_waits_while_a_restarted_primary_expects_its_replica(shard, method):
+    with KitWorld() as world:
+        cluster = TwoShards(world, replicas=1, cluster_node_timeout=15_000)
+        primary, replica = cluster.shards[shard]
+        cluster.save()
+        replica.kill()
+        cluster.crash(primary)
+        world.later(3, replica.start)
+        cluster.assert_whole(cluster.reshard(f"--slots 1 {method}"))
+        assert "errorstat_TRYAGAIN" in primary.info("errorstats")
+        assert own_row(cluster.target).slot_count == 8193
+
+
+@pytest.mark.parametrize("ends", ["restart", "crash", "crash restart", "restart crash"])
+def test_keys_that_were_deleted_before_a_clean_restart_are_no_sign_of_a_crash(ends):
+    def kill_at_save(sock, data):
+        if b"BGSAVE" in data:
+            sock.process.kill()
+
+    with KitWorld() as world:
+        cluster = TwoShards(world, keys_in([0], 40))
+        cluster.save()
+        if ends == "restart crash":  # the keys move to a process that has started from a final snapshot
+            cluster.interrupt_reshard()
+            cluster.target.restart()
+            world.sleep(3)
+        world.before_request.append(kill_at_save)
+        assert cluster.reshard().status == 137
+        world.before_request.pop()
+        if "crash" in ends:
+            cluster.crash(cluster.target)
+        else:
+            assert cluster.call("DEL", *cluster.keys) == 40
+        if ends.endswith("restart"):
+            cluster.target.restart()
+            world.sleep(3)
+        assert cluster.reshard().status == ("crash" in ends)

@@ -9,21 +9,22 @@ import math
 from collections.abc import Sequence
 from typing import Final
 
-from gossamer.ops.cluster.known_owners import require_ready
+from gossamer.ops.cluster.known_owners import require_ready, send_when_accepted
 from gossamer.ops.cluster.plan import MigrationOptions, slot_groups
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_of
-from gossamer.ops.common.client import pairs, text_of
+from gossamer.ops.common.client import Word, pairs, text_of
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.refusals import is_login_error
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import attempts
 
 POLL_S: Final = 0.02
+ASK_AGAIN_S: Final = 1.0
 REPORT_S: Final = 5.0
 ATTEMPTS: Final = 3
 KEYS_AT_ONCE: Final = 50_000
 ENDED: Final = ("success", "failed", "cancelled")
-TRANSIENT: Final = ("cluster bus", "handover was aborted", "does not agree", "has restarted")
+TRANSIENT: Final = ("cluster bus", "handover was aborted", "does not agree")
 HANDOVER: Final = "slot handover"
 HANDSHAKE: Final = "error during handshake to target: -"
 
@@ -91,14 +92,18 @@ def move_atomically(
     Returns False if the slots are to move key by key instead: MIGRATE uses the tool's login, not the source's.
     """
     bounds = [bound for pair in ranges_of(slots) for bound in pair]
-    attempt = 0
+    request: list[Word] = ["MIGRATESLOTS", "SLOTSRANGE", *bounds, "NODE", target.node_id]
+    attempt, timeout_s = 0, migration.timeout_ms / 1000
     while True:
         attempt += 1
-        source.cluster("MIGRATESLOTS", "SLOTSRANGE", *bounds, "NODE", target.node_id)
-        wait_until_idle(session, migration, source, target)
-        target.read()
-        if target.slots().issuperset(slots):
-            return True
+        for _ in attempts(timeout_s, ASK_AGAIN_S):
+            send_when_accepted(source, [request], timeout_s)
+            wait_until_idle(session, migration, source, target)
+            target.read()
+            if target.slots().issuperset(slots):
+                return True
+            if not handshake_error(source).startswith("TRYAGAIN"):
+                break
         if refusal := login_refusal(source):
             problem = f"{target} refuses the masteruser and masterauth of {source} ({refusal})"
             if migration.atomic:
@@ -113,9 +118,14 @@ def move_atomically(
         require_ready(source, target, slots)
 
 
+def handshake_error(source: Member) -> str:
+    """The error with which the target has refused the source's last migration; else empty."""
+    return "".join(text_of(job["message"]) for job in jobs_of(source)[:1]).partition(HANDSHAKE)[2]
+
+
 def login_refusal(source: Member) -> str:
     """The target's error, if the source's last migration ended at the login or for lack of rights; else empty."""
-    error = "".join(text_of(job["message"]) for job in jobs_of(source)[:1]).partition(HANDSHAKE)[2]
+    error = handshake_error(source)
     # Before a login, a server refuses a long request as "unauthenticated".
     is_refused = error.startswith("NOPERM") or "unauthenticated" in error
     return error if is_refused or is_login_error(error.encode(errors="replace")) else ""

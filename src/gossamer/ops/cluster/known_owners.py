@@ -11,11 +11,12 @@ from typing import Final
 
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text, slots_of
 from gossamer.ops.common import runtime
-from gossamer.ops.common.client import Refused
+from gossamer.ops.common.client import Refused, Word
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.waiting import attempts, retry_refused, wait_for
 
 GOSSIP_S: Final = 15.0
+RETRY_S: Final = 0.2
 CLAIM_POLL_S: Final = 0.001  # a new owner announces itself at once
 NOT_HEARD_OF: Final = ("Unknown node", "not a master")  # errors of SETSLOT
 
@@ -36,6 +37,18 @@ def require_ready(source: Member, target: Member, slots: Sequence[int]) -> None:
     if obstacle(source, target, slots) and not wait_for(is_ready, GOSSIP_S):
         if reason := obstacle(source, target, slots):
             raise Stop(f"\n[ERR] {reason}. Check the cluster bus, and run the same command again.")
+
+
+def send_when_accepted(
+    member: Member, requests: Sequence[Sequence[Word]], timeout_s: float, but: str = ""
+) -> None:
+    """`cluster_each`, repeated after TRYAGAIN: a restarted node moves no slot until its replicas have reported."""
+    retry_refused(
+        lambda: member.cluster_each(requests, but),
+        lambda error: error.code() == "TRYAGAIN",
+        timeout_s,
+        RETRY_S,
+    )
 
 
 def obstacle(source: Member, target: Member, slots: Sequence[int]) -> str:

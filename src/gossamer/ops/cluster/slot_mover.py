@@ -36,6 +36,7 @@ from gossamer.ops.cluster.known_owners import (
     listed_slots,
     require_claim_heard,
     require_ready,
+    send_when_accepted,
     tell_owner,
     unknown_owners,
 )
@@ -411,7 +412,7 @@ class Mover:
         """Valkey gives its replicas 2 s for a SETSLOT. If they were only slow, it is sent again."""
         requests = [("SETSLOT", slot, state, peer.node_id) for slot in slots]
         try:
-            member.cluster_each(requests, but)
+            send_when_accepted(member, requests, self.migration.timeout_ms / 1000, but)
         except Refused as error:
             replicas = self.view.replicas_of(member.node_id)
             position = position_of(member) if replicas and error.code() == "NOREPLICAS" else None
