@@ -89,3 +89,20 @@ def test_the_nodes_of_a_drained_shard_are_no_sign_of_lost_keys():
 def test_a_replica_that_a_failover_has_left_behind_is_not_promoted_too():
     commands = check("doctor-dead-primary", "crash:s2@s2 REPLICAOF#1").commands
     assert sum(each.startswith("failover ") for each in commands) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "fault"),
+    [
+        ("create", "crash:a0@b0 CLUSTER MEET#1"),
+        ("reshard-valkey", "restart:a0@b0 CLUSTER SETSLOT NODE#1"),
+    ],
+)
+def test_a_fault_that_once_broke_a_rule_breaks_none(name, fault):
+    check(name, fault)
+
+
+@pytest.mark.slow
+def test_a_primary_that_restarts_while_its_replica_is_cut_off_may_serve_its_snapshot():
+    check("add-replica", "isolate:a1@n0 CLUSTER MEET#1", "crash:a0@iteration#5", seed=129)

@@ -75,6 +75,7 @@ class Injector:
         self.delivered = {}  # the last change, by the server that has not read it yet
         self.down = []  # until the scenario brings them back
         self.crashed = []
+        self.recovering = {}  # by crashed server, until it serves in its cluster again: the time of the crash
         self.held_down = set()  # an operator keeps them from restarting
         self.over_at_s = 0.0
         self.outage_s = 3 * self.world.failure_s
@@ -95,6 +96,8 @@ class Injector:
 
     def after_iteration(self, server, lines):
         change = self.delivered.pop(server, "")
+        if lines and server in self.recovering and any("Cluster state changed: ok" in line for line in lines):
+            self.excuse_lone_start(server, self.recovering.pop(server))
         if self.is_armed:
             if self.pending and self.pending[0].step.startswith("iteration#"):
                 self.reach("iteration")
@@ -147,11 +150,18 @@ class Injector:
         while (left_s := self.over_at_s - self.world.now()) > 0:
             self.world.sleep(left_s)
 
-    def endanger(self, server, level):
+    def endanger(self, server, level, until_s=None):
         """Excuse the writes to its shard that have not reached this level. A quorum needs no excuse."""
         for model in self.scenario.models:
             if server in model.system.servers and not model.system.has_quorum:
-                model.allow_loss(level, self.world.now() + self.outage_s + 0.5, server)
+                model.allow_loss(level, until_s or self.world.now() + self.outage_s + 0.5, server)
+
+    def excuse_lone_start(self, server, crashed_s):
+        """A restarted primary serves its snapshot if it reaches no replica; see "When a primary restarts"."""
+        others = self.incidents.shard_of(server) - {server}
+        if others and server not in self.incidents.replicas:
+            if all(each.is_frozen or each.is_isolated for each in others):
+                self.endanger(server, SAVED, crashed_s)
 
     def silence(self, server):
         """It keeps its memory, so it loses writes only if a replica replaces it."""
@@ -162,6 +172,7 @@ class Injector:
     def lose_memory(self, server, is_back_at_once):
         """Redis makes its replicas copy the snapshot that it has restarted from. A Gossamer cluster node yields."""
         self.crashed.append(server)
+        self.recovering[server] = self.world.now()
         self.incidents.on_failure(server, CRASH)
         file = (server.directory / CONFIG_FILE).read_text()
         is_guarded = re.search(

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import attempts
 from gossamer.resp.reply_reader import ErrorReply
@@ -21,17 +21,25 @@ POLL_S: Final = 1.0
 
 
 def is_banned(node: Member, members: Sequence[Member]) -> bool:
-    """Whether one of the members bans a node. Their views must be current.
+    """Whether one of the members bans a node.
 
     They are not asked if they know the node, or may be about to: CLUSTER FORGET would then remove it.
     """
     others = [member for member in members if member.node_id != node.node_id]
-    if any(each.node_id == node.node_id for member in others for each in member.known):
+    if is_joining(node, others) or not has_been_member(node):
         return False
-    if any("handshake" in each.flags for member in (node, *others) for each in member.known):
-        return False
+    for member in (
+        node,
+        *others,
+    ):  # in this order, a MEET that the node has completed shows on the other side
+        member.read()
     replies = (member.connection.call_each([["CLUSTER", "FORGET", node.node_id]])[0] for member in others)
-    return has_been_member(node) and any(not isinstance(reply, ErrorReply) for reply in replies)
+    return not is_joining(node, others) and any(not isinstance(reply, ErrorReply) for reply in replies)
+
+
+def is_joining(node: Member, others: Sequence[Member]) -> bool:
+    is_known = any(each.node_id == node.node_id for member in others for each in member.known)
+    return is_known or any("handshake" in each.flags for member in (node, *others) for each in member.known)
 
 
 def has_been_member(node: Member) -> bool:
@@ -55,8 +63,6 @@ def renew_id(session: Session, node: Member) -> None:
 def wait_out_bans(session: Session, nodes: Sequence[Member], members: Sequence[Member]) -> None:
     """For nodes whose IDs are part of a plan. Raises Stop if a ban does not end."""
     for waited_s in attempts(BAN_S + GOSSIP_S, POLL_S):
-        if waited_s:
-            ClusterView([*nodes, *members]).reread()
         if not (nodes := [node for node in nodes if is_banned(node, members)]):
             return
         if not waited_s:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
-from gossamer.ops.cluster.move_checks import product_of, write_calls
+from gossamer.ops.cluster.move_checks import write_calls
 from gossamer.ops.cluster.moved_keys import ADDS_NO_KEYS, HANDOVER_REQUESTS, IF_CLEAN, Baseline, Risk
 from gossamer.ops.cluster.old_snapshots import has_old_history, has_old_keys
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
@@ -124,8 +124,9 @@ def seems_planned(heir: Member, baseline: Baseline) -> bool:
 
 
 def inherits_open_slots(replica: Member) -> bool:
-    product, version, _ = product_of(replica)
-    return (product == "valkey" and not version.startswith("7.")) or bool(status_of(replica).quorum.state)
+    """Valkey's replicas do from version 8 on, and so do those of Gossamer in its Valkey modes."""
+    version = replica.info("server").get("valkey_version")
+    return bool(version and not version.startswith("7.")) or bool(status_of(replica).quorum.state)
 
 
 def may_have_inherited(view: ClusterView, heir: Member) -> bool:
