@@ -132,7 +132,9 @@ def reshard(line: Line) -> Job:
 
     line.after_seed(0)
     given = line.arguments
-    return lambda session: run_reshard(session, line.migration(), given.sources, given.to, given.slots)
+    return lambda session: run_reshard(
+        session, line.migration(), given.sources, given.to, given.slots, given.ranges or ()
+    )
 
 
 def rebalance(line: Line) -> Job:
@@ -164,7 +166,8 @@ def rolling(line: Line) -> Job:
     from gossamer.ops.cluster.rolling import run_rolling
 
     line.after_seed(0)
-    return lambda session: run_rolling(session, line.arguments.restart_command, line.arguments.allows_loss)
+    given = line.arguments
+    return lambda session: run_rolling(session, given.restart_command, given.allows_loss, given.min_uptime_s)
 
 
 def call(line: Line) -> Job:
@@ -334,7 +337,7 @@ SUBCOMMANDS: Final = (
         "rolling HOST:PORT --restart-command COMMAND",
         "restart all nodes, one at a time",
         rolling,
-        [option.RESTART_COMMAND, option.ALLOW_LOSS, WAIT, option.JOURNAL],
+        [option.RESTART_COMMAND, option.MIN_UPTIME, option.ALLOW_LOSS, WAIT, option.JOURNAL],
         "10.0.0.1:7000 --restart-command 'ssh {host} systemctl restart redis'",
         Writes.SERVERS | Writes.PROCESSES,
         needs=f"{CHANGES} client|list",

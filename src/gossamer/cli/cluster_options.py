@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.cli.options import Means, Option, flag
-from gossamer.cli.values import duration_ms, duration_s, number, positive
+from gossamer.cli.values import duration_ms, duration_s, number, positive, slot_ranges
 
 
 def pairs(text: str) -> list[tuple[str, str]]:
@@ -195,6 +195,14 @@ RESHARD: Final = (
     Option("--from", dest="sources", type=names, action="extend", metavar="ID,...|all", help="source nodes"),
     Option("--to", default="", metavar="ID", help="the receiving node"),
     Option("--slots", type=int, default=0, metavar="N", help="how many slots to move", overridable=True),
+    Option(
+        "--ranges",
+        type=slot_ranges,
+        action="extend",
+        metavar="FIRST-LAST,...",
+        help="move these slots, unless the receiving node has them already",
+        not_with="--from --slots",
+    ),
 )
 REBALANCE: Final = (
     Option(
@@ -232,6 +240,14 @@ RESTART_COMMAND: Final = Option(
     required=True,
     metavar="COMMAND",
     help="shell command that restarts the node at {host} and {port}",
+)
+MIN_UPTIME: Final = Option(
+    "--min-uptime",
+    dest="min_uptime_s",
+    default=0.0,
+    type=duration_s,
+    metavar="DURATION",
+    help="skip the nodes that have restarted within this time",
 )
 ALLOW_LOSS: Final = flag(
     "--allow-loss",

@@ -14,7 +14,7 @@ from gossamer.cli.connection import access_of, checked_word
 from gossamer.cli.key_encoding import KEY_ENCODING
 from gossamer.cli.options import JSON_HELP, PROGRESS, Arguments, Means, Option, UsageError, check_output, flag
 from gossamer.cli.subcommand import Subcommand, Writes
-from gossamer.cli.values import number, size_bytes
+from gossamer.cli.values import number, size_bytes, slot_ranges
 from gossamer.ops.common.amounts import number_of
 
 if TYPE_CHECKING:
@@ -64,18 +64,6 @@ def added_seconds(text: str) -> int:
         return int(text)
     except ValueError:
         raise argparse.ArgumentTypeError(NOT_THE_PASSWORD) from None
-
-
-def slot_ranges(text: str) -> list[tuple[int, int]]:
-    """Read `0-5460,10000`: the slots of one file."""
-    ranges = []
-    for part in text.split(","):
-        first, _, last = part.partition("-")
-        pair = number(first), number(last or first)
-        if not pair[0] <= pair[1] < 16384:
-            raise argparse.ArgumentTypeError(f"no such slots: {part}")
-        ranges.append(pair)
-    return ranges
 
 
 def failures() -> tuple[type[Exception], ...]:

@@ -68,3 +68,15 @@ def positive(text: str) -> int:
     if number(text) == 0:
         raise ArgumentTypeError("must be at least 1")
     return number(text)
+
+
+def slot_ranges(text: str) -> list[tuple[int, int]]:
+    """Parse `0-5460,10000`."""
+    ranges = []
+    for part in text.split(","):
+        first, _, last = part.partition("-")
+        pair = number(first), number(last or first)
+        if not pair[0] <= pair[1] < 16384:
+            raise ArgumentTypeError(f"no such slots: {part}")
+        ranges.append(pair)
+    return ranges

@@ -9,8 +9,10 @@ import pytest
 from sim.tools.histories import check, scenarios, single_faults
 from sim.tools.kit import KitWorld
 from sim.tools.model import Model
+from sim.tools.scenarios.failover import save_setting
 from sim.tools.scenarios.members import KEYS, cluster_of, shard_with
-from sim.tools.systems import Cluster, own_row, table_of
+from sim.tools.systems import Cluster, Replicated, own_row, table_of
+from sim.tools.world import HOST
 
 pytestmark = pytest.mark.slow
 KILLED = 137
@@ -43,11 +45,8 @@ def kill_at(world, line, word, count=1):
     lose_journals(world)
 
 
-@pytest.mark.sample(3)
-@pytest.mark.parametrize(
-    "name", ["create", "add-replica", "add-primary", "del-node", "forget", "move", "rolling"]
-)
-def test_a_job_resumes_from_the_cluster_after_a_kill_at_any_step(name, all_cases, monkeypatch):
+def check_kills(name, resume, all_cases, monkeypatch):
+    """After a kill at each step, `resume` gets the scenario without its journals, and returns the last run."""
     kills = [case for case in single_faults(name) if case.faults[0].startswith("kill-tool")]
     operate = scenarios()[name].operate
 
@@ -56,16 +55,90 @@ def test_a_job_resumes_from_the_cluster_after_a_kill_at_any_step(name, all_cases
         if scenario.last.status == KILLED:
             scenario.injector.wait_until_over()
             lose_journals(scenario.world)
-            operate(scenario)
-            if "To finish an interrupted move" in scenario.last.text:
-                (words,) = scenario.advice_in(scenario.last)
-                scenario.last = scenario.world.run(words, "yes\n")
-            if NOTHING_LEFT.search(scenario.last.text):
-                scenario.last.status = 0
+            scenario.last = resume(scenario)
 
     monkeypatch.setattr(scenarios()[name], "operate", operate_and_move_on)
     for case in kills if all_cases else random.sample(kills, 1):
         check(name, *case.faults)
+
+
+@pytest.mark.sample(3)
+@pytest.mark.parametrize(
+    "name",
+    [
+        *("create", "add-replica", "add-primary", "del-node", "forget", "move", "rolling"),
+        *("quorum-remove", "quorum-force"),
+    ],
+)
+def test_a_job_resumes_from_the_servers_after_a_kill_at_any_step(name, all_cases, monkeypatch):
+    def resume(scenario):
+        scenario.operate()
+        run = scenario.last
+        if re.search("To finish an interrupted move|If its removal was interrupted", run.text):
+            (words,) = scenario.advice_in(run)
+            run = scenario.world.run(words, "yes\n")
+        if NOTHING_LEFT.search(run.text):
+            run.status = 0
+        return run
+
+    check_kills(name, resume, all_cases, monkeypatch)
+
+
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("name", ["reshard", "reshard-keys", "reshard-batches", "reshard-no-replicas"])
+def test_a_reshard_resumes_with_the_ranges_that_it_has_printed(name, all_cases, monkeypatch):
+    def resume(scenario):
+        (ranges,) = re.findall(r"--ranges \S+", scenario.last.text)
+        line = re.sub(r"--from \S+", ranges, scenario.command()).replace("--slots 2", "")
+        if (run := scenario.world.run(line)).status:
+            scenario.follow_advice(run)
+            run = scenario.world.succeed(line)
+        assert int(scenario.primaries[1].info("persistence")["rdb_saves"]) > 1  # the first is the model's
+        return run
+
+    check_kills(name, resume, all_cases, monkeypatch)
+
+
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("kind", ["", "-force", "-quorum", "-sentinel", "-group", "-cluster"])
+def test_a_failover_is_finished_with_resume(kind, all_cases, monkeypatch):
+    def resume(scenario):
+        run = scenario.world.succeed(f"{scenario.command()} --resume")
+        for port in re.findall(r":(\d+) has replica-priority", run.text):
+            save_setting(scenario.world.server_at(int(port)), "replica-priority", 100)
+        assert scenario.primary() is scenario.successor
+        return run
+
+    check_kills(f"failover{kind}", resume, all_cases, monkeypatch)
+
+
+def test_a_repeated_failover_advises_resume_which_keeps_an_intended_chain(world):
+    old, new, other, chained = Replicated(world, 3).servers
+    chained.value("REPLICAOF", HOST, other.port)
+    assert world.until(lambda: other.info()["connected_slaves"] == "1")
+    kill_at(world, f"failover {old} --to {new} --yes", b"REPLICAOF")
+    world.sleep(3)
+    for goal in ("--step-down", f"--to {new}"):
+        assert "add --resume" in world.succeed(f"failover {old} {goal} --yes").text
+    world.succeed(f"failover {old} --resume --yes")
+    assert [int(each.info()["master_port"]) for each in (old, other, chained)] == [
+        new.port,
+        new.port,
+        other.port,
+    ]
+
+
+def test_a_rolling_restart_skips_the_nodes_that_have_restarted_since_it_began(world):
+    cluster = cluster_of(world, "a0 a1")
+    model = Model(cluster, KEYS)
+    world.sleep(10)
+    line, began_s = f"cluster rolling {cluster} --restart-command 'restart {{port}}' --yes", world.now()
+    kill_at(world, line, b"FAILOVER")
+    assert "--min-uptime" in world.runs[-1].text
+    before = {each: each.info("server")["run_id"] for each in cluster.servers}
+    world.succeed(f"{line} --min-uptime {world.now() - began_s + 2:.0f}s")
+    assert [each.name for each in before if each.info("server")["run_id"] != before[each]] == ["a0"]
+    assert not model.differences()
 
 
 @pytest.mark.sample(1)

@@ -12,7 +12,13 @@ from typing import Final
 
 from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.admin.failover import agreed, declined, save_role
-from gossamer.ops.admin.group_members import GROUP_NAME, connect_member, set_list, wait_until_online
+from gossamer.ops.admin.group_members import (
+    GROUP_MEMBERS,
+    GROUP_NAME,
+    connect_member,
+    set_list,
+    wait_until_online,
+)
 from gossamer.ops.admin.quorum_group import CHECK_THIS_HOST, Participant, QuorumGroup, groups_in
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, require_status, wait_for_status
@@ -25,6 +31,7 @@ from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, address_named, open_system
 from gossamer.ops.common.targets import Address, Target, TargetError, parse_address
 from gossamer.ops.common.waiting import attempts
+from gossamer.ops.monitor.alert import typed
 from gossamer.ops.topology.promotion import force_quorum, promote_in_cluster
 from gossamer.ops.topology.successor import choose_successor
 
@@ -246,7 +253,8 @@ def run_remove(session: Session, target: Target, name: str) -> int:
             journal.end()
             session.print_line(f"[OK] An earlier run has removed {name}.")
             return 0
-        if not named and (begun or kept != listed):
+        is_listed = any(is_at(each, name) for server in opened.servers for each in quorum_of(server).listed())
+        if not named and listed and (begun or is_listed):
             # It never joined, a forced group left it behind, or an earlier run was killed.
             if not agreed(session, f"{name} is no member, and is removed from group-members"):
                 return declined(session)
@@ -255,6 +263,13 @@ def run_remove(session: Session, target: Target, name: str) -> int:
             journal.end()
             session.print_line(f"[OK] group-members is {','.join(map(str, kept))}")
             return 0
+        if not named and listed:
+            members = [each.parsed_address() for each in primaries[0].status.members]
+            value = ",".join(str(each) for each in members if each)
+            session.print_line(
+                "*** If its removal was interrupted on another machine, save the list of the members with "
+                f"{typed('config', 'set', primaries[0].server, GROUP_MEMBERS, value)}."
+            )
         if len(named) != 1:
             raise Stop(
                 f"[ERR] {number_of(len(named), 'member is', 'members are')} named {name}: "
@@ -319,7 +334,8 @@ def run_force(session: Session, target: Target) -> int:
         if not groups:
             raise Stop(
                 "[ERR] No shard has lost the majority of its members, so nothing needs to be forced. "
-                "`gossamer failover` replaces a primary without loss."
+                "`gossamer failover` replaces a primary without loss; with --resume, it saves the roles that an "
+                "interrupted run has left."
             )
         return max(force_group(session, group, is_cluster, journal) for group in groups)
 
@@ -337,7 +353,8 @@ def already_forced(groups: list[QuorumGroup], journal: Journal) -> QuorumGroup |
                 f"[ERR] An earlier run found the longest log on {begun.get('holder')}, which does not answer. Start "
                 f"it, and run the same command again. If it is gone for good too, first delete {journal.path}."
             )
-    return None
+    # Without a journal: only a forced group has fewer than three members.
+    return next((group for group in groups if 0 < len(group.best().status.members) < MEMBERS_MIN), None)
 
 
 def choose_survivor(session: Session, group: QuorumGroup) -> InspectedServer:

@@ -1,7 +1,8 @@
 """`reshard`: moves a number of slots to one node.
 
 Owns the questions about missing options, the choice of slots, and the plan, which is printed and kept in a
-journal file (`move_job.py`): after a killed run, the same command makes only the remaining moves.
+journal file (`move_job.py`): after a killed run, the same command makes only the remaining moves. The nodes cannot
+tell how many slots a run has moved, so without the journal the user names the slots of the printed plan.
 """
 
 from __future__ import annotations
@@ -20,21 +21,30 @@ from gossamer.ops.cluster.plan import (
     moves_json,
 )
 from gossamer.ops.cluster.search_warnings import warn_before_moves
-from gossamer.ops.cluster.slot_mover import Mover
-from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.cluster.slot_mover import Mover, resumable
+from gossamer.ops.cluster.view import SETTLE_S, ClusterView, Member, ranges_text
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.console import ask
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.waiting import wait_for
 
 TRIES: Final = 10  # how often a question is repeated after an invalid answer
 
 
-def run_reshard(session: Session, migration: MigrationOptions, names: list[str], to: str, slots: int) -> int:
-    """Move `slots` slots from the nodes `names` to the node `to`. The user is asked for what is missing."""
+def run_reshard(
+    session: Session,
+    migration: MigrationOptions,
+    names: list[str],
+    to: str,
+    slots: int,
+    ranges: Sequence[tuple[int, int]],
+) -> int:
+    """Move `slots` slots from the nodes `names`, or the `ranges`, to the node `to`. Asks for what is missing."""
     options = session.options
-    words = [*map(str, options.seeds), *names, to, str(slots)]
+    named = sorted({slot for first, last in ranges for slot in range(first, last + 1)})
+    words = [*map(str, options.seeds), *names, to, ranges_text(named) + " named" if named else str(slots)]
     journal = Journal("reshard", words, options.journal)
     with journal.open_view(session) as view:
         mover = Mover(session, migration, view, "lines")
@@ -43,14 +53,40 @@ def run_reshard(session: Session, migration: MigrationOptions, names: list[str],
             if options.dry_run:
                 report_moves(session, view, job.remaining())
             return 0
+        if named and not options.dry_run:
+            with resumable():
+                mover.wait_for_earlier_run(view.primaries())
+                wait_for(view.settled, SETTLE_S)
         if not check(session, view).is_healthy():
             session.print_error("*** Please fix your cluster problems before resharding")
+            if view.open_slots():
+                session.print_error(
+                    f"*** After a reshard on another machine, run `gossamer cluster fix {view.members[0]}`. Then "
+                    "pass the --ranges that the reshard has printed: --slots would move the full number again."
+                )
             return 1
-        count = ask_count(slots)
+        count = len(named) or ask_count(slots)
         target = ask_target(session, view, to)
-        sources = ask_sources(session, view, target, names)
-        moves = choose_slots(sources, target, count)
+        if named:
+            sources = [m for m in view.primaries() if m is not target and not m.slots().isdisjoint(named)]
+            moves = [
+                Move(slot, source.node_id, target.node_id)
+                for source in sources
+                for slot in sorted(source.slots().intersection(named))
+            ]
+            if len(moves) < count:  # the run that has moved the others may not have saved the nodes
+                for former_owner in view.primaries():
+                    mover.record_transfer(former_owner, target)
+            count = len(moves)
+        else:
+            sources = ask_sources(session, view, target, names)
+            moves = choose_slots(sources, target, count)
         report_plan(session, view, sources, target, moves, count)
+        if moves and not named:
+            session.print_line(
+                "  To resume on another machine, replace --from and --slots with "
+                f"--ranges {ranges_text(move.slot for move in moves)}"
+            )
         if options.dry_run:
             return 0
         if not session.agreed("Do you want to proceed with the proposed reshard plan (yes/no)? "):

@@ -2,7 +2,7 @@
 
 Owns the order: replicas first; before a primary is restarted, its best replica takes over. Each node is
 restarted by the user's shell command. A journal file records which nodes are done, so the next run continues after
-a killed one.
+a killed one. Without it, the nodes' uptimes tell, once the user has said how long ago that run began.
 """
 
 from __future__ import annotations
@@ -30,10 +30,11 @@ from gossamer.ops.topology.successor import (
 from gossamer.system.programs import quote_word
 
 PLACEHOLDERS: Final = ("host", "port", "id")
+IF_DOWN: Final = "If {} is down now, start it yourself"
 NO_SUCCESSOR: Final = "No other replica could take over during the restart: add one, or change that setting."
 
 
-def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
+def run_rolling(session: Session, command: str, allows_loss: bool, min_uptime_s: float) -> int:
     options = session.options
     journal = Journal("rolling", [*map(str, options.seeds), command], options.journal)
     with journal.open_view(session) as view:
@@ -45,8 +46,12 @@ def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
         view.refuse_absent()
         journaled = journal.read().get("done")
         done = [str(node_id) for node_id in journaled] if isinstance(journaled, list) else []
+        recent = [m for m in view.members if min_uptime_s and uptime_of(m) < min_uptime_s]
+        for member in recent:
+            await_return(session, view, member, "")
         if not done and not check(session, view, quiet=True).is_healthy():
             return 1
+        done += [member.node_id for member in recent if member.node_id not in done]
         order = [m for m in view.members if not m.is_primary] + view.primaries()
         order = [member for member in order if member.node_id not in done]
         report_order(session, view, order, len(done), command)
@@ -91,6 +96,10 @@ def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
         return 0
 
 
+def uptime_of(member: Member) -> int:
+    return member.info("server").required_number("uptime_in_seconds")
+
+
 def refuse_unsaved(member: Member) -> None:
     if quorum_of(member).is_unsaved and member.info("server").get("config_file"):
         raise Stop(f"[ERR] {member} would restart without durability quorum: run CONFIG REWRITE on it first.")
@@ -130,6 +139,10 @@ def report_order(session: Session, view: ClusterView, order: list[Member], done:
             how = "primary WITHOUT a replica: its slots pause"
         session.print_line(f"  {number}. {member} ({how})")
         session.print_line(f"     {command_for(member, command)}")
+    if not done:
+        session.print_line(
+            "To resume a run of another machine, pass the time since its start as --min-uptime."
+        )
     session.document["order"] = [str(member) for member in order]
 
 
@@ -152,7 +165,7 @@ def restart(session: Session, view: ClusterView, member: Member, command: str) -
         raise info.lacks("run_id")
     command = command_for(member, command)
     session.print_line(f">>> Restarting {member}: {command}")
-    advice = f"If {member} is down now, start it yourself"
+    advice = IF_DOWN.format(member)
     try:
         status = runtime.run_shell(command)
     except KeyboardInterrupt as interrupt:
@@ -160,10 +173,15 @@ def restart(session: Session, view: ClusterView, member: Member, command: str) -
         raise
     if status != 0:
         raise Stop(f"[ERR] The command ended with status {status}. {advice}{RESUME}")
+    await_return(session, view, member, before)
+
+
+def await_return(session: Session, view: ClusterView, member: Member, before: str) -> None:
+    """Wait until `is_back`. `before` is the run ID of its former process. Raises Stop."""
     shard = [member, view.find(member.me.primary) or member]
     if not wait_for_work(session, lambda: is_back(session, view, member, before), shard):
         raise Stop(
-            f"[ERR] {member} did not come back within {session.options.wait_s:.0f} s. {advice}{RESUME}"
+            f"[ERR] {member} did not come back within {session.options.wait_s:.0f} s. {IF_DOWN.format(member)}{RESUME}"
         )
 
 
