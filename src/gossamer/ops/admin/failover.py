@@ -971,8 +971,21 @@ def release_all(session: Session, promotion: SentinelPromotion) -> None:
     """`finish_with_sentinels` without a journal. Any server may be paused, and none knows its former priority."""
     with open_system(promotion.target, session.connect) as opened:
         answering = [server.address for server in opened.servers]
+    primary = promotion.primary()
+    if primary in answering:
+        primary = promotion.release(primary)
+
+    def is_replica(address: Address) -> bool:
+        return promotion.on(address, status_of).is_replica
+
     for address in answering:
-        promotion.release(address)
+        # A second primary may be the newer one, so only the Sentinels demote it.
+        if address != primary and not wait_for(partial(is_replica, address), session.options.wait_s):
+            raise Stop(f"[ERR] {primary} and {address} both act as primaries: see `gossamer doctor`.")
+        promotion.send(address, "CLIENT", "UNPAUSE")
+        promotion.on(
+            address, lambda link: save_role(session, InspectedServer(DiscoveredNode(link.address), link))
+        )
         reply = promotion.on(address, lambda server: server.call("CONFIG", "GET", "replica-priority"))
         if (priority := int(text_of(pairs(reply)["replica-priority"]))) in TEMPORARY_PRIORITIES:
             report_priority(session, address, priority)
