@@ -160,10 +160,17 @@ class Mover:
     def require_replicated(self, target: Member, history: str, offset: int) -> None:
         """MIGRATE waits for no replica. One that has yet to synchronize cannot be elected, and does not count."""
         replicas = [each for each in self.view.replicas_of(target.node_id) if has_reached(each, history, 0)]
+
+        def is_replicated() -> bool:
+            is_replaced = any(status_of(each, "replication").is_primary for each in replicas)
+            if any(has_reached(each, history, offset) for each in replicas):
+                return True
+            if is_replaced:
+                raise Stop(f"\n[ERR] {target} has failed over meanwhile{RESUME}")
+            return False
+
         if replicas and not wait_for(
-            lambda: any(has_reached(each, history, offset) for each in replicas),
-            self.migration.timeout_ms / 1000,
-            has_advanced=progress_to(offset, replicas),
+            is_replicated, self.migration.timeout_ms / 1000, has_advanced=progress_to(offset, replicas)
         ):
             raise Stop(
                 f"\n[ERR] No replica of {target} has the moved keys, so a failover would lose them{RESUME}"
