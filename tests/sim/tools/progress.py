@@ -1,8 +1,16 @@
 """Finds a tool that lives without making progress, although nothing is in its way."""
 
+import re
+
 STALL_FAILURE_TIMES = (
     25  # longer than a Sentinel's delay after a failed attempt, and shorter than the tools' timeouts
 )
+
+
+def announced_watch_s(run):
+    """`cluster forget` watches for as long as a ban lasts. That is its work, and no failure timeout shortens it."""
+    found = re.search(r"may bring the node back: watching for (\d+) s", run.text)
+    return int(found[1]) if found else 0
 
 
 class ProgressWatch:
@@ -36,6 +44,6 @@ class ProgressWatch:
                 continue
             if is_hindered or run not in self.advanced_s:
                 self.advanced_s[run] = now_s
-            elif now_s - self.advanced_s[run] > self.limit_s:
+            elif now_s - self.advanced_s[run] > self.limit_s + announced_watch_s(run):
                 self.world.violate("no progress", f"{' '.join(run.words[:2])} for {self.limit_s} s")
                 run.kill()

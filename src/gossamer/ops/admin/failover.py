@@ -980,9 +980,10 @@ def release_all(session: Session, promotion: SentinelPromotion) -> None:
 
     for address in answering:
         # A second primary may be the newer one, so only the Sentinels demote it.
-        if address != primary and not wait_for(partial(is_replica, address), session.options.wait_s):
-            raise Stop(f"[ERR] {primary} and {address} both act as primaries: see `gossamer doctor`.")
-        promotion.send(address, "CLIENT", "UNPAUSE")
+        if address != primary:
+            if not wait_for(partial(is_replica, address), session.options.wait_s):
+                raise Stop(f"[ERR] {primary} and {address} both act as primaries: see `gossamer doctor`.")
+            promotion.send(address, "CLIENT", "UNPAUSE")
         promotion.on(
             address, lambda link: save_role(session, InspectedServer(DiscoveredNode(link.address), link))
         )

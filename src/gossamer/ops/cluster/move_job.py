@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 
 from gossamer.ops.cluster.key_mover import RETRY_FOR_S, RETRY_S, KeyMover, is_transient
@@ -27,8 +28,10 @@ from gossamer.ops.cluster.open_slot_risks import (
 from gossamer.ops.cluster.plan import RESUME, Journal, Move, moves_from_journal
 from gossamer.ops.cluster.replaced_targets import replacement_text
 from gossamer.ops.cluster.slot_mover import Mover, resumable
-from gossamer.ops.cluster.view import Member, ranges_text, serving
+from gossamer.ops.cluster.view import Member, join_member, ranges_text, serving
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.discovery import OTHER_SERVER
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.waiting import retry_refused
@@ -197,6 +200,22 @@ class MoveJob:
             )
             self.moves = [move for move in self.moves if move.slot not in taken]
 
+    def join_returned(self) -> None:
+        """Add the replaced primaries that follow their successors, but still count as failed until the next gossip.
+
+        Only they can show that the failover has lost nothing.
+        """
+        view = self.view
+        for node in [each for each in view.absent if each.node_id in self.baseline.shards]:
+            heir = view.current_primary(node.node_id, self.baseline.shards[node.node_id])
+            if heir and status_of(heir, "replication").hears_from(node.address):
+                with suppress(Unreachable, Refused):  # it then stays absent
+                    member = join_member(self.session, node.address, heir.cluster_ids)
+                    if member.node_id != node.node_id:
+                        raise member.connection.lost(OTHER_SERVER)
+                    view.members.append(member)
+                    view.absent.remove(node)
+
     def warn_of_replaced_targets(self) -> None:
         """For a Valkey target whose successor has no slot left to keep open."""
         for node_id in sorted({move.target for move in self.moves}.difference(self.baseline.positions)):
@@ -322,6 +341,7 @@ class MoveJob:
         if not self.moves:
             return False
         with resumable():
+            self.join_returned()
             if not session.options.dry_run:
                 for member in await_restarted(view):
                     if member.node_id in self.baseline.run_ids:

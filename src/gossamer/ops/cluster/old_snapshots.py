@@ -118,6 +118,8 @@ def lacks_whole_slots(view: ClusterView, primary: Member, baseline: Baseline) ->
     loaded = loaded_keys(primary)
     deleted = 0  # since the restart
     if loaded is not None:  # unlike `found`, it does not include keys that clients have written again
+        # A running move may have continued with the new process.
+        loaded += (primary.info("commandstats").calls() or {}).get("restore-asking", 0)
         total = sum(primary.databases().values())
         others, deleted = total - sum(found.values()), max(0, loaded - total)
         loaded = max(0, loaded - int(STEADY_SHARE * min(others, baseline.sizes.get(primary.node_id, 0))))
