@@ -20,7 +20,6 @@ def failover(arguments: Arguments) -> int:
         arguments.step_down,
         arguments.force,
         arguments.allow_loss,
-        arguments.resume,
     )
     return run_failover(session_of(arguments), target, request)
 
@@ -50,7 +49,6 @@ SUBCOMMANDS: Final = (
             flag(
                 "--allow-loss", help="with --force: do without votes, although silent servers may still run"
             ),
-            flag("--resume", help="finish a failover that was interrupted on another machine"),
             WAIT,
         ],
         Writes.SERVERS,

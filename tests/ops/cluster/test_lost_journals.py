@@ -9,10 +9,8 @@ import pytest
 from sim.tools.histories import check, scenarios, single_faults
 from sim.tools.kit import KitWorld
 from sim.tools.model import Model
-from sim.tools.scenarios.failover import save_setting
 from sim.tools.scenarios.members import KEYS, cluster_of, shard_with
-from sim.tools.systems import Cluster, Replicated, own_row, table_of
-from sim.tools.world import HOST
+from sim.tools.systems import Cluster, own_row, table_of
 
 pytestmark = pytest.mark.slow
 KILLED = 137
@@ -67,7 +65,7 @@ def check_kills(name, resume, all_cases, monkeypatch):
     "name",
     [
         *("create", "add-replica", "add-primary", "del-node", "forget", "move", "rolling"),
-        *("quorum-remove", "quorum-force"),
+        *("quorum-remove", "quorum-force", "failover-cluster", "failover-group"),
     ],
 )
 def test_a_job_resumes_from_the_servers_after_a_kill_at_any_step(name, all_cases, monkeypatch):
@@ -97,35 +95,6 @@ def test_a_reshard_resumes_with_the_ranges_that_it_has_printed(name, all_cases, 
         return run
 
     check_kills(name, resume, all_cases, monkeypatch)
-
-
-@pytest.mark.sample(2)
-@pytest.mark.parametrize("kind", ["", "-force", "-quorum", "-sentinel", "-group", "-cluster"])
-def test_a_failover_is_finished_with_resume(kind, all_cases, monkeypatch):
-    def resume(scenario):
-        run = scenario.world.succeed(f"{scenario.command()} --resume")
-        for port in re.findall(r":(\d+) has replica-priority", run.text):
-            save_setting(scenario.world.server_at(int(port)), "replica-priority", 100)
-        assert scenario.primary() is scenario.successor
-        return run
-
-    check_kills(f"failover{kind}", resume, all_cases, monkeypatch)
-
-
-def test_a_repeated_failover_advises_resume_which_keeps_an_intended_chain(world):
-    old, new, other, chained = Replicated(world, 3).servers
-    chained.value("REPLICAOF", HOST, other.port)
-    assert world.until(lambda: other.info()["connected_slaves"] == "1")
-    kill_at(world, f"failover {old} --to {new} --yes", b"REPLICAOF")
-    world.sleep(3)
-    for goal in ("--step-down", f"--to {new}"):
-        assert "add --resume" in world.succeed(f"failover {old} {goal} --yes").text
-    world.succeed(f"failover {old} --resume --yes")
-    assert [int(each.info()["master_port"]) for each in (old, other, chained)] == [
-        new.port,
-        new.port,
-        other.port,
-    ]
 
 
 def test_a_rolling_restart_skips_the_nodes_that_have_restarted_since_it_began(world):

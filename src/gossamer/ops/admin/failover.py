@@ -23,7 +23,7 @@ from functools import partial
 from typing import Final
 
 from gossamer.config.group import MEMBERS_MIN
-from gossamer.ops.admin.failover_journal import Attempt, FailoverJournal, observed_attempt
+from gossamer.ops.admin.failover_journal import Attempt, FailoverJournal
 from gossamer.ops.admin.named_servers import add_named, follows
 from gossamer.ops.admin.quorum_group import CHECK_THIS_HOST, QuorumGroup, groups_in
 from gossamer.ops.cluster.best_copy import refuse_worse_copy, why_worse_than
@@ -44,7 +44,7 @@ from gossamer.ops.cluster.view import Member, settled_view
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.channel import TIMED_OUT
-from gossamer.ops.common.client import Connection, Refused, Unreachable, mode_in, pairs, text_of
+from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import (
     HELLO_CHANNEL,
     OTHER_SERVER,
@@ -54,7 +54,7 @@ from gossamer.ops.common.discovery import (
     next_hello,
 )
 from gossamer.ops.common.membership import status_at
-from gossamer.ops.common.replication import ReplicationStatus, status_of
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.server_work import (
     await_small_lag,
     wait_for_work,
@@ -95,7 +95,6 @@ COMMANDS: Final = (  # what it sends beyond discovery, for `gossamer acl`
     "cluster|failover failover replicaof client|list client|pause client|unpause config|set config|rewrite "
     f"cluster|info cluster|bumpepoch config|get acl|users acl|dryrun subscribe &{HELLO_CHANNEL}"
 )
-TEMPORARY_PRIORITIES: Final = (0, 1, 2)  # those that a failover under Sentinel may set
 NAMING: Final = "A marked replica is promoted only if --to names it."
 
 
@@ -107,13 +106,11 @@ class FailoverRequest:
     steps_down: bool = False
     force: bool = False  # continue although the old primary does not answer, or has lost data
     allows_loss: bool = False  # do without votes, although silent servers of the shard may still run
-    resumes: bool = False  # a run was interrupted, and its journal may be on another machine
 
 
 def run_failover(session: Session, target: Target, request: FailoverRequest) -> int:
     earlier = FailoverJournal(session, target).read()
-    if not (earlier or request.resumes) and has_stepped_down(session, target, request):
-        advise_resuming(session, status_at(target.seeds[0], target.access, session.connect, "server"))
+    if not earlier and has_stepped_down(session, target, request):
         return 0
     if earlier and earlier.followers:  # the named server may have stopped during that run
         others = [each for each in (earlier.successor, *earlier.followers) if each not in target.seeds]
@@ -128,13 +125,10 @@ def run_failover(session: Session, target: Target, request: FailoverRequest) -> 
         known = {node.address: node.address for node in system.nodes()} | system.reached_at
         named = address_named(request.to, list(known))
         request = replace(request, to=known[named] if named else request.to)
-    if (earlier or request.resumes) and (system.kind == "cluster" or system.is_self_electing):
-        # These servers finish a failover by themselves.
+    if earlier and (system.kind == "cluster" or system.is_self_electing):  # the journal is outdated
         FailoverJournal(session, target).end()
         if has_stepped_down(session, target, request):
             return 0
-        if request.resumes and system.is_self_electing and not (request.to or request.steps_down):
-            request = replace(request, to=system.shards[0].primary.address)
     if system.kind == "cluster":
         return in_cluster(session, target, request)
     if system.is_self_electing:
@@ -153,12 +147,6 @@ def has_stepped_down(session: Session, target: Target, request: FailoverRequest)
     if is_replica:
         session.print_line(f"[OK] {target.seeds[0]} is a replica: there is nothing to hand over.")
     return is_replica
-
-
-def advise_resuming(session: Session, status: ReplicationStatus) -> None:
-    """For a run that finds the requested roles. Those may not be saved yet, and other servers may lack theirs."""
-    if status.promoted_from and not status.quorum.is_self_electing and mode_in(status.info.get) != "cluster":
-        session.print_line("    If a failover was interrupted on another machine, add --resume to finish it.")
 
 
 def report_primary(session: Session, primary: object) -> int:
@@ -206,8 +194,6 @@ def in_replication(
         with suppress(Unreachable), session.connect(earlier.primary, target.access) as connection:
             if earlier.concerns(status_of(connection)):
                 wait_for_handover(session, connection, earlier.successor)
-    elif request.resumes:
-        await_handovers(session, target, request)
     with open_system(target, session.connect) as opened:
         address = opened.system.shards[0].primary.address
         if opened.servers and quorum_of(opened.servers[0]).state not in ("", "serving", "pending"):
@@ -228,10 +214,7 @@ def in_replication(
             return without_primary(session, target, opened, request, silent)
         primary, *rivals = opened.primaries()
         is_outdated = has_lost_data(primary, opened)
-        if request.resumes and not earlier:
-            earlier = observed_attempt(opened, primary)
         if request.to == primary.address and not (is_outdated or earlier or rivals or request.force):
-            advise_resuming(session, status_of(primary, "replication"))
             return report_primary(session, primary)
         if (watcher := sentinel_of(session, target, primary)) is not None:
             return by_sentinels(session, target, watcher, request)
@@ -263,7 +246,7 @@ def in_replication(
             is_done = earlier is None or opened.find(earlier.successor) is primary
             if request.to is None and not is_leaving and is_done:
                 return report_primary(session, primary)
-            return in_replication(session, target, replace(request, resumes=False), None, silent)
+            return in_replication(session, target, request, None, silent)
         finally:
             # A further handover outdates this advice, and gives its own.
             is_replaced = session.document.get("primary", str(primary)) != str(primary)
@@ -272,14 +255,6 @@ def in_replication(
             ):
                 for address in silent:
                     report_absent(session, address, primary)
-
-
-def await_handovers(session: Session, target: Target, request: FailoverRequest) -> None:
-    """Wait for a FAILOVER that no journal names. A server shows its successor only once that has caught up."""
-    with open_system(target, session.connect) as opened:
-        for server in opened.servers:
-            if (status := status_of(server, "replication")).is_handing_over:
-                wait_for_handover(session, server, status.primary or request.to or server.address)
 
 
 def refuse_two_primaries(opened: OpenSystem, preferred: Address | None) -> None:
@@ -804,19 +779,10 @@ def by_sentinels(session: Session, target: Target, watcher: Target, request: Fai
         journal.end()
         if has_stepped_down(session, target, request):
             return 0
-    elif request.resumes:
-        if not agreed(session, "Ending the pause of an earlier failover"):
-            return declined(session)
-        release_all(session, promotion)
-        is_done = True
-        if has_stepped_down(session, target, request):
-            return 0
     before = promotion.primary()
     if request.force and has_failed(session, watcher, before):
         return force_sentinels(session, promotion, journal, before, request)
     if request.to == before or (is_done and request.to is None and not request.steps_down):
-        if not (earlier or request.resumes):
-            advise_resuming(session, status_at(before, watcher.access, session.connect))
         return report_primary(session, before)
     wait_for(lambda: not misses_replicas(session, watcher, before), session.options.wait_s)
     with open_system(watcher, session.connect) as opened:
@@ -830,8 +796,6 @@ def by_sentinels(session: Session, target: Target, watcher: Target, request: Fai
         unpromotable = [s.address for s in replicas if s not in members or not status_of(s).is_in_sync]
     if successor not in priorities:
         raise Stop(f"[ERR] Another failover has promoted {successor} meanwhile.")
-    if request.to and priorities[successor] == 1 and not (earlier or request.resumes):
-        report_priority(session, successor, 1)
     # The Sentinels also promote a replica without a link, or outside the quorum, if it ranks higher.
     needs_preference = request.to is not None or any(priorities[address] for address in unpromotable)
     changes = preferring(successor, priorities) if needs_preference else {}
@@ -965,38 +929,6 @@ def finish_with_sentinels(
             "its replicas lose every write that its files lack. Then run the same command again."
         )
     return primary != earlier.primary and earlier.concerns(promotion.on(primary, status_of))
-
-
-def release_all(session: Session, promotion: SentinelPromotion) -> None:
-    """`finish_with_sentinels` without a journal. Any server may be paused, and none knows its former priority."""
-    with open_system(promotion.target, session.connect) as opened:
-        answering = [server.address for server in opened.servers]
-    primary = promotion.primary()
-    if primary in answering:
-        primary = promotion.release(primary)
-
-    def is_replica(address: Address) -> bool:
-        return promotion.on(address, status_of).is_replica
-
-    for address in answering:
-        # A second primary may be the newer one, so only the Sentinels demote it.
-        if address != primary:
-            if not wait_for(partial(is_replica, address), session.options.wait_s):
-                raise Stop(f"[ERR] {primary} and {address} both act as primaries: see `gossamer doctor`.")
-            promotion.send(address, "CLIENT", "UNPAUSE")
-        promotion.on(
-            address, lambda link: save_role(session, InspectedServer(DiscoveredNode(link.address), link))
-        )
-        reply = promotion.on(address, lambda server: server.call("CONFIG", "GET", "replica-priority"))
-        if (priority := int(text_of(pairs(reply)["replica-priority"]))) in TEMPORARY_PRIORITIES:
-            report_priority(session, address, priority)
-
-
-def report_priority(session: Session, address: Address, priority: int) -> None:
-    session.print_line(
-        f"*** {address} has replica-priority {priority}. If an interrupted failover has set that, restore its own "
-        "with CONFIG SET and CONFIG REWRITE."
-    )
 
 
 # -- a cluster ----------------------------------------------------------------------------------------------

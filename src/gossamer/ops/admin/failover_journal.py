@@ -1,7 +1,6 @@
 """What a run of `gossamer failover` is about to change, so that the next run on that target can finish it.
 
 The servers cannot tell a chain of replicas or a priority that an interrupted run has left from one that is intended.
-So without the journal, the user has to say that a run was interrupted (`--resume`).
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from typing import Any
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.common.replication import ReplicationStatus, status_of
 from gossamer.ops.common.session import Session
-from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem
+from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.targets import Address, Target, TargetError, parse_address
 from gossamer.ops.topology.sentinel_promotion import PriorityChanges
 
@@ -34,23 +33,6 @@ class Attempt:
         if status.info.run_id in self.run_ids:
             return True
         return bool(self.history) and self.history in (*status.history_ids, status.quorum.group)
-
-
-def observed_attempt(opened: OpenSystem, primary: InspectedServer) -> Attempt:
-    """Stands in for a journal. A replica of a replica keeps its primary, unless that has handed over with FAILOVER."""
-    statuses = {server.address: status_of(server, "replication") for server in opened.servers}
-
-    def should_follow(status: ReplicationStatus) -> bool:
-        above = opened.find(status.primary) if status.primary else None
-        return status.is_replica and (above is None or above is primary or may_have_handed_over(above))
-
-    followers = [address for address, status in statuses.items() if should_follow(status)]
-    return Attempt(statuses[primary.address].replication_id, primary.address, primary.address, followers)
-
-
-def may_have_handed_over(server: InspectedServer) -> bool:
-    calls = server.info("commandstats").calls()
-    return calls is None or bool(calls.get("failover"))
 
 
 class FailoverJournal:

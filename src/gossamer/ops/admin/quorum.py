@@ -6,6 +6,7 @@ copy of the replication stream, and a term is the period of one primary. See doc
 
 from __future__ import annotations
 
+import shlex
 from contextlib import suppress
 from dataclasses import asdict
 from typing import Final
@@ -31,7 +32,6 @@ from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, address_named, open_system
 from gossamer.ops.common.targets import Address, Target, TargetError, parse_address
 from gossamer.ops.common.waiting import attempts
-from gossamer.ops.monitor.alert import typed
 from gossamer.ops.topology.promotion import force_quorum, promote_in_cluster
 from gossamer.ops.topology.successor import choose_successor
 
@@ -268,7 +268,7 @@ def run_remove(session: Session, target: Target, name: str) -> int:
             value = ",".join(str(each) for each in members if each)
             session.print_line(
                 "*** If its removal was interrupted on another machine, save the list of the members with "
-                f"{typed('config', 'set', primaries[0].server, GROUP_MEMBERS, value)}."
+                f"`gossamer config set {primaries[0].server} {GROUP_MEMBERS} {shlex.quote(value)}`."
             )
         if len(named) != 1:
             raise Stop(
@@ -334,8 +334,7 @@ def run_force(session: Session, target: Target) -> int:
         if not groups:
             raise Stop(
                 "[ERR] No shard has lost the majority of its members, so nothing needs to be forced. "
-                "`gossamer failover` replaces a primary without loss; with --resume, it saves the roles that an "
-                "interrupted run has left."
+                "`gossamer failover` replaces a primary without loss."
             )
         return max(force_group(session, group, is_cluster, journal) for group in groups)
 
