@@ -98,6 +98,7 @@ def test_a_replica_that_a_failover_has_left_behind_is_not_promoted_too():
         ("reshard-keys", "isolate:b0@b0 CLUSTER SETSLOT IMPORTING#1"),
         ("reshard-keys", "isolate:b0@a0 CLUSTER SETSLOT NODE#1"),
         ("reshard-no-replicas", "restart:b0@a0 MIGRATE#1"),
+        ("rebalance-drain", "crash:c0@c0 logs Slot handover claimed confirmed#1"),
         ("create", "crash:a0@b0 CLUSTER MEET#1"),
         ("reshard-valkey", "restart:a0@b0 CLUSTER SETSLOT NODE#1"),
     ],

@@ -68,8 +68,14 @@ class Restart:
 
     def advance(self) -> None:
         if self.safe_start.restricts(KEEPS_SLOTS):
-            servers = [each for each in self.replicas.attached() if each.is_server]
-            if len(servers) >= len(self.shard_peers()):  # counted, since their addresses may have changed
+            peers = self.shard_peers()
+            # A node that joins this shard can attach before the bus tells its role, and stands for no other replica.
+            others = {endpoint_of(node) for node in self.core.state.order if node not in peers}
+            others -= {endpoint_of(node) for node in peers}
+            servers = [
+                each for each in self.replicas.attached() if each.is_server and each.endpoint() not in others
+            ]
+            if len(servers) >= len(peers):  # counted, since their addresses may have changed
                 self.safe_start.expected = frozenset()
             self.safe_start.advance()
 
