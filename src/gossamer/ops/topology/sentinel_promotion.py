@@ -181,9 +181,7 @@ class SentinelPromotion:
             return current
         with open_system(self.target, self.session.connect) as opened:
             primary = monitored_primary(opened, old)
-            replicas = [each for each in opened.servers if each is not primary and status_of(each).is_in_sync]
-            if not replicas:
-                raise Stop(f"[ERR] No replica of {primary} is in sync: nothing has changed.")
+            replicas = self.linked_replicas(opened, primary)
 
             def offsets() -> list[int]:
                 return [status_of(replica, "replication").offset for replica in replicas]
@@ -203,6 +201,17 @@ class SentinelPromotion:
             finally:
                 new = self.release(old, deadline_s + DEMOTION_S)
             return new
+
+    def linked_replicas(self, opened: OpenSystem, primary: InspectedServer) -> list[InspectedServer]:
+        """The replicas in sync, once the Sentinels would choose no other: they also promote one without a link."""
+        for _ in attempts(min(CATCH_UP_S, self.wait_s)):
+            statuses = [(each, status_of(each)) for each in opened.servers if each is not primary]
+            ranks = [(s.priority, s.is_in_sync) for _, s in statuses if s.is_replica and s.priority]
+            linked = [each for each, status in statuses if status.is_in_sync]
+            if linked and (not ranks or min(ranks)[1]):
+                return linked
+        which = "The preferred replica of {} is not" if linked else "No replica of {} is"
+        raise Stop(f"[ERR] {which.format(primary)} in sync: nothing has changed.")
 
     def request(self, old: Address, deadline_s: float) -> None:
         """`deadline_s`: the last moment at which a failover can begin, and still end during the pause."""
