@@ -64,7 +64,8 @@ def run_fix(
         check(session, view)
         fixer = Fixer(session, migration, view, fix_unreachable, journal)
         session.document["actions"] = fixer.actions
-        with stop_on(Refused, Unreachable, DataError):
+        with fixer.mover.recording_stop(), stop_on(Refused, Unreachable, DataError):
+            fixer.job.join_returned()
             if any(member.fenced_slots() for member in view.primaries()):
                 raise Stop(
                     "[ERR] A slot handover is in progress. Bring its nodes back, or CLUSTER FORGET those that are gone."
@@ -241,7 +242,9 @@ class Fixer:
             for slot in slots & self.interrupted.slots():
                 if is_uncounted or sum(found.get(slot, 0) for found in counts) >= baseline.keys.get(slot, 0):
                     whole.add(slot)
-        self.mover.report_risks(source_failovers(self.view, slots, baseline))
+        self.mover.report_risks(
+            source_failovers(self.view, slots, baseline if baseline.shards else self.job.baseline)
+        )
         self.mover.report_risks(target_failovers(self.view, slots - whole, baseline))
 
     def replace_lost_targets(self) -> None:
