@@ -77,6 +77,7 @@ from gossamer.ops.topology.promotion import (
     hand_over_directly,
     has_stopped,
     promote_alone,
+    promote_and_save,
     wait_for_handover,
 )
 from gossamer.ops.topology.sentinel_promotion import (
@@ -208,6 +209,11 @@ def in_replication(
         named += [node.address for node, why in opened.absent if why != OTHER_SERVER]
         silent = add_named(session.connect, target.access, opened, named, earlier.run_ids if earlier else ())
         if not opened.primaries():
+            if earlier and not silent and (reverted := reverted_successor(opened, earlier)):
+                if not agreed(session, f"{reverted} has restarted in its former role, and takes over again"):
+                    return declined(session)
+                promote_and_save(reverted)
+                return in_replication(session, target, request, earlier)
             if request.force and not (earlier and earlier.followers):
                 if (watcher := sentinel_of_orphans(session, target, opened, request)) is not None:
                     return by_sentinels(session, target, watcher, request)
@@ -255,6 +261,16 @@ def in_replication(
             ):
                 for address in silent:
                     report_absent(session, address, primary)
+
+
+def reverted_successor(opened: OpenSystem, earlier: Attempt) -> InspectedServer | None:
+    """The successor, if it has restarted with every write, and it and the former primary now follow each other."""
+    old, new = opened.find(earlier.primary), opened.find(earlier.successor)
+    if old is None or new is None or not earlier.concerns(status_of(old)):
+        return None
+    is_loop = follows(status_of(old), new.address) and follows(status_of(new), old.address)
+    others = [read_candidate(each) for each in opened.servers if each is not new]
+    return new if is_loop and not any(lacks_writes(read_candidate(new), each) for each in others) else None
 
 
 def refuse_two_primaries(opened: OpenSystem, preferred: Address | None) -> None:
@@ -570,7 +586,10 @@ def without_primary(
     absent = silent if name in silent or opened.find(name) else [name, *silent]
     journal.begin(name, successor, followers, absent)
     with stop_on(Unreachable, suffix=RESUME):
-        promote_alone(successor)
+        if old:  # it saves its role first
+            promote_alone(successor)
+        else:
+            promote_and_save(successor)
     caution = "" if is_loop else f" Do not restart {name} as a primary."
     session.print_line(f"[OK] {successor} is the primary.{caution}")
     follow(session, successor, followers, absent)
