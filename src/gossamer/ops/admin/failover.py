@@ -77,7 +77,6 @@ from gossamer.ops.topology.promotion import (
     hand_over_directly,
     has_stopped,
     promote_alone,
-    promote_and_save,
     wait_for_handover,
 )
 from gossamer.ops.topology.sentinel_promotion import (
@@ -195,6 +194,9 @@ def in_replication(
         with suppress(Unreachable), session.connect(earlier.primary, target.access) as connection:
             if earlier.concerns(status_of(connection)):
                 wait_for_handover(session, connection, earlier.successor)
+        restarted = status_at(earlier.successor, target.access, session.connect, "server")
+        if earlier.concerns(restarted) and restarted.info.run_id:
+            earlier = replace(earlier, run_ids=[*earlier.run_ids, restarted.info.run_id])
     with open_system(target, session.connect) as opened:
         address = opened.system.shards[0].primary.address
         if opened.servers and quorum_of(opened.servers[0]).state not in ("", "serving", "pending"):
@@ -209,10 +211,10 @@ def in_replication(
         named += [node.address for node, why in opened.absent if why != OTHER_SERVER]
         silent = add_named(session.connect, target.access, opened, named, earlier.run_ids if earlier else ())
         if not opened.primaries():
-            if earlier and not silent and (reverted := reverted_successor(opened, earlier)):
+            if earlier and (reverted := reverted_successor(opened, earlier, request, silent)):
                 if not agreed(session, f"{reverted} has restarted in its former role, and takes over again"):
                     return declined(session)
-                promote_and_save(reverted)
+                promote_alone(reverted)
                 return in_replication(session, target, request, earlier)
             if request.force and not (earlier and earlier.followers):
                 if (watcher := sentinel_of_orphans(session, target, opened, request)) is not None:
@@ -263,14 +265,22 @@ def in_replication(
                     report_absent(session, address, primary)
 
 
-def reverted_successor(opened: OpenSystem, earlier: Attempt) -> InspectedServer | None:
-    """The successor, if it has restarted with every write, and it and the former primary now follow each other."""
-    old, new = opened.find(earlier.primary), opened.find(earlier.successor)
-    if old is None or new is None or not earlier.concerns(status_of(old)):
+def reverted_successor(
+    opened: OpenSystem, earlier: Attempt, request: FailoverRequest, silent: Sequence[Address]
+) -> InspectedServer | None:
+    """The successor, if it has restarted before saving its role, and has every write that the others have."""
+    new = opened.find(earlier.successor)
+    if new is None or (request.to and opened.find(request.to) is not new):
         return None
-    is_loop = follows(status_of(old), new.address) and follows(status_of(new), old.address)
-    others = [read_candidate(each) for each in opened.servers if each is not new]
-    return new if is_loop and not any(lacks_writes(read_candidate(new), each) for each in others) else None
+    status = status_of(new)
+    if old := opened.find(earlier.primary):
+        was_promoted = earlier.concerns(status_of(old)) and follows(status_of(old), new.address)
+    else:
+        was_promoted = request.force and status.replication_id == earlier.promotion[0]
+    if not was_promoted or not follows(status, earlier.primary) or set(silent) - {earlier.primary}:
+        return None
+    others = [status_of(each) for each in opened.servers if each is not new]
+    return None if any(earlier.lacks_writes(status, each) for each in others) else new
 
 
 def refuse_two_primaries(opened: OpenSystem, preferred: Address | None) -> None:
@@ -310,7 +320,11 @@ def left_behind(
         ):
             continue
         left.append(server)
-        if is_orphan and lacks_writes(read_candidate(primary), candidate_of(status)):
+        if is_orphan and (
+            earlier.lacks_writes(status_of(primary), status)
+            if earlier
+            else lacks_writes(read_candidate(primary), candidate_of(status))
+        ):
             if not (request.force and request.to == primary.address):
                 everyone = ",".join(map(str, opened.servers))
                 promotion = typed("failover", everyone, "--force", "--to", server)
@@ -586,10 +600,8 @@ def without_primary(
     absent = silent if name in silent or opened.find(name) else [name, *silent]
     journal.begin(name, successor, followers, absent)
     with stop_on(Unreachable, suffix=RESUME):
-        if old:  # it saves its role first
-            promote_alone(successor)
-        else:
-            promote_and_save(successor)
+        promote_alone(successor)
+        journal.record_promotion(successor)
     caution = "" if is_loop else f" Do not restart {name} as a primary."
     session.print_line(f"[OK] {successor} is the primary.{caution}")
     follow(session, successor, followers, absent)

@@ -6,7 +6,7 @@ The servers cannot tell a chain of replicas or a priority that an interrupted ru
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from gossamer.ops.cluster.plan import Journal
@@ -15,6 +15,7 @@ from gossamer.ops.common.session import Session
 from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.targets import Address, Target, TargetError, parse_address
 from gossamer.ops.topology.sentinel_promotion import PriorityChanges
+from gossamer.ops.topology.successor import candidate_of, lacks_writes
 
 
 @dataclass(frozen=True)
@@ -27,12 +28,21 @@ class Attempt:
     )  # without Sentinels: the successor's future replicas
     priorities: PriorityChanges = field(default_factory=dict)
     run_ids: list[str] = field(default_factory=list)  # a server forgets `history` after two more promotions
+    # The successor's new replication ID, and its last offset of `history`. At a restart, it forgets that link.
+    promotion: tuple[str, int] = ("", 0)
 
     def concerns(self, status: ReplicationStatus) -> bool:
         """False for another system at the same addresses."""
-        if status.info.run_id in self.run_ids:
+        if status.info.run_id in self.run_ids or self.promotion[0] in status.history_ids:
             return True
         return bool(self.history) and self.history in (*status.history_ids, status.quorum.group)
+
+    def lacks_writes(self, candidate: ReplicationStatus, other: ReplicationStatus) -> bool:
+        """Whether a server may lack writes that the other has."""
+        new_history, end = self.promotion
+        if new_history in candidate.history_ids and other.replication_id == self.history:
+            return other.offset > end
+        return lacks_writes(candidate_of(candidate), candidate_of(other))
 
 
 class FailoverJournal:
@@ -47,7 +57,11 @@ class FailoverJournal:
             primary, successor, *followers = map(parse_address, content["servers"])
             priorities = {parse_address(at): (int(own), int(new)) for at, own, new in content["priorities"]}
             run_ids = list(map(str, content.get("run_ids", ())))
-            return Attempt(str(content["history"]), primary, successor, followers, priorities, run_ids)
+            new_history, end = content.get("promotion", ("", 0))
+            promotion = str(new_history), int(end)
+            return Attempt(
+                str(content["history"]), primary, successor, followers, priorities, run_ids, promotion
+            )
         except (KeyError, TypeError, ValueError, AttributeError, TargetError):
             return None
 
@@ -66,11 +80,17 @@ class FailoverJournal:
             Attempt(status.quorum.group or status.replication_id, old, new.address, addresses, {}, run_ids)
         )
 
+    def record_promotion(self, successor: InspectedServer) -> None:
+        attempt, copy = self.read(), successor.info("replication").history()
+        if attempt and copy.previous_id == attempt.history:
+            self.write(replace(attempt, promotion=(copy.replication_id, copy.previous_offset)))
+
     def write(self, attempt: Attempt) -> None:
         self.file.write(
             {
                 "history": attempt.history,
                 "run_ids": attempt.run_ids,
+                "promotion": attempt.promotion,
                 "servers": [str(each) for each in (attempt.primary, attempt.successor, *attempt.followers)],
                 "priorities": [[str(address), *values] for address, values in attempt.priorities.items()],
             }

@@ -18,7 +18,6 @@ from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.common.waiting import attempts, wait_for
-from gossamer.resp.reply_reader import ErrorReply
 
 MANUAL_FAILOVER_S: Final = 6.0  # cluster nodes give up a manual failover after 5 s
 GRACE_S: Final = 1.0  # for a server to notice that its FAILOVER has timed out
@@ -27,14 +26,6 @@ GRACE_S: Final = 1.0  # for a server to notice that its FAILOVER has timed out
 def promote_alone(replica: ServerInfo) -> None:
     """Outside a cluster, and without the primary. Unless a quorum has them, the writes that it lacks are lost."""
     replica.call("REPLICAOF", "NO", "ONE")
-
-
-def promote_and_save(replica: ServerInfo) -> None:
-    """`promote_alone` and CONFIG REWRITE together, so that no restart comes between. Only the first must succeed."""
-    connection = replica.open()
-    reply, _ = connection.call_each([["REPLICAOF", "NO", "ONE"], ["CONFIG", "REWRITE"]])
-    if isinstance(reply, ErrorReply):
-        raise Refused(connection.address, reply)
 
 
 def call_extended(server: ServerInfo, words: Sequence[Word], extended: Sequence[Word] | None) -> None:
