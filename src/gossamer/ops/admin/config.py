@@ -333,6 +333,7 @@ def change_all(
 ) -> None:
     """Change all servers. If one refuses, undo the change on the others."""
     touched: list[InspectedServer] = []
+    saved: list[InspectedServer] = []
     for server, wanted in steps:
         needs_quorum = wanted.get("durability", "").lower() == "quorum" or wanted.get(GROUP_MEMBERS)
         if needs_quorum and not status_of(server).quorum.state:
@@ -341,9 +342,14 @@ def change_all(
             touched.append(server)
         try:
             set_together(server, wanted)
+            if needs_quorum and "durability" in wanted and server.is_primary:
+                # Once its replicas have joined the quorum, they would refuse it after a restart without the directive.
+                with suppress(Refused):  # `write_file` reports it
+                    server.call("CONFIG", "REWRITE")
+                    saved.append(server)
         except (Refused, Unreachable) as error:
             touched.sort(key=lambda each: not each.is_primary)  # undo on primaries first; see durability.py
-            is_undone = all([undo(session, other, before[str(other)]) for other in touched])
+            is_undone = all([undo(session, other, before[str(other)], other in saved) for other in touched])
             outcome = (
                 "nothing was changed"
                 if is_undone
@@ -375,10 +381,12 @@ def set_together(server: InspectedServer, settings: Settings) -> None:
             server.call("CONFIG", "SET", name, value)
 
 
-def undo(session: Session, server: InspectedServer, before: Settings) -> bool:
+def undo(session: Session, server: InspectedServer, before: Settings, is_saved: bool) -> bool:
     try:
         if current(server, before) != before:
             set_together(server, before)
+        if is_saved:
+            server.call("CONFIG", "REWRITE")
     except (Refused, Unreachable) as error:
         session.print_error(f"{error}: it may still have the new {', '.join(before)}")
         return False

@@ -385,8 +385,11 @@ class LiveCopy(CopyJob):
         self.writing.refresh()
         self.reading.refresh()
         if InfoSnapshot(self.writing).has_failed_over_since(self.mirror.info_snapshot):
-            problem = f"{self.target} has failed over or restarted"
-        elif not self.is_still_paused(paused):
+            raise DataError(
+                f"not safe to switch: {self.target} has failed over or restarted; --replace restarts the copy, "
+                "and discards anything else that was written there"
+            )
+        if not self.is_still_paused(paused):
             problem = f"{self.source} has failed over or restarted"
         elif runtime.monotonic() > deadline_s:
             problem = "half of the pause has passed"

@@ -117,9 +117,14 @@ class SentinelPromotion:
             reply = self.on(address, lambda server: server.call("CONFIG", "GET", "replica-priority"))
             if any(text_of(value) not in (str(own), str(temporary)) for value in as_list(reply)[1:]):
                 return
-        self.send(address, "CONFIG", "SET", "replica-priority", own)
-        with suppress(Refused):  # if REWRITE is refused, the temporary priority cannot be in the file either
-            self.send(address, "CONFIG", "REWRITE")
+
+        def set_and_save(server: Connection) -> None:
+            """Repeated as a whole: a restart in between loads the temporary priority, which a Sentinel has saved."""
+            server.call("CONFIG", "SET", "replica-priority", own)
+            with suppress(Refused):  # then the temporary priority cannot be in the file either
+                server.call("CONFIG", "REWRITE")
+
+        self.on(address, set_and_save)
 
     # -- the failover ---------------------------------------------------------------------------------------
 
