@@ -108,6 +108,7 @@ def test_a_replica_that_a_failover_has_left_behind_is_not_promoted_too():
         ("follow-into-cluster", "restart:ta0@ta0 DEL marker#1"),
         ("config-durability", "restart:s0@s0 CONFIG REWRITE#1"),
         ("move", "crash:a0@a1 CLUSTER MEET#1"),
+        ("doctor-empty-primary", "crash:s0@s1 CONFIG SET masterauth#1"),
         ("create", "crash:a0@b0 CLUSTER MEET#1"),
         ("reshard-valkey", "restart:a0@b0 CLUSTER SETSLOT NODE#1"),
     ],

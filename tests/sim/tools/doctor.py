@@ -121,7 +121,7 @@ class DoctorsOperator:
             f"Make that change in the configuration files of {PORT}": lambda each: each.call(
                 "CONFIG", "REWRITE"
             ),
-            f"If a backup, .* has the keys of {PORT}": self.restore_saved,
+            f"If a backup, .* has the keys of {PORT}.* gossamer restore (.*)": self.restore_saved,
         }.items():
             if found := re.match(pattern, text):
                 action(self.world.server_at(int(found[1])), *found.groups()[1:])
@@ -236,11 +236,11 @@ class DoctorsOperator:
     def copy_snapshot(self, server, name):
         shutil.copy(server.directory / "dump.rdb", name)
 
-    def restore_saved(self, server):
+    def restore_saved(self, server, options):
         """An earlier plan may have left a file."""
         for history, offset in self.restored.items():
             for name in sorted(glob.glob(f"saved-*-{history}-{offset}.rdb")):
-                self.type(f"gossamer restore {name} {server} --keys '*'")
+                self.type(f"gossamer restore {name} {server} {options}")
 
     def wait_until_replaced(self, old):
         def is_replaced():

@@ -91,7 +91,7 @@ def from_snapshot(node: NodeSample, settings: Info, databases: Collection[int]) 
 def from_elsewhere(node: NodeSample) -> Step:
     return Step(
         f"If a backup, an older data directory or a disconnected replica has the keys of {node.address}, "
-        "add them with gossamer restore --keys '*'",
+        "add them with gossamer restore --keys '*' --ttl keep",
         phase=REJOIN,
     )
 
