@@ -89,3 +89,34 @@ def test_the_nodes_of_a_drained_shard_are_no_sign_of_lost_keys():
 def test_a_replica_that_a_failover_has_left_behind_is_not_promoted_too():
     commands = check("doctor-dead-primary", "crash:s2@s2 REPLICAOF#1").commands
     assert sum(each.startswith("failover ") for each in commands) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "fault"),
+    [
+        ("reshard-keys", "isolate:b0@b0 CLUSTER SETSLOT IMPORTING#1"),
+        ("reshard-keys", "isolate:b0@a0 CLUSTER SETSLOT NODE#1"),
+        ("reshard-no-replicas", "restart:b0@a0 MIGRATE#1"),
+        ("rebalance-drain", "crash:c0@c0 logs Slot handover claimed confirmed#1"),
+        ("fix-open", "isolate:b0@a0 MIGRATE#1"),
+        ("fix-open", "failover:a0@c0 CLUSTER SETSLOT NODE#1"),
+        ("failover", "restart:s2@s0 CONFIG REWRITE#1"),
+        ("failover-force", "restart:s2@s2 CONFIG REWRITE#1"),
+        ("failover-sentinel", "restart:s0@s2 CONFIG SET replica-priority#1"),
+        ("failover-sentinel", "restart:s2@s2 CONFIG REWRITE#1"),
+        ("follow-into-cluster", "restart:ta0@ta0 DEL marker#1"),
+        ("config-durability", "restart:s0@s0 CONFIG REWRITE#1"),
+        ("move", "crash:a0@a1 CLUSTER MEET#1"),
+        ("doctor-empty-primary", "crash:s0@s1 CONFIG SET masterauth#1"),
+        ("create", "crash:a0@b0 CLUSTER MEET#1"),
+        ("reshard-valkey", "restart:a0@b0 CLUSTER SETSLOT NODE#1"),
+    ],
+)
+def test_a_fault_that_once_broke_a_rule_breaks_none(name, fault):
+    check(name, fault)
+
+
+@pytest.mark.slow
+def test_a_primary_that_restarts_while_its_replica_is_cut_off_may_serve_its_snapshot():
+    check("add-replica", "isolate:a1@n0 CLUSTER MEET#1", "crash:a0@iteration#5", seed=129)

@@ -36,6 +36,7 @@ from gossamer.ops.cluster.known_owners import (
     listed_slots,
     require_claim_heard,
     require_ready,
+    send_when_accepted,
     tell_owner,
     unknown_owners,
 )
@@ -159,10 +160,17 @@ class Mover:
     def require_replicated(self, target: Member, history: str, offset: int) -> None:
         """MIGRATE waits for no replica. One that has yet to synchronize cannot be elected, and does not count."""
         replicas = [each for each in self.view.replicas_of(target.node_id) if has_reached(each, history, 0)]
+
+        def is_replicated() -> bool:
+            is_replaced = any(status_of(each, "replication").is_primary for each in replicas)
+            if any(has_reached(each, history, offset) for each in replicas):
+                return True
+            if is_replaced:
+                raise Stop(f"\n[ERR] {target} has failed over meanwhile{RESUME}")
+            return False
+
         if replicas and not wait_for(
-            lambda: any(has_reached(each, history, offset) for each in replicas),
-            self.migration.timeout_ms / 1000,
-            has_advanced=progress_to(offset, replicas),
+            is_replicated, self.migration.timeout_ms / 1000, has_advanced=progress_to(offset, replicas)
         ):
             raise Stop(
                 f"\n[ERR] No replica of {target} has the moved keys, so a failover would lose them{RESUME}"
@@ -411,7 +419,7 @@ class Mover:
         """Valkey gives its replicas 2 s for a SETSLOT. If they were only slow, it is sent again."""
         requests = [("SETSLOT", slot, state, peer.node_id) for slot in slots]
         try:
-            member.cluster_each(requests, but)
+            send_when_accepted(member, requests, self.migration.timeout_ms / 1000, but)
         except Refused as error:
             replicas = self.view.replicas_of(member.node_id)
             position = position_of(member) if replicas and error.code() == "NOREPLICAS" else None
