@@ -110,6 +110,29 @@ def test_follows_and_resyncs_partially_after_a_disconnect(
     assert str(refused).find("READONLY") >= 0
 
 
+def test_the_selected_database_outlasts_each_way_of_continuing_a_stream(nodes: Nodes) -> None:
+    """The primary sends SELECT only once, so the replica's links and snapshots must carry the database."""
+    primary, last = nodes.start("gossamer"), nodes.start("gossamer")
+    replica = nodes.start("gossamer", "--replicaof", "127.0.0.1", str(primary.port))
+    replica.wait_for_info(master_link_status="up")
+    primary.value("SELECT", 3)
+
+    def write_reaches(*replicas: ConnectedServer) -> None:
+        primary.value("INCR", "counter")
+        agree(primary, *replicas)
+
+    write_reaches(replica)
+    replica.value("CLIENT", "KILL", "TYPE", "master")
+    write_reaches(replica)
+    replica.value("SAVE")
+    replica.crash()
+    replica.start()
+    write_reaches(replica)
+    last.follow(replica)
+    write_reaches(replica, last)
+    assert primary.info("stats")["sync_full"] == "1"
+
+
 @pytest.mark.sample(2)
 @pytest.mark.parametrize("middle", PRIMARIES)
 def test_a_chain_has_one_history_and_survives_promotion(nodes: Nodes, middle: str) -> None:

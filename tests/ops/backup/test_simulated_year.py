@@ -105,6 +105,27 @@ def test_the_time_for_which_the_archiver_was_paused_is_not_offered():
         assert max(last_ms for *_, last_ms in rules.list_windows()) > at_ms
 
 
+@pytest.mark.parametrize("file", ["late-", "checkpoint-", "0000"], ids=["late", "checkpoint", "segment"])
+def test_a_refused_write_after_a_pause_of_the_archiver_is_repeated(file):
+    with calendar_of("archiver") as (site, rules, events):
+        site.busy(1)
+        faults = ["refuse"]
+
+        def choose(run, operation):
+            is_chosen = operation.startswith("PUT") and f"/stream/0/{file}" in operation
+            return faults.pop() if is_chosen and faults else None
+
+        site.bucket.choose_fault = choose
+        at_ms = site.world.unix_time() * 1000 + 4000
+        events.pause_archiver()
+        site.skip(11)
+        windows = rules.list_windows()
+        assert not faults and not any(first_ms <= at_ms <= last_ms for _, first_ms, last_ms in windows)
+        record, _, last_ms = windows[-1]
+        assert last_ms > at_ms
+        rules.check_time(record, last_ms)
+
+
 def test_a_clock_that_jumps_forward_expires_no_key():
     with calendar_of("archiver") as (site, rules, _):
         site.set_clock(40 * DAY_S)

@@ -1,6 +1,8 @@
 """A key leaves its node only when the other one has it, also if MIGRATE is refused."""
 
+import json
 import re
+from base64 import b64decode
 
 import pytest
 
@@ -117,6 +119,27 @@ def test_a_write_during_a_conversion_is_not_lost(nodes, monkeypatch, writes):
     else:
         assert "keeps changing" in fails(*reshard(source, target))
         assert counts(nodes) == [1, 0] and source.execute("GET", KEY) == b"%d" % writes
+
+
+@pytest.mark.parametrize("job", ["reshard", "fix a move", "fix a stray key"])
+def test_the_value_that_loses_a_conflict_can_be_restored_from_the_kept_file(nodes, tmp_path, job):
+    owner, other = nodes
+    other.execute("CLUSTER", "SETSLOT", 0, "IMPORTING", owner.node_id)
+    with other.client(single_connection_client=True) as client:
+        client.execute_command("ASKING")
+        client.set(KEY, "hidden")
+    if job == "reshard":
+        other.execute("CLUSTER", "SETSLOT", 0, "STABLE")
+        succeeds(*reshard(owner, other), "--replace")
+    else:
+        if job == "fix a move":
+            owner.execute("CLUSTER", "SETSLOT", 0, "MIGRATING", other.node_id)
+        succeeds("cluster", "fix", owner, "--yes")
+    kept = json.loads(next(tmp_path.rglob("kept-keys.jsonl")).read_text())
+    holder = nodes[counts(nodes).index(1)]
+    assert sum(counts(nodes)) == 1 and holder.execute("GET", KEY) == b"0"
+    holder.execute("RESTORE", b64decode(kept["key-base64"]), 0, b64decode(kept["dump-base64"]), "REPLACE")
+    assert holder.execute("GET", KEY) == b"hidden"
 
 
 def test_fix_converts_a_stray_key_that_its_owner_cannot_load(nodes):

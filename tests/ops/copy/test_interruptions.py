@@ -7,7 +7,7 @@ from gossamer.ops.data.dataset import MARKER, DataError
 from ops.copy.simulated import Node
 from sim.tools.systems import Replicated
 from support.tools.data_path import data, do, library
-from support.tools.live_copies import copying, eventually
+from support.tools.live_copies import converges, copying, eventually
 
 pytestmark = pytest.mark.slow
 
@@ -47,6 +47,27 @@ def test_an_interrupted_copy_continues_without_a_snapshot_and_applies_no_write_t
         assert do(target, "SELECT 1", "GET counter") == b"2"
         running.switch_over()
     assert data(target) == data(source)
+
+
+def test_a_copy_updates_every_key_of_the_writes_that_it_cannot_forward(source, target):
+    """Each write reads a key outside the filter, or one that was just changed by such a write."""
+    do(source, "SET other 1", "RPUSH other:list 1 2 3", "ZADD other:zset 1 a")
+    with copying(source.port, target.port, keys=(b"in:*",)):
+        do(
+            source,
+            "MULTI",
+            "COPY other in:moved",
+            "MOVE in:moved 2",
+            "COPY other in:copied DB 3",
+            "SORT other:list STORE in:sorted",
+            "LMOVE other:list in:list LEFT LEFT",
+            "ZUNIONSTORE in:union 1 other:zset",
+            "BITOP NOT in:bits other",
+            "RENAME other in:renamed",
+            "DEL other:list other:zset",
+            "EXEC",
+        )
+        converges([source], [target])
 
 
 def test_only_replace_continues_a_copy_whose_target_has_got_other_writes(source, target, monkeypatch):

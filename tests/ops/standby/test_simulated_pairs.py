@@ -5,11 +5,13 @@ import re
 
 import pytest
 
+from ops.copy.simulated import Node
 from sim.tools import histories, sites
 from sim.tools.kit import KitWorld
 from sim.tools.scenarios.standby import Sites
 from sim.tools.sites import accepts_writes, keys_of
 from sim.tools.systems import Replicated
+from support.tools.data_path import do
 from support.tools.standby_pairs import follow
 
 pytestmark = pytest.mark.slow
@@ -76,6 +78,23 @@ def test_a_full_standby_applies_each_deletion_once_and_catches_up(pair):
     b.call("CONFIG", "SET", "maxmemory", 0)
     assert becomes_healthy(pair)
     world.succeed(f"compare {pair.both}")
+
+
+def test_each_form_of_a_flush_empties_the_same_databases_on_both_sites(pair):
+    a, b = (Node(site.servers[0]) for site in (pair.a, pair.b))
+
+    def holders(node):
+        return [index for index in range(3) if do(node, f"SELECT {index}", "EXISTS key")]
+
+    for command, database in (("FLUSHDB", 1), ("flushdb", 1), ("FLUSHDB", 0), ("FLUSHALL", 1)):
+        for option in ("", "ASYNC", "SYNC"):
+            do(a, "SET key 1", "COPY key key DB 1 REPLACE", "COPY key key DB 2 REPLACE")
+            pair.world.sleep(0.3)
+            assert holders(b) == [0, 1, 2]
+            do(a, f"SELECT {database}", f"{command} {option}")
+            pair.world.sleep(0.3)
+            assert holders(b) == holders(a), (command, option, database)
+    assert becomes_healthy(pair)
 
 
 def test_a_promotion_of_a_full_standby_names_the_right_that_it_lacks(pair):
