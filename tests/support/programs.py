@@ -13,7 +13,7 @@ from support.servers import ServerAbsent
 
 # tools/without-peers hides these.
 OPTIONAL = (
-    "redis-.*|valkey-.*|chromium.*|prometheus|promtool|node|npm|dnsmasq|nft|sshd|strace|micromamba"
+    "redis-.*|valkey-.*|chromium.*|prometheus|promtool|node|npm|dnsmasq|nft|haproxy|sshd|strace|micromamba"
     "|ip|unshare|ssh|ssh-keygen|openssl|helm|kubectl|systemd-analyze|curl|jq|zsh|fish|man"
 )
 
