@@ -14,7 +14,6 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -28,15 +27,15 @@ from support.network import namespaces
 FAULTS: Final = ("failover", "sigterm", "crash", "freeze", "unplug")
 PAUSE_MAX_S: Final = 5.0
 BROKEN_AFTER_S: Final = 20.0
-BUSY_INTERVAL_S: Final = 0.02  # so that a FAILOVER meets requests of every client
+BUSY_INTERVAL_S: Final = 0.04  # so that a FAILOVER meets requests of every client
 JOBS_WITHIN_S: Final = 90.0  # the queues repeat an interrupted job after up to a minute
 
 
-def wait_until_none(find: Callable[[], list[str]], timeout_s: float) -> list[str]:
+def wait_until_none(find: Callable[[], list[str]], timeout_s: float, pause_s: float = 0.25) -> list[str]:
     """Wait until there are no problems; returns those that remain."""
     deadline_s = time.monotonic() + timeout_s
     while (problems := find()) and time.monotonic() < deadline_s:
-        time.sleep(0.25)
+        time.sleep(pause_s)
     return problems
 
 
@@ -77,8 +76,16 @@ def fault_of(primary: Member, fault: str, group: Deployment, writers: Sequence[W
         primary.start()
 
 
+def stored(group: Deployment, member: Member, writers: Sequence[Writer]) -> dict[str, Counter[int]]:
+    """How often each write of each client is in the member's own data."""
+    with group.client(member) as client:
+        client.call("READONLY")
+        lists = client.pipeline(("LRANGE", writer.name, 0, -1) for writer in writers)
+    return {writer.name: Counter(map(int, each.plain())) for writer, each in zip(writers, lists, strict=True)}
+
+
 def run_fault(fault: str, group: Deployment, writers: Sequence[Writer]) -> Iterator[str]:
-    """Print each client's longest pause and its errors; yields the problems."""
+    """Print each client's longest pause, repeated writes and errors; yields the problems."""
     began_s = time.time()
     for member in group.members:
         group.hand_over(member)
@@ -91,11 +98,14 @@ def run_fault(fault: str, group: Deployment, writers: Sequence[Writer]) -> Itera
         time.sleep(2)  # for HAProxy's health checks
     ended_s = time.time()
     yield from await_writes(writers)
+    counts = stored(group, group.primary(), writers)
     for writer in writers:
         pause_s, _ = longest_pause(writer.attempts, began_s, ended_s)
-        errors = Counter(each.error for each in writer.attempts if each.error and each.ended_s >= began_s)
+        attempts = [each for each in writer.attempts if each.ended_s >= began_s]
+        errors = Counter(each.error for each in attempts if each.error)
+        repeats = sum(counts[writer.name][each.number] > 1 for each in attempts)
         usual = f", mostly {errors.most_common(1)[0][0][:90]}" if errors else ""
-        say(f"  {writer.name:20} longest pause {pause_s:4.1f} s, {errors.total()} errors{usual}")
+        say(f"  {writer.name:20} paused {pause_s:4.1f} s, {repeats} repeats, {errors.total()} errors{usual}")
         if pause_s > PAUSE_MAX_S:
             yield f"{writer.name} paused for {pause_s:.1f} s"
         if errors and fault == "failover":
@@ -106,22 +116,16 @@ def check_data(group: Deployment, writers: Sequence[Writer]) -> list[str]:
     """Look for every acknowledged write in each member's own data; returns the problems."""
     acknowledged = {writer.name: writer.acknowledged() for writer in writers}
 
-    def stored(member: Member, key: str) -> list[int]:
-        return [int(number) for number in group.own_value(member, "LRANGE", key, 0, -1)]
-
-    def losses(key: str) -> list[str]:
+    def losses() -> list[str]:
         return [
-            f"{member.machine.address} lacks these writes of {key}: {sorted(lost)[:10]}"
+            f"{member.machine.address} lacks these writes of {name}: {sorted(lost)[:10]}"
             for member in group.members
-            if (lost := acknowledged[key] - set(stored(member, key)))
+            for name, counts in stored(group, member, writers).items()
+            if (lost := acknowledged[name] - counts.keys())
         ]
 
-    problems = []
-    for key, numbers in acknowledged.items():
-        problems += wait_until_none(partial(losses, key), JOBS_WITHIN_S)
-        found = stored(group.members[0], key)
-        say(f"  {key:20} {len(numbers)} writes acknowledged, {len(found) - len(set(found))} ran twice")
-    return problems
+    say(f"looking for {sum(map(len, acknowledged.values()))} acknowledged writes")
+    return wait_until_none(losses, JOBS_WITHIN_S, pause_s=3)
 
 
 def run(access: str, faults: Sequence[str], libraries: Sequence[Library], directory: Path) -> Iterator[str]:
@@ -133,15 +137,14 @@ def run(access: str, faults: Sequence[str], libraries: Sequence[Library], direct
             for mode in library.modes if library.has_tls or access != "tls" else ():
                 writers.append(Writer(library, mode, group.client_settings(), directory))
                 cleanup.callback(writers[-1].stop)
-        if problems := await_writes(writers, 90):
-            yield from problems
-            return
+                if problems := await_writes(writers[-1:], 60):
+                    yield from problems
+                    return
         say(
             f"{access}: {', '.join(dict.fromkeys(f'{each.library.name} {each.version}' for each in writers))}"
         )
         for fault in faults:
             yield from (f"{fault}: {problem}" for problem in run_fault(fault, group, writers))
-        say("comparing the data")
         yield from check_data(group, writers)
 
 

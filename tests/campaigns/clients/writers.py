@@ -24,7 +24,7 @@ from campaigns.clients.deployment import HOSTS
 from campaigns.clients.libraries import INSTALLED, Library
 from campaigns.maintenance.clients import Attempt
 
-INTERVAL_S: Final = 0.2
+INTERVAL_S: Final = 0.3
 
 
 class Writer:

@@ -37,8 +37,8 @@ const clients = {
           nodeClientOptions: { password: PASSWORD, socket: { tls } },
           sentinelClientOptions: {
             password: SENTINEL_PASSWORD,
-            pingInterval: 500,
-            socket: { tls, connectTimeout: 1000, socketTimeout: 1000 },
+            pingInterval: 250,
+            socket: { tls, connectTimeout: 500, socketTimeout: 500 },
           },
         })
       : createClient({ url });
