@@ -11,9 +11,10 @@ define('SENTINEL_PASSWORD', getenv('SENTINEL_PASSWORD') ?: null);
 
 function find_primary(): array
 {
+    $login = SENTINEL_PASSWORD ? [SENTINEL_PASSWORD] : [];
     foreach (SENTINELS as $host) {
         try {
-            $sentinel = new RedisSentinel(SCHEME . "://$host", 26379, 0.5, null, 0, 0.5, SENTINEL_PASSWORD);
+            $sentinel = new RedisSentinel(SCHEME . "://$host", 26379, 0.5, null, 0, 0.5, ...$login);
             if ($address = $sentinel->getMasterAddrByName('mymaster')) {
                 return $address;
             }
