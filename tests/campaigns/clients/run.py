@@ -26,7 +26,9 @@ from support.network import namespaces
 
 FAULTS: Final = ("failover", "sigterm", "crash", "freeze", "unplug")
 PAUSE_MAX_S: Final = 5.0
-BROKEN_AFTER_S: Final = 20.0
+# Where the client's own timeouts add up to more: 5 s for the primary and for its Sentinel, in each of two attempts.
+SILENCE_MAX_S: Final = {"Sidekiq-sentinel": 21.0}
+BROKEN_AFTER_S: Final = 30.0
 BUSY_INTERVAL_S: Final = 0.04  # so that a FAILOVER meets requests of every client
 JOBS_WITHIN_S: Final = 90.0  # the queues repeat an interrupted job after up to a minute
 
@@ -98,6 +100,7 @@ def run_fault(fault: str, group: Deployment, writers: Sequence[Writer]) -> Itera
         time.sleep(2)  # for HAProxy's health checks
     ended_s = time.time()
     yield from await_writes(writers)
+    own_limits = SILENCE_MAX_S if fault in ("freeze", "unplug") else {}
     counts = stored(group, group.primary(), writers)
     for writer in writers:
         pause_s, _ = longest_pause(writer.attempts, began_s, ended_s)
@@ -106,7 +109,7 @@ def run_fault(fault: str, group: Deployment, writers: Sequence[Writer]) -> Itera
         repeats = sum(counts[writer.name][each.number] > 1 for each in attempts)
         usual = f", mostly {errors.most_common(1)[0][0][:90]}" if errors else ""
         say(f"  {writer.name:20} paused {pause_s:4.1f} s, {repeats} repeats, {errors.total()} errors{usual}")
-        if pause_s > PAUSE_MAX_S:
+        if pause_s > own_limits.get(writer.name, PAUSE_MAX_S):
             yield f"{writer.name} paused for {pause_s:.1f} s"
         if errors and fault == "failover":
             yield f"{writer.name} had {errors.total()} errors"
@@ -166,7 +169,7 @@ def main() -> int:
                 problems += 1
                 say(f"BROKEN {access}: {problem}")
         finally:
-            shutil.copytree(directory, INSTALLED / "logs" / access, dirs_exist_ok=True)
+            shutil.copytree(directory, INSTALLED / "logs" / f"{time.strftime('%Y%m%d-%H%M%S')}-{access}")
     say(f"{problems} problems; the logs are in {INSTALLED / 'logs'}")
     return 1 if problems else 0
 

@@ -32,7 +32,7 @@ if ENV["CLIENT"] == "Sidekiq"
 
   Sidekiq.logger = Sidekiq::Logger.new($stderr)
   Sidekiq.configure_server do |config|
-    config.redis = connection_options
+    config.redis = connection_options.except(:timeout) # a fetch that times out can drop its job
     config.on(:startup) do
       Thread.new { serve(Sidekiq::VERSION) { |number| Push.set(queue: KEY).perform_async(number) } }
     end
