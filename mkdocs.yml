@@ -22,6 +22,7 @@ nav:
       - Secure a server: guides/security.md
       - Size a server's memory: guides/memory.md
       - Keep and back up your data: guides/backups.md
+      - Survive the loss of a machine: guides/high-availability.md
       - Survive the loss of a site: guides/standby.md
       - Upgrade: guides/upgrade.md
       - Find out why it is slow or failing: guides/slow.md
