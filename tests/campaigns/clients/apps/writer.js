@@ -2,7 +2,7 @@
 const { createInterface } = require("node:readline");
 
 const { CLIENT, KEY, PASSWORD, SENTINEL_PASSWORD, SENTINELS, SSL_CERT_FILE, URL: url } = process.env;
-const sentinels = SENTINELS && SENTINELS.split(" ").map((host) => ({ host, port: 26379 }));
+const sentinels = SENTINELS ? SENTINELS.split(" ").map((host) => ({ host, port: 26379 })) : null;
 
 function openIoredis(options = {}) {
   const Redis = require("ioredis");
