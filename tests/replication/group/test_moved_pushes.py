@@ -1,4 +1,4 @@
-"""Subscribers and tracking clients in a handover."""
+"""Subscribers, tracking clients and blocked clients in a handover."""
 
 import pytest
 
@@ -153,3 +153,30 @@ def test_the_replay_to_all_subscribers_together_is_bounded():
     recent.add(b"c", bytes(1 << 20), False)
     served = [recent.for_subscriptions([b"c"], [], []) is not None for _ in range(200)]
     assert served.index(False) == sum(served) == (REPLAYED_MAX_BYTES >> 20) - 1
+
+
+@pytest.mark.parametrize(
+    ("command", "reply"), [("BRPOP jobs 3", None), ("XREAD BLOCK 3000 STREAMS s $", None), ("WAIT 9 3000", 2)]
+)
+def test_a_blocked_command_keeps_its_deadline_through_handovers(group, command, reply):
+    clients = [connect(node) for node in group.nodes]
+    began_s = group.clock.time()
+    for client in clients:
+        client.send(*command.split())
+        client.send("ECHO", "next")
+    for _ in range(2):
+        group.clock.shift(1)
+        hand_over(group, group.replicas[0])
+    group.clock.shift(began_s + 2.9 - group.clock.time())
+    assert [received(each) for each in clients] == [[]] * 3
+    group.clock.shift(0.3)
+    assert [received(each) for each in clients] == [[reply, b"next"]] * 3
+
+
+def test_a_moved_command_with_a_timeout_is_still_served(group):
+    clients = [connect(node) for node in group.nodes]
+    for client in clients:
+        client.send("BRPOP", "jobs", 30)
+    hand_over(group, group.replicas[0])
+    group.client().rpush("jobs", "j", "j", "j")
+    assert [each.read().plain() for each in clients] == [[b"jobs", b"j"]] * 3

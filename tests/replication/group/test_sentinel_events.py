@@ -84,3 +84,14 @@ def test_a_follower_is_reported_down_and_up_as_a_replica_and_as_a_sentinel(group
         replicas = group.primary.client().sentinel_slaves("shop")
         down = [each["port"] for each in replicas if "s-down-time" in each]
         assert down == ([follower.port] if channel == b"+sdown" else [])
+
+
+def test_the_replicas_are_announced_again_only_after_a_failure(group):
+    subscriber = connect(group.replicas[0], "READONLY", "SUBSCRIBE +slave")
+    hand_over(group, group.replicas[1])
+    group.clock.shift(1)
+    assert received(subscriber) == []
+    group.primary.kill()
+    group.clock.shift(4)
+    ports = {int(each[2].split()[3]) for each in received(subscriber)}
+    assert ports == {node.port for node in group.nodes if node is not group.primary}

@@ -178,9 +178,7 @@ class Forwarder(Stage):
         self.suspensions.stop_serving(is_handover and self.can_move_pushes())
         for client, wait in engine.waits.blocked():
             if wait.reason.moves and client.is_waiting() and not stays_local(client):
-                engine.waits.hold(
-                    client, PRIMARY, wait.command, wait.argv
-                )  # on another member, its timeout restarts
+                engine.waits.hold(client, PRIMARY, wait.command, wait.argv)
         for client in list(engine.clients.values()):
             if stays_local(client):
                 continue

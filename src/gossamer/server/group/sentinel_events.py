@@ -60,7 +60,8 @@ class SentinelEvents:
             self.primary = primary
         if primary and node.former_primary:
             self.publish_switch()
-            if is_new:  # as a Sentinel does; node-redis acts on these events, but not on +switch-master
+            # node-redis reconnects at these events instead. After a handover, it would repeat requests needlessly.
+            if is_new and not self.is_up.get(node.former_primary, True):
                 for view in others_than(node, primary):
                     self.publish_server(b"+slave", view)
 

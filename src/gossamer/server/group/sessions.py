@@ -32,6 +32,7 @@ from gossamer.resp.requests import write_request
 from gossamer.server.network.connection import Connection
 
 MALFORMED: Final = b"malformed session"
+TIMEOUT_MAX_MS: Final = 1 << 50  # a longer one never ends, so it may start again
 
 
 def take_input(connection: Connection) -> bytes:
@@ -53,6 +54,8 @@ def take_session(connection: Connection, push_fields: list[bytes]) -> bytes:
     wait = client.wait
     if wait is not None and wait.carried is not None:
         fields += [b"acl-file", wait.carried]
+    if wait is not None and 0 < wait.deadline_ms <= TIMEOUT_MAX_MS:
+        fields += [b"timeout", b"%d" % max(wait.deadline_ms - engine.loop_state.now_us // 1000, 1)]
     fields += fieldset_fields(client) + push_fields
     for name, value in [
         (b"id", int(client.client_id)),
@@ -168,18 +171,23 @@ def restore_session(connection: Connection, fields: dict[bytes, bytes]) -> None:
     restore_transaction(connection, number_in(fields, b"queued", -1, 1 << 31))
     client.queue_broken = client.queue_broken or fields.get(b"aborted") == b"1"
     client.watch_dirty = fields.get(b"watches") == b"1"
-    carried = fields.get(b"acl-file")
-    if carried is not None:
-        restore_wait(connection, carried)
+    if b"acl-file" in fields or b"timeout" in fields:
+        restore_wait(connection, fields)
 
 
-def restore_wait(connection: Connection, carried: bytes) -> None:
-    """Give the session's first request the data that it carries. Any other request needs no wait to run here."""
+def restore_wait(connection: Connection, fields: dict[bytes, bytes]) -> None:
+    """Give the session's first request the data that it carries, and the rest of its timeout.
+
+    A client gives up soon after that timeout, and would lose an element that is popped for it then.
+    """
     request = connection.parser.next()
     if request is None:
         raise ProtocolError(MALFORMED)
     engine = connection.engine
-    engine.waits.hold(connection.client, PRIMARY, engine.commands.find(request), request).carried = carried
+    wait = engine.waits.hold(connection.client, PRIMARY, engine.commands.find(request), request)
+    wait.carried = fields.get(b"acl-file")
+    if b"timeout" in fields:
+        wait.deadline_ms = engine.loop_state.now_us // 1000 + number_in(fields, b"timeout", 1, TIMEOUT_MAX_MS)
     engine.waits.wake(connection.client)
 
 
