@@ -86,12 +86,12 @@ def test_a_follower_is_reported_down_and_up_as_a_replica_and_as_a_sentinel(group
         assert down == ([follower.port] if channel == b"+sdown" else [])
 
 
-def test_the_replicas_are_announced_again_only_after_a_failure(group):
-    subscriber = connect(group.replicas[0], "READONLY", "SUBSCRIBE +slave")
+def test_the_replicas_are_announced_with_a_switch_also_to_a_late_subscription(group):
+    early = connect(group.replicas[0], "SUBSCRIBE +slave")
     hand_over(group, group.replicas[1])
     group.clock.shift(1)
-    assert received(subscriber) == []
-    group.primary.kill()
-    group.clock.shift(4)
-    ports = {int(each[2].split()[3]) for each in received(subscriber)}
-    assert ports == {node.port for node in group.nodes if node is not group.primary}
+    late = connect(group.replicas[0], "SUBSCRIBE +slave")
+    group.clock.shift(1)
+    for subscriber in (early, late):
+        ports = [int(each[2].split()[3]) for each in received(subscriber)]
+        assert ports == [node.port for node in group.replicas]

@@ -82,6 +82,7 @@ def test_the_port_carries_events_but_no_data_and_outlasts_a_handover(group):
     switch = b"mymaster 127.0.0.1 %d 127.0.0.1 %d" % (former.port, successor.port)
     for client in clients:
         assert client.read().plain() == [b"pmessage", b"*", b"+switch-master", switch]
+        assert [client.read().plain()[2] for _ in range(2)] == [b"+slave"] * 2
         assert client.call("PING").plain() == b"PONG"
         client.close()
 

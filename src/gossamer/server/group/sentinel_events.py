@@ -3,8 +3,8 @@
 Each member derives them from its heartbeats, and sends them to its own subscribers on both kinds of port. They are
 not replicated.
 
-The failure of a primary closes the subscriptions that should learn of it. So for a minute, `+switch-master` also goes
-to each new subscription. A client may answer that event by subscribing again, so the pause before each repetition to
+The failure of a primary closes the subscriptions that should learn of it. So for a minute, a switch is also announced
+to each new subscription. A client may answer that by subscribing again, so the pause before each repetition to
 the same host doubles.
 """
 
@@ -22,6 +22,7 @@ from gossamer.server.group.node import GroupNode
 from gossamer.server.group.sentinel_queries import address_for, others_than, sentinel_address
 
 SWITCH: Final = b"+switch-master"
+REPLICA: Final = b"+slave"
 REPEAT_TICKS: Final = 60_000 // TICK_MS  # twice Lettuce's longest pause between attempts to reconnect
 # It asks for the primary before it subscribes, and answers every event by closing all its connections.
 NEEDS_NO_REPETITION: Final = b"ioredis"
@@ -53,17 +54,12 @@ class SentinelEvents:
         node = self.node
         self.publish_member_changes()
         primary = node.primary_address()
-        is_new = primary != self.primary
-        if primary and is_new:
+        if primary and primary != self.primary:
             leader = node.elector.leader()  # it knows the former primary if this member has just started
             self.begin_switch(self.primary or (b"" if leader is None else leader.heartbeat.former_primary))
             self.primary = primary
         if primary and node.former_primary:
             self.publish_switch()
-            # node-redis reconnects at these events instead. After a handover, it would repeat requests needlessly.
-            if is_new and not self.is_up.get(node.former_primary, True):
-                for view in others_than(node, primary):
-                    self.publish_server(b"+slave", view)
 
     def subscriptions(self, channel: bytes) -> Iterator[tuple[Client, Header]]:
         engine = self.node.engine
@@ -91,21 +87,29 @@ class SentinelEvents:
         self.repetitions = {}
 
     def publish_switch(self) -> None:
-        """Send `+switch-master` to the subscriptions that lack it."""
-        name = self.node.config.settings.group_name
+        """Announce the switch to the subscriptions that lack it."""
         origins: set[Origin] = set()
-        for client, header in self.subscriptions(SWITCH):
+        for client, header in [*self.subscriptions(SWITCH), *self.subscriptions(REPLICA)]:
             if (client.client_id, header) in self.informed:
                 continue
             origin = (split_address(client.address)[0], client.library_name)
             if self.is_due(origin):
-                former = self.host_and_port(client, self.node.former_primary)
-                self.send(client, header, name, former, self.host_and_port(client, self.primary))
+                self.send_switch(client, header)
                 self.informed.add((client.client_id, header))
                 origins.add(origin)
         for origin in origins:
             count, _ = self.repetitions.get(origin, (0, 0))
             self.repetitions[origin] = (count + 1, self.switch_ticks + 2**count // 4)
+
+    def send_switch(self, client: Client, header: Header) -> None:
+        """Send `+switch-master`, or the `+slave` events that follow it. node-redis acts only on those."""
+        node = self.node
+        if header[-1] == SWITCH:
+            places = [self.host_and_port(client, each) for each in (node.former_primary, self.primary)]
+            self.send(client, header, node.config.settings.group_name, *places)
+        else:
+            for view in others_than(node, self.primary):
+                self.send_server(client, header, view)
 
     def is_due(self, origin: Origin) -> bool:
         if origin[1].startswith(NEEDS_NO_REPETITION):
@@ -127,7 +131,7 @@ class SentinelEvents:
             if not self.primary or is_up == was_up:
                 continue
             if was_up is None:
-                self.publish_server(b"+slave", view)
+                self.publish_server(REPLICA, view)
                 self.publish_sentinel(b"+sentinel", view)
             else:
                 channel = b"-sdown" if is_up else b"+sdown"
@@ -137,12 +141,15 @@ class SentinelEvents:
     def publish_server(self, channel: bytes, view: View) -> None:
         """Publish an event about a member as the primary or a replica."""
         for client, header in self.subscriptions(channel):
-            if view.address == self.primary:
-                self.send(client, header, b"master", self.describe_primary(client))
-            else:
-                name = address_for(self.node, client, view.address)
-                place = self.host_and_port(client, view.address)
-                self.send(client, header, b"slave", name, place, b"@", self.describe_primary(client))
+            self.send_server(client, header, view)
+
+    def send_server(self, client: Client, header: Header, view: View) -> None:
+        if view.address == self.primary:
+            self.send(client, header, b"master", self.describe_primary(client))
+        else:
+            name = address_for(self.node, client, view.address)
+            place = self.host_and_port(client, view.address)
+            self.send(client, header, b"slave", name, place, b"@", self.describe_primary(client))
 
     def publish_sentinel(self, channel: bytes, view: View) -> None:
         """Publish an event about a member as a Sentinel."""
