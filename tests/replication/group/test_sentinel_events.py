@@ -9,7 +9,6 @@ from replication.group.kit_clients import connect, hand_over, received
 @pytest.fixture
 def group():
     with gossamer.Group(real_time=False, seed=1, group_name="shop") as group:
-        group.clock.shift(0.2)
         yield group
 
 
@@ -31,6 +30,16 @@ def test_each_handover_is_announced_once_to_the_subscribers_of_every_member(grou
         hand_over(group, group.replicas[0])
         group.clock.shift(1)
         assert [received(each) for each in subscribers] == [[switch(former, group.primary)]] * 3
+
+
+def test_a_primary_that_leads_for_less_than_a_tick_is_named_as_the_former_one(group):
+    subscribers = [connect(node, "READONLY", "SUBSCRIBE +switch-master") for node in group.nodes]
+    first, second = group.primary, group.replicas[0]
+    hand_over(group, second)
+    group.wait_until_ok()
+    hand_over(group, first)
+    group.clock.shift(1)
+    assert [received(each)[-1:] for each in subscribers] == [[switch(second, first)]] * 3
 
 
 @pytest.mark.parametrize("fault", ["kill", "pause"])

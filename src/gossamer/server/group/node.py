@@ -6,6 +6,7 @@ them at the end of a loop iteration, never inside a command.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, final
 
 from mypy_extensions import i64
@@ -141,6 +142,7 @@ class GroupNode(GroupHooks):
         self.foreign_log_ticks: i64 = 0
         self.refusal: bytes = b""  # see `refusal_to_serve`
         self.former_primary: bytes = b""  # set by sentinel_events.py
+        self.on_decisions: Callable[[], None] | None = None
         self.configure()
         mark_identifiers(engine, process)
         engine.forwarding.is_on = True
@@ -285,6 +287,8 @@ class GroupNode(GroupHooks):
         if not self.quorum.has_group():
             self.sharing.founds_with_data = elector.data() == OWN_DATA
         self.config.is_role_elected = self.quorum.has_group()
+        if self.on_decisions is not None:
+            self.on_decisions()
         if elector.state != self.announced_state:
             self.announced_state = elector.state
             for peer in self.peers.values():

@@ -39,27 +39,33 @@ class SentinelEvents:
         self.switch_ticks = 0  # since the last switch
         self.informed: set[tuple[int, Header]] = set()  # its receivers, by client ID and subscription
         self.repetitions: dict[Origin, tuple[int, int]] = {}  # their number, and the tick of the next one
+        node.on_decisions = self.track_primary
         node.environment.add_timer(0, self.tick)
 
     def tick(self) -> int:
         if self.node.is_closed:
             return -1
+        self.publish_changes()
         self.switch_ticks += 1
         if self.switch_ticks == REPEAT_TICKS:
             self.begin_switch(b"")
-        self.publish_changes()
         return TICK_MS
 
     def publish_changes(self) -> None:
-        node = self.node
         self.publish_member_changes()
+        self.track_primary()
+        if self.node.primary_address() and self.node.former_primary:
+            self.publish_switch()
+
+    def track_primary(self) -> None:
+        """Record a change of the primary when it happens, since a member may lead for less than a tick."""
+        node = self.node
         primary = node.primary_address()
         if primary and primary != self.primary:
+            self.publish_member_changes()
             leader = node.elector.leader()  # it knows the former primary if this member has just started
             self.begin_switch(self.primary or (b"" if leader is None else leader.heartbeat.former_primary))
             self.primary = primary
-        if primary and node.former_primary:
-            self.publish_switch()
 
     def subscriptions(self, channel: bytes) -> Iterator[tuple[Client, Header]]:
         engine = self.node.engine
