@@ -82,15 +82,15 @@ def run_reshard(
             sources = ask_sources(session, view, target, names)
             moves = choose_slots(sources, target, count)
         report_plan(session, view, sources, target, moves, count)
-        if moves and not named:
-            session.print_line(
-                "  To resume on another machine, replace --from and --slots with "
-                f"--ranges {ranges_text(move.slot for move in moves)}"
-            )
         if options.dry_run:
             return 0
         if not session.agreed("Do you want to proceed with the proposed reshard plan (yes/no)? "):
             return 1
+        if moves and not named:
+            session.print_line(
+                "To resume on another machine, replace --from and --slots with "
+                f"--ranges {ranges_text(move.slot for move in moves)}"
+            )
         job.carry_out(moves)
         session.document["moved"] = len(moves)
         return 0
