@@ -9,7 +9,8 @@ LOCAL = [b"127.0.0.1:5000", b"127.8.8.8:5000", b"[::1]:5000", b"[::ffff:127.0.0.
 
 
 def admitted(server, addresses, is_unix=False):
-    refusals = {each: server.running().server.acceptor.refusal(each, is_unix, False) for each in addresses}
+    acceptor = server.running().server.acceptor
+    refusals = {each: acceptor.refusal(acceptor.engine.acl, each, is_unix, False) for each in addresses}
     assert all(line.startswith(b"-DENIED") for line in refusals.values() if line)
     return [each for each, line in refusals.items() if not line]
 

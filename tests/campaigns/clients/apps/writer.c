@@ -6,7 +6,8 @@
 #include <stdlib.h>
 
 /* Frees the reply, and prints the error if there is one. */
-static bool succeeded(redisContext *context, redisReply *reply) {
+static bool succeeded(redisContext *context, redisReply *reply)
+{
     bool is_ok = reply != NULL && reply->type != REDIS_REPLY_ERROR;
     if (!is_ok) {
         puts(reply != NULL ? reply->str : context->errstr);
@@ -15,7 +16,8 @@ static bool succeeded(redisContext *context, redisReply *reply) {
     return is_ok;
 }
 
-int main(void) {
+int main(void)
+{
     const char *password = getenv("PASSWORD");
     redisContext *context = NULL;
     int number;
