@@ -18,8 +18,12 @@ from support.timeouts import PATIENT_MS
 from support.tools.manager import run, run_real
 
 PEERS = {"redis-cli": "redis-server", "valkey-cli": "valkey-server"}
-OURS = ("  Cost: ", "    the clock of ", "*** Nothing to do: ", "*** After a reshard on another machine")
-OUR_ENDINGS = ("Dry run: nothing was changed.", "gossamer cluster reshard: not confirmed")
+OURS = ("  Cost: ", "    the clock of ", "*** Nothing to do: ")
+OUR_ENDINGS = (
+    "Dry run: nothing was changed.",
+    "gossamer cluster reshard: not confirmed",
+    "*** After a reshard on another machine",
+)
 
 pytestmark = pytest.mark.peers
 
