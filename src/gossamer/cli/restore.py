@@ -19,7 +19,7 @@ from gossamer.cli.connection import FIND_SENTINELS, access_of, target_of
 from gossamer.cli.options import PROGRESS, Arguments, Means, Option, UsageError, check_output, flag
 from gossamer.cli.signals import event_on
 from gossamer.cli.subcommand import Subcommand, Writes
-from gossamer.cli.values import moment_ms, not_empty, number, positive
+from gossamer.cli.values import moment_ms, not_empty, number, positive, slot_ranges
 from gossamer.ops.common.key_names import pattern_in
 from gossamer.ops.common.targets import without_passwords
 
@@ -65,6 +65,7 @@ def database_of(arguments: Arguments, location: Location, chosen: int, option: s
 
 def options_of(arguments: Arguments, source: Location, target: Location) -> BackupRestoreOptions:
     """Build the restore options from DATA_SET_OPTIONS, --ttl and the database numbers in the two addresses."""
+    from gossamer.ops.backup.records import slot_mask
     from gossamer.ops.backup.restore_source import BackupRestoreOptions
 
     return BackupRestoreOptions(
@@ -74,6 +75,7 @@ def options_of(arguments: Arguments, source: Location, target: Location) -> Back
         system=arguments.system,
         replay_server=arguments.replay_server,
         keys=tuple(map(pattern_in, arguments.keys)),
+        slots=slot_mask(arguments.slots),
         db=database_of(arguments, source, arguments.db, "--db"),
         into_db=database_of(arguments, target, arguments.into_db, "--into-db"),
         ttl=arguments.ttl,
@@ -158,6 +160,13 @@ DATA_SET_OPTIONS: Final = (
         help="replay the archive up to a point in time ('2026-11-22 07:00:00'), or to its end (latest)",
     ),
     Option("--keys", action="append", metavar="PATTERN", help="only matching keys; repeatable"),
+    Option(
+        "--slots",
+        type=slot_ranges,
+        action="extend",
+        metavar="FIRST-LAST,...",
+        help="only the keys of these hash slots",
+    ),
     Option("--db", type=number, default=-1, help="only this database of the source"),
     Option("--into-db", type=number, default=-1, metavar="DB", help="the database of the keys in the target"),
     SYSTEM,
@@ -215,7 +224,7 @@ OPTIONS: Final = (
     flag(
         "--follow",
         help="copy a live system, then keep applying its writes; SIGUSR1 (Windows: Ctrl-Break) switches over",
-        not_with="--to --system --replay-server --if-backup-exists --key-file --scan",
+        not_with="--to --system --replay-server --if-backup-exists --key-file --scan --slots",
         needs="psync role @write pfcount command publish spublish multi exec client|pause client|unpause",
     ),
     flag(

@@ -113,9 +113,9 @@ def test_a_flush_of_a_whole_cluster_is_one_event(store):
         with following(cluster.nodes[0].port, store) as lines:
             archived_until(store, now_ms())
             client.flushall()
-        [command] = commands_in("\n".join(lines))
-        run(command)
-        assert all(map(client.get, KEYS))
+        for command in commands_in("\n".join(lines)):
+            run(command)
+        assert all(map(client.get, KEYS)) and len(list(store.rglob("flush-*"))) == 1
 
 
 @pytest.mark.processes

@@ -3,7 +3,7 @@
 all                          the mutants, the sweep, and the years (the default)
 years                        --count years, from --seed on
 events [EVENT...]            each event alone, for each topology and setup, or --count of these cases
-sweep [TASK...]              each fault at each operation of backup, prune and archive, or --count of each
+sweep [TASK...]              each fault at each operation of backup, prune, archive and incident, or --count of each
 mutants                      break the tools, and expect a violation
 one SEED                     one year, with its transcript; so do the following two
 script TOPOLOGY SETUP EVENT

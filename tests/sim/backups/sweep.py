@@ -41,7 +41,21 @@ def archive(calendar, begin):
     site.start_service()
 
 
+def incident(calendar, begin):
+    """Writes arrive late, because the archiver is paused. Then the source is flushed, and the operator undoes that."""
+    site = calendar.site
+    site.busy(1)
+    begin()
+    calendar.events.pause_archiver()
+    calendar.events.flush()
+    site.world.sleep(3)
+    calendar.rules.disturb()
+    site.bucket.choose_fault = lambda run, operation: None
+    site.repair("flush")
+
+
 TASKS = {
+    "incident": (incident, ("cluster", "archiver", "redis:7.2")),
     "backup": (backup, ("cluster", "nightly", "redis:7.2")),
     "prune": (prune, ("single", "nightly", "redis:7.2")),
     "archive": (archive, ("cluster", "archiver", "redis:7.2")),

@@ -16,6 +16,8 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
+from functools import reduce
+from operator import or_
 from typing import Final
 from zlib import crc32
 
@@ -33,7 +35,7 @@ from gossamer.ops.backup.evidence import (
     emptying_cause,
 )
 from gossamer.ops.backup.flushes import flushes_in, recovery_from, worst_flush
-from gossamer.ops.backup.records import Manifest, canonical, read_manifest, slot_mask
+from gossamer.ops.backup.records import Manifest, canonical, mask_ranges, read_manifest, slot_mask
 from gossamer.ops.backup.slot_counts import Ranges, SlotCounts, lost_range, sum_in
 from gossamer.ops.backup.states import State
 from gossamer.ops.common.console import print_error
@@ -82,6 +84,8 @@ class Drop:
     text: str
     is_routine: bool  # expiry explains it, it is tiny, or nothing suggests a loss
     is_emptied: bool  # by a flush or a restart, and the keys have not come back
+    # The slots of the shards that were flushed or restarted, if other shards were not.
+    cause_slots: list[list[int]] = field(default_factory=list)
 
     def db_index(self) -> int:
         kind, _, index = self.part.partition(" ")
@@ -281,6 +285,9 @@ def advance(state: State, before: Census, after: Census, causes: Causes) -> Cens
 def write_census(store: Store, backup: Manifest, census: Census) -> None:
     body = asdict(replace(census, slots=None))
     del body["slots"]
+    for drop in body["drops"]:
+        if not drop["cause_slots"]:
+            del drop["cause_slots"]  # earlier releases refuse fields that they do not know
     if census.slots:
         body["slots"] = census.slots.encode()
     store.put(
@@ -388,6 +395,14 @@ def with_hidden_keys(drop: Drop, count: int, after: Census, cause: str) -> Drop:
     return replace(drop, text=f"{drop.text}, and {HIDDEN_KEYS}{when}: {totals}")
 
 
+def with_cause_slots(drop: Drop, after: Census, causes: Causes) -> Drop:
+    """Record in a new drop which shards can have lost keys, so that its recovery spares the others."""
+    slots = reduce(or_, causes.values(), 0)
+    if drop.at_ms != after.at_ms or slots == ALL_SLOTS:
+        return drop
+    return replace(drop, cause_slots=mask_ranges(slots))
+
+
 def take_census(
     store: Store,
     earlier: Sequence[State],
@@ -423,4 +438,4 @@ def take_census(
     cause = emptying_cause(earlier[-1], before.flushes, census.age_ms(before), reports)
     hidden = hidden_drops(snapshot, before.keys[TOTAL], census, cause)
     drops = [with_hidden_keys(drop, before.keys[TOTAL], census, cause) for drop in census.drops]
-    return replace(census, drops=[*drops, *hidden])
+    return replace(census, drops=[with_cause_slots(drop, census, causes) for drop in [*drops, *hidden]])

@@ -10,11 +10,11 @@ from collections import deque
 from itertools import pairwise
 from typing import Final
 
-from gossamer.ops.backup.archive import Flush
+from gossamer.ops.backup.archive import Flush, ShardFlush
 
 FLUSH_REQUEST: Final = re.compile(rb"\*\d+\r\n\$[678]\r\n(?i:flushall|flushdb|sflush)\r\n")
 REPEAT_MS: Final = 1000  # a flush of the same database within this time is not recorded
-SPREAD_MS: Final = 60_000  # nor is one that reaches another shard within this time
+SPREAD_MS: Final = 60_000  # one that reaches another shard within this time is a part of the same flush
 KEPT: Final = (
     100  # an archive keeps the markers of this many first flushes of a database, and of as many last ones
 )
@@ -28,26 +28,37 @@ def split_at_flushes(data: bytes) -> list[bytes]:
 
 class FlushWatch:
     def __init__(self) -> None:
-        self.unmarked: deque[Flush] = deque()  # their markers are not stored yet
-        self.unreported: deque[Flush] = deque()
-        self.latest: dict[
-            int, tuple[int, set[int]]
-        ] = {}  # by database: when it was recorded, and the shards since
-        self.marked: dict[int, list[Flush]] = {}  # by database
+        self.unmarked: deque[tuple[Flush, ShardFlush]] = deque()  # their markers are not stored yet
+        self.unreported: deque[tuple[Flush, int]] = deque()  # with each time at which it has reached shards
+        self.latest: dict[int, tuple[Flush, list[ShardFlush]]] = {}  # by database
+        self.marked: dict[int, dict[Flush, list[ShardFlush]]] = {}  # by database
 
     def record(self, flush: Flush, shard: int) -> bool:
-        """Returns False if the flush belongs to the last recorded one."""
-        at_ms, shards = self.latest.get(flush.db_index, (0, set()))
-        if flush.at_ms - at_ms < (REPEAT_MS if shard in shards else SPREAD_MS):
-            shards.add(shard)
+        """Record a flush in a shard's stream. Returns False if it gets the time of the last recorded one."""
+        first, parts = self.latest.get(flush.db_index, (flush, []))
+        is_repeated = any(part.shard == shard for part in parts)
+        is_simultaneous = bool(parts) and flush.at_ms - parts[-1].at_ms < REPEAT_MS
+        if any(part.shard == shard and flush.at_ms - part.at_ms < REPEAT_MS for part in parts):
             return False
-        self.latest[flush.db_index] = flush.at_ms, {shard}
-        self.unmarked.append(flush)
-        return True
+        if is_repeated or flush.at_ms - first.at_ms >= SPREAD_MS:
+            first, parts, is_simultaneous = flush, [], False
+        part = ShardFlush(first.at_ms, parts[-1].at_ms if is_simultaneous else flush.at_ms, shard)
+        self.latest[flush.db_index] = first, [*parts, part]
+        self.unmarked.append((first, part))
+        return not is_simultaneous
 
-    def note_marked(self) -> list[Flush]:
-        """Call after storing the marker of the first unmarked flush. Returns those whose markers are now surplus."""
-        self.unreported.append(flush := self.unmarked.popleft())
-        same = self.marked.setdefault(flush.db_index, [])
-        same.append(flush)
-        return [same.pop(KEPT)] if len(same) > 2 * KEPT else []
+    def note_marked(self) -> dict[Flush, list[ShardFlush]]:
+        """Call after storing the markers of the first unmarked flush. Returns those whose markers are now surplus."""
+        flush, part = self.unmarked.popleft()
+        same = self.marked.setdefault(flush.db_index, {})
+        parts = same.setdefault(flush, [])
+        if not parts or parts[-1].at_ms != part.at_ms:
+            self.unreported.append((flush, part.at_ms))
+        parts.append(part)
+        if len(same) <= 2 * KEPT:
+            return {}
+        surplus = list(same)[KEPT]
+        return {surplus: same.pop(surplus)}
+
+    def is_marked(self, flush: Flush) -> bool:
+        return flush in self.marked.get(flush.db_index, ())

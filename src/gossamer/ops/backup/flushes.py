@@ -9,12 +9,13 @@ import os
 import shlex
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from gossamer.ops.backup.archive import NO_END_MS, Flush, Window, frames_of, moment_text
-from gossamer.ops.backup.flush_watch import FLUSH_REQUEST
-from gossamer.ops.backup.records import Manifest, has_other_key
+from gossamer.ops.backup.evidence import ALL_SLOTS
+from gossamer.ops.backup.flush_watch import FLUSH_REQUEST, REPEAT_MS
+from gossamer.ops.backup.records import Manifest, has_other_key, mask_ranges, mask_text, slot_mask
 from gossamer.ops.stores.stores import Store, StoreError
 
 SEARCHED_BYTES: Final = 256 << 20  # of an archive without markers
@@ -31,6 +32,7 @@ class Request:
     target: str = ""  # empty: the system that was backed up
     options: tuple[str, ...] | None = None  # None: add the missing keys, and overwrite nothing
     db_index: int = -1  # flushes of other databases do not matter
+    slots: int = 0  # a `slot_mask`; unless it is 0, flushes of other slots do not matter
 
 
 @dataclass(frozen=True)
@@ -44,6 +46,15 @@ class Recovery:
     to_ms: int  # the time to replay the archive to; 0: only the snapshot can be restored
     db_index: int = -1
     is_exact: bool = True  # `until_ms` is the time of a flush
+    slots: int = 0  # the `slot_mask` of the shards that have lost keys; 0 if those are unknown
+
+    def concerns(self, request: Request) -> bool:
+        if request.slots and self.slots and not request.slots & self.slots:
+            return False
+        return request.db_index < 0 or self.db_index in (-1, request.db_index)
+
+    def slot_words(self) -> list[str]:
+        return [] if self.slots in (0, ALL_SLOTS) else ["--slots", mask_text(self.slots)]
 
     def source_words(self, store: Store) -> list[str]:
         where = store.where(self.backup.name)
@@ -59,6 +70,7 @@ class Recovery:
             words += request.options
         else:
             words += ["--keys", "*"] if self.db_index < 0 else ["--db", str(self.db_index)]
+            words += self.slot_words()
         if backup.encrypted:
             fits = request.key_file and not has_other_key(store, backup, request.key)
             words += ["--key-file", os.path.abspath(request.key_file) if fits else "KEY_FILE"]
@@ -66,17 +78,28 @@ class Recovery:
             words += ["--replay-server", request.replay_server or "COMMAND"]
         return shlex.join(words)
 
+    def slots_advice(self, request: Request) -> str:
+        """A sentence for a command that would also restore intact shards."""
+        if len(self.backup.shards) == 1 or self.slots == ALL_SLOTS or request.slots:
+            return ""
+        if not self.slots:
+            return ". If some shards are intact, add --slots with the slots of the others, or deleted keys come back"
+        if request.options is None:
+            return ""
+        return f". If the target's other slots are intact, add {shlex.join(self.slot_words())}"
+
     def line(self, store: Store, request: Request) -> str:
         """The command comes last, so that it can be copied up to the end of the line."""
         what = (
             self.backup.system if self.db_index < 0 else f"database {self.db_index} of {self.backup.system}"
         )
+        if self.slot_words():
+            what = f"a part of {what}"
         if self.is_exact:
             event = f"{what} was flushed at {moment_text(self.until_ms, 'milliseconds')}"
         else:
             event = f"{what} lost keys between {moment_text(self.after_ms)} and {moment_text(self.until_ms)}"
-        if len(self.backup.shards) > 1:
-            event += ". A restore also brings back the keys that clients have since deleted in intact shards"
+        event += self.slots_advice(request)
         overwrites = not {"--replace", "--exact"}.isdisjoint(request.options or ())
         action = "overwrite the target with" if overwrites else "get the missing keys from"
         return f"{event}. To {action} the last moment before that, run: {self.command(store, request)}"
@@ -87,6 +110,7 @@ class Recovery:
             "at": moment_text(self.until_ms, "milliseconds") if self.is_exact else None,
             "between_ms": [self.after_ms, self.until_ms],
             "database": self.db_index if self.db_index >= 0 else None,
+            "slots": mask_ranges(self.slots) or None,
             "restorable_ms": self.to_ms or self.backup.begun_ms,
             "command": self.command(store, request),
         }
@@ -96,6 +120,23 @@ def recovery_from(backup: Manifest, window: Window, flush: Flush) -> Recovery:
     before_ms = flush.at_ms - 1
     to_ms = max((min(end, before_ms) for begin, end in window.periods() if begin <= before_ms), default=0)
     return Recovery(backup, window, to_ms or backup.begun_ms, flush.at_ms, to_ms, flush.db_index)
+
+
+def shard_recoveries(backup: Manifest, window: Window, flush: Flush) -> list[Recovery]:
+    """One recovery for each time at which a flush has reached some shards, limited to their slots.
+
+    It is not limited if slots have moved, or if the archive ends too soon to show that the other shards were spared.
+    """
+    slots: dict[int, int] = {}  # by time
+    for part in sorted(each for each in window.shard_flushes if each.flush_ms == flush.at_ms):
+        slots[part.at_ms] = slots.get(part.at_ms, 0) | slot_mask(backup.shards[part.shard].slots)
+    is_known = flush.at_ms in slots and not window.is_resharded and window.last_ms >= flush.at_ms + REPEAT_MS
+    if not is_known:
+        return [recovery_from(backup, window, flush)]
+    return [
+        replace(recovery_from(backup, window, replace(flush, at_ms=at_ms)), slots=mask)
+        for at_ms, mask in slots.items()
+    ]
 
 
 def flushes_in(store: Store, backup: Manifest, window: Window, key: bytes | None) -> Sequence[Flush]:

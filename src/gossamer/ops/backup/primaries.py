@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.backup.create import BackupError, shards_to_save
+from gossamer.ops.backup.records import slot_mask
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System, discover, read_cluster
@@ -67,6 +68,7 @@ class Positions:
     # The IDs of primaries that count a stream reader such as `backup follow` as a replica for min-replicas-to-write.
     counting: set[str] = field(default_factory=set)
     slots_agree: bool = True
+    slots: dict[str, int] = field(default_factory=dict)  # by ID: the `slot_mask` of what it owns or imports
 
 
 class Primaries:
@@ -108,6 +110,7 @@ class Primaries:
                 positions.counting.add(stream)
             if self.system.kind == "cluster":
                 views.append(read_cluster(connection))
+                positions.slots[stream] = held_slots(views[-1], shard.primary.node_id)
                 if node_ids_of(views[-1]) != node_ids_of(self.system):
                     connection.check_system()
         if views:
@@ -161,6 +164,14 @@ def key_holders(view: System) -> set[str]:
     primaries = [shard.primary for shard in view.shards]
     targets = {node_id for node in primaries for node_id in node.migrating.values()}
     return {node.node_id for node in primaries if node.slots or node.importing or node.node_id in targets}
+
+
+def held_slots(view: System, node_id: str) -> int:
+    """The `slot_mask` of the slots that a node's shard owns or imports."""
+    for shard in view.shards:
+        if any(node.node_id == node_id for node in shard.nodes()):
+            return slot_mask([*shard.primary.slots, *((slot, slot) for slot in shard.primary.importing)])
+    return 0
 
 
 def slot_map(view: System) -> dict[str, list[tuple[int, int]]]:

@@ -126,6 +126,16 @@ def slot_mask(ranges: Iterable[Sequence[int]]) -> int:
     return mask
 
 
+def mask_ranges(mask: int) -> list[list[int]]:
+    """The reverse of `slot_mask`."""
+    return [[run.start(), run.end() - 1] for run in re.finditer("1+", f"{mask:b}"[::-1])]
+
+
+def mask_text(mask: int) -> str:
+    """The slots of a `slot_mask`, as --slots takes them."""
+    return ",".join(f"{first}-{last}" if first < last else str(first) for first, last in mask_ranges(mask))
+
+
 def canonical(body: dict[str, Any]) -> bytes:
     return json.dumps(body, sort_keys=True, separators=(",", ":")).encode()
 

@@ -23,6 +23,7 @@ from typing import Any, Final
 
 from gossamer.ops.backup.flushed_keys import flushed_keys
 from gossamer.ops.backup.origins import CollapsedBackup, NoBackup, parts_of
+from gossamer.ops.backup.records import mask_text
 from gossamer.ops.backup.restore_file import FileRestore
 from gossamer.ops.backup.restore_preview import Preview, make_repeatable
 from gossamer.ops.backup.restore_source import (
@@ -562,7 +563,8 @@ def scope_text(options: BackupRestoreOptions) -> str | None:
     """The scope, as the marker records it. None stands for everything."""
     scope = options.scope()
     is_whole = scope.is_whole() and not options.undoes_flush
-    return None if is_whole else repr((scope.patterns, scope.db, scope.into_db))
+    slots = [mask_text(scope.slots)] if scope.slots else []
+    return None if is_whole else repr((scope.patterns, scope.db, scope.into_db, *slots))
 
 
 def interrupted_state(router: SystemRouter, options: BackupRestoreOptions) -> ChosenState | None:

@@ -11,7 +11,7 @@ from gossamer.base.quoting import quote
 from gossamer.ops.backup.drops import restorable_census
 from gossamer.ops.backup.missing_archives import doubtful_archives, lost_archive
 from gossamer.ops.backup.origins import NEWEST_SNAPSHOT, Choice, check_newest, may_be_store, parts_of
-from gossamer.ops.backup.records import Manifest, backups_at
+from gossamer.ops.backup.records import Manifest, backups_at, mask_text
 from gossamer.ops.backup.restore import restore
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
 from gossamer.ops.backup.states import newest_snapshot, states_of
@@ -177,6 +177,8 @@ def run_compare(
 def warn_of_empty_selection(options: BackupRestoreOptions) -> None:
     filters = [f"--keys '{pattern_text(pattern)}'" for pattern in options.keys]
     filters += [f"database {options.db}"] * (options.db >= 0)
+    if options.slots:
+        filters.append(f"--slots {mask_text(options.slots)}")
     if filters:
         print_error(f"warning: no key of the source is selected by {', '.join(filters)}")
 

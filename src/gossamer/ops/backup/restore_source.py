@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from gossamer.ops.backup.flushes import Request
 from gossamer.ops.backup.origins import Choice
+from gossamer.ops.backup.records import mask_text
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.key_names import pattern_text
 from gossamer.ops.common.targets import Address
@@ -43,6 +44,7 @@ SERVER_IN_TARGET: Final = re.compile(r"^(\w+://(?:[^/@]*@)?)?[^/@?]+(?=(/\d*)?(\
 @dataclass
 class BackupRestoreOptions(Choice):
     keys: tuple[bytes, ...] = ()  # patterns as for KEYS; none: all keys
+    slots: int = 0  # a `slot_mask`; 0: all slots
     into_db: int = -1
     ttl: str = "shift"  # or "keep", "drop" or "drop-all"
     replaces: bool = False
@@ -72,6 +74,8 @@ class BackupRestoreOptions(Choice):
     def request(self, has_written: bool) -> Request:
         """The same restore. It must overwrite the keys that this one wrote into an empty target, but no client's."""
         words = [word for pattern in self.keys for word in ("--keys", pattern_text(pattern))]
+        if self.slots:
+            words += ["--slots", mask_text(self.slots)]
         words += ["--db", str(self.db)] * (self.db >= 0)
         words += ["--into-db", str(self.into_db)] * (self.merges and self.into_db >= 0)
         words += ["--ttl", self.ttl] * (self.ttl != "shift")
@@ -81,7 +85,7 @@ class BackupRestoreOptions(Choice):
             words.append("--exact" if self.is_exact else "--replace")
         elif not self.is_selective() and not self.target_word.endswith(".rdb"):
             words += ["--keys", "*"]  # the target need not be empty
-        request = super().request(has_written)
+        request = replace(super().request(has_written), slots=self.slots)
         return (
             replace(request, target=self.target_word, options=tuple(words)) if self.target_word else request
         )
@@ -90,13 +94,14 @@ class BackupRestoreOptions(Choice):
         return self.if_empty or self.if_backup_exists or self.is_exact
 
     def is_selective(self) -> bool:
-        return bool(self.keys) or self.db >= 0 or self.undoes_flush
+        return bool(self.keys or self.slots) or self.db >= 0 or self.undoes_flush
 
     def needs_one_database(self) -> bool:
         return not self.merges and self.db < 0 <= self.into_db
 
     def scope(self) -> Scope:
-        return Scope(self.keys, self.db, self.into_db)
+        patterns = (b"*",) if self.slots and not self.keys else self.keys
+        return Scope(patterns, self.db, self.into_db, self.slots)
 
 
 Clocks = Callable[

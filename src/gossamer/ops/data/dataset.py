@@ -8,12 +8,13 @@ part is read as an RDB stream, whether it comes from a file, a backup, replicati
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.errors import DataError as DataError
 from gossamer.ops.common.key_names import name_text
 from gossamer.ops.common.readable import Readable
@@ -81,6 +82,7 @@ class Scope:
     patterns: tuple[bytes, ...] = ()  # as for KEYS; none: all keys
     db: int = -1  # -1: all databases
     into_db: int = -1  # -1: the same database
+    slots: int = 0  # a bit for each hash slot to which the patterns apply; 0: all slots
 
     def is_whole(self) -> bool:
         return self == Scope()
@@ -95,7 +97,8 @@ class Scope:
         )  # imported late, so that `gossamer cluster join` loads no value types
 
         patterns = [] if b"*" in self.patterns else list(self.patterns)  # KEYS * also lists the empty name
-        return KeySelection(patterns, self.db, MARKER, [PARTIAL_PREFIX, STANDBY_PREFIX])
+        marks = bytes(self.slots >> slot & 1 for slot in range(SLOTS)) if self.slots else b""
+        return KeySelection(patterns, self.db, MARKER, [PARTIAL_PREFIX, STANDBY_PREFIX], marks)
 
     def covers(self, db_index: int, key: bytes) -> bool:
         return self.selection.covers(db_index, key)
@@ -116,14 +119,14 @@ class Scope:
                 f"the target is database {self.into_db}, but the source has databases {', '.join(map(str, found))}: "
                 "choose one with --db, or name no database for the target"
             )
-        return Scope(self.patterns, found[0], self.into_db)
+        return replace(self, db=found[0])
 
     def in_source(self, name: Name) -> Name:
         return self.source_db(name[0]), name[1]
 
     def in_target(self) -> Scope:
         """The same keys, as the target has them."""
-        return Scope(self.patterns, self.target_db(self.db))
+        return replace(self, db=self.target_db(self.db), into_db=-1)
 
 
 class KeyTally:

@@ -129,7 +129,7 @@ def carry_libraries(
     if scope.patterns:
         subject = "a function library is" if len(libraries) == 1 else "function libraries are"
         for name in libraries:
-            tally.notes.add(f"{subject} left out because of --keys", name)
+            tally.notes.add(f"{subject} left out because of {'--slots' if scope.slots else '--keys'}", name)
     elif scope.is_whole():
         load_libraries(router, libraries, replaces, tally.losses)
     else:

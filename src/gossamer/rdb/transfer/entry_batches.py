@@ -58,15 +58,22 @@ class KeySelection:
     """Selects the keys of database `db_index` (-1: any) that match one of the glob patterns (none: every key).
 
     It never covers `excluded_key`, nor a key that begins with one of `excluded_prefixes`.
+    Unless `slot_marks` is empty, it has a byte for each hash slot, which is zero if the slot is left out.
     """
 
     def __init__(
-        self, patterns: list[bytes], db_index: int, excluded_key: bytes, excluded_prefixes: list[bytes]
+        self,
+        patterns: list[bytes],
+        db_index: int,
+        excluded_key: bytes,
+        excluded_prefixes: list[bytes],
+        slot_marks: bytes = b"",
     ) -> None:
         self.patterns: list[bytes] = patterns
         self.db_index: int = db_index
         self.excluded_key: bytes = excluded_key
         self.excluded_prefixes: list[bytes] = excluded_prefixes
+        self.slot_marks: bytes = slot_marks
 
     def covers(self, db_index: int, key: bytes) -> bool:
         if (self.db_index != -1 and self.db_index != db_index) or key == self.excluded_key:
@@ -75,6 +82,8 @@ class KeySelection:
             size: i64 = len(prefix)
             if i64(len(key)) >= size and same_bytes(key, 0, prefix, 0, size):
                 return False
+        if len(self.slot_marks) > 0 and self.slot_marks[key_slot(key)] == 0:
+            return False
         for pattern in self.patterns:
             if match(pattern, key, False):
                 return True

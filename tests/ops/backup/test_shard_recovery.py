@@ -1,0 +1,150 @@
+"""After some shards of a cluster have lost their keys, the printed commands restore those shards and no others."""
+
+import re
+from contextlib import contextmanager
+
+import pytest
+
+from gossamer.ops.backup.records import mask_ranges, mask_text, slot_mask
+from sim.backups.application import read_server
+from sim.backups.world import BackupWorld
+from sim.backups.year import Calendar
+
+pytestmark = pytest.mark.slow
+
+
+class Incident:
+    def __init__(self, world, setup):
+        self.world, self.calendar = world, Calendar(world, "cluster", setup)
+        self.site = self.calendar.site
+        self.site.application.is_paused = True
+        self.primaries = [each for each in self.site.system.servers if each.info()["role"] == "master"]
+        if setup == "nightly":
+            self.back_up()
+        world.sleep(2)
+
+    def back_up(self):
+        self.calendar.operator.back_up()
+
+    def data(self):
+        return [read_server(each, [0]) for each in self.primaries]
+
+    def change(self, shard):
+        """A client deletes one key, and overwrites another."""
+        deleted, changed, *_ = self.primaries[shard].value("KEYS", "*")
+        self.primaries[shard].value("DEL", deleted)
+        self.primaries[shard].value("SET", changed, "new")
+
+    def flush(self, *shards):
+        for shard in shards:
+            self.primaries[shard].value("FLUSHALL")
+        self.world.sleep(3)
+
+    def listing(self):
+        return self.site.run(self.site.list_job.command).text
+
+    def follow_advice(self):
+        commands = commands_in(self.listing())
+        for command in commands:
+            run = self.site.run(command)
+            assert run.status == 0 and not (
+                "--to" in command and "--slots" in command and commands_in(run.text)
+            )
+        return commands
+
+
+def commands_in(text):
+    return re.findall(r"that, run: gossamer (.*)", text)
+
+
+@contextmanager
+def incident_of(setup):
+    with BackupWorld() as world:
+        yield Incident(world, setup)
+
+
+@pytest.mark.parametrize("setup", ["nightly", "archiver"])
+def test_the_intact_shard_keeps_what_clients_have_done_since(setup):
+    with incident_of(setup) as incident:
+        lost = incident.data()[1]
+        incident.flush(1)
+        incident.change(0)
+        intact = incident.data()[0]
+        incident.back_up()
+        incident.follow_advice()
+        assert incident.data() == [intact, lost]
+
+
+def test_each_shard_returns_to_the_moment_before_its_own_flush():
+    with incident_of("archiver") as incident:
+        first = incident.data()[0]
+        incident.flush(0)
+        incident.change(1)
+        second = incident.data()[1]
+        incident.flush(1)
+        logged = commands_in(incident.site.archiver.text)
+        assert incident.follow_advice() == logged and incident.data() == [first, second]
+
+        target, store = incident.calendar.rules.target, incident.site.store
+        run = incident.site.run(f"restore {store} {target} --key-file ~/backup.key --dry-run")
+        (command,) = commands_in(run.text)
+        assert incident.site.run(command).status == 0
+        assert read_server(target, [0]).keys() > first.keys() | second.keys()
+
+
+@pytest.mark.parametrize("setup", ["nightly", "archiver"])
+def test_a_flush_of_all_shards_takes_one_command_even_if_one_is_refilled(setup):
+    with incident_of(setup) as incident:
+        before = incident.data()
+        incident.flush(0, 1)
+        for _, key in before[0]:
+            incident.primaries[0].value("SET", key + b":new", 1)
+        incident.back_up()
+        assert len(incident.follow_advice()) == 1
+        assert all(old.items() <= new.items() for old, new in zip(before, incident.data(), strict=True))
+
+
+@pytest.mark.parametrize("setup", ["nightly", "archiver"])
+def test_keys_that_were_moved_into_the_flushed_shard_return(setup):
+    with incident_of(setup) as incident:
+        count = len(incident.data()[0])
+        incident.calendar.events.reshard()
+        incident.world.sleep(2)
+        before = incident.data()
+        assert len(before[0]) != count
+        incident.flush(0 if len(before[0]) > count else 1)
+        if setup == "nightly":
+            incident.back_up()
+        incident.follow_advice()
+        assert incident.data() == before
+
+
+def test_a_shard_that_is_flushed_after_the_archive_has_ended_returns_too():
+    with incident_of("archiver") as incident:
+        before = incident.data()
+        incident.flush(0)
+        incident.site.stop_service()
+        incident.flush(1)
+        incident.back_up()
+        incident.follow_advice()
+        assert incident.data() == before
+
+
+def test_slots_limit_what_an_exact_restore_deletes_and_what_compare_reports():
+    with incident_of("nightly") as incident:
+        site, before = incident.site, incident.data()
+        for shard, primary in enumerate(incident.primaries):
+            incident.change(shard)
+            primary.value("SET", primary.value("RANDOMKEY") + b":new", 1)
+        changed = incident.data()
+        sides = f"{site.store} {site.address} --key-file ~/backup.key"
+        assert site.run(f"restore {sides} --exact --slots 8192-9000 --slots 9001-16383").status == 0
+        assert incident.data() == [changed[0], before[1]]
+        assert site.run(f"compare {sides} --slots 8192-16383").status == 0
+        assert site.run(f"compare {sides} --slots 0-8191 --rechecks 0").status == 3
+
+
+def test_a_mask_of_slots_is_printed_as_ranges():
+    ranges = [[0, 0], [2, 70], [16383, 16383]]
+    assert mask_ranges(slot_mask(ranges)) == ranges and mask_ranges(0) == []
+    assert mask_text(slot_mask(ranges)) == "0,2-70,16383"
