@@ -4,12 +4,14 @@ import io
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import tomllib
 from string import Template
 
 import pytest
 
+import gossamer
 from gossamer.cli import cluster, cluster_syntax, shell
 from gossamer.cli.help.contents import GROUPS, all_pages, topic_page
 from gossamer.cli.help.directives import descriptions
@@ -59,7 +61,7 @@ def test_the_commands_of_a_topic_parse_without_a_warning(topic, capsys):
     commands = commands_of(topic, dict.fromkeys(("SERVER", "OLD", "NEW", "A", "B"), "10.0.0.1:6379"))
     assert commands
     for tool, *words in commands:
-        if tool == "serve":
+        if tool in ("serve", "test-server"):
             assert {word[2:] for word in words if word.startswith("--")} <= set(descriptions())
         elif tool == "cli":
             assert shell.split(words).name == "10.0.0.1:6379"
@@ -119,3 +121,24 @@ def test_man_shows_the_pages_without_a_warning_and_with_examples_that_can_be_cop
         for section in page.sections:
             assert [line for line in section.lines if line not in done.stdout] == []
             assert [term for term, _ in section.rows if term not in " ".join(done.stdout.split())] == []
+
+
+@pytest.mark.processes
+def test_the_first_steps_of_recovery_undo_a_flush(tmp_path):
+    variables = {"DATA": tmp_path / "data", "COPY": tmp_path / "copy"}
+    variables["DATA"].mkdir()
+    with gossamer.Server(dir=str(variables["DATA"]), appendonly="yes") as server:
+        for request in ("SET old 1", "FLUSHALL", "SET new 1"):
+            server.execute(*request.split())
+        stop_saves, undo, *_ = commands_of("recovery", variables | {"SERVER": f"127.0.0.1:{server.port}"})
+        run_tool(stop_saves)
+        assert server.execute("CONFIG", "GET", "auto-aof-rewrite-percentage")[1] == b"0"
+        shutil.copytree(variables["DATA"], variables["COPY"])
+        assert run_tool(undo)[0] == 0 and sorted(server.execute("KEYS", "*")) == [b"new", b"old"]
+
+
+def test_the_example_of_the_topic_on_testing_passes():
+    names = {}
+    exec("\n".join(next(each.lines for each in topic_page("testing").sections if each.lines)), names)
+    with gossamer.Server() as server:
+        names["test_a_session_expires"](server, server.client())

@@ -16,12 +16,15 @@ REFERENCE: Final = {
     "directives": "all settings of a server, with their defaults",
 }
 TASKS: Final = {
+    "recovery": "the first steps when keys are lost or a server is down",
     "backups": "survive a crash, back up every night, and rehearse a restore",
+    "groups": "survive the loss of a machine with three servers",
     "memory": "size a server's memory, and choose what happens at the limit",
     "migrating": "move from Redis or Valkey",
     "security": "set a password, users, listening addresses and TLS",
     "slow": "find out why a server is slow or failing",
     "sites": "survive the loss of a site with a standby",
+    "testing": "test an application with pytest",
     "upgrade": "upgrade a server, a group or a cluster",
 }
 TOPICS: Final = REFERENCE | TASKS
@@ -32,17 +35,20 @@ ALIASES: Final = {
     **dict.fromkeys(("persistence", "aof"), "backups"),
     **dict.fromkeys(("latency", "slowlog"), "slow"),
     **dict.fromkeys(("s3", "sftp"), "stores"),
+    "group": "groups",
+    "pytest": "testing",
 }
 # The topics that the help of a tool, or of one of its subcommands, points to.
 RELATED: Final = {
     "serve": "directives security memory backups upgrade",
-    "test-server": "directives",
+    "test-server": "directives testing",
     "config": "directives memory security",
     "backup": "stores backups",
-    "restore": "stores backups migrating",
+    "restore": "recovery stores backups migrating",
     "compare": "stores",
     "browse": "stores",
-    "doctor": "slow",
+    "doctor": "slow recovery",
+    "quorum": "groups",
     "standby": "sites",
     "failover": "upgrade",
     "cluster rolling": "upgrade",
