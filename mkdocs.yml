@@ -5,6 +5,7 @@ use_directory_urls: false  # the links also work without a web server
 theme:
   font: false
   features: [navigation.sections, navigation.footer, content.code.copy, search.highlight]
+plugins: [search, meta]  # design/.meta.yml keeps those pages out of the search
 extra_css: [manual.css]
 extra_javascript: [manual.js]
 markdown_extensions:  # only what GitHub renders too; the defaults give ~, ^, $ and :name: a meaning
@@ -19,6 +20,7 @@ nav:
       - Tutorial: tutorial.md
       - Limitations: limitations.md
   - Guides:
+      - Test with pytest: guides/testing.md
       - Secure a server: guides/security.md
       - Size a server's memory: guides/memory.md
       - Keep and back up your data: guides/backups.md
@@ -74,6 +76,7 @@ nav:
           - Live copy and import: reference/migrating.md
           - Standby site: reference/standby.md
           - Write protection: reference/write-protection.md
+      - Errors that clients see: reference/errors.md
       - Supported commands: reference/commands.md
       - Compatibility: reference/compatibility.md
       - Platforms: reference/platforms.md

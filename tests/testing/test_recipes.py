@@ -1,4 +1,4 @@
-"""Every recipe of docs/reference/testing.md runs: its files are written as they stand there, and its tests pass."""
+"""Every recipe of the pages on testing runs: its files are written as they stand there, and its tests pass."""
 
 from __future__ import annotations
 
@@ -32,7 +32,8 @@ def recipes() -> dict[str, list[tuple[str, str]]]:
     return {title: files for title, files in found.items() if files}
 
 
-RECIPES = recipes()
+GUIDE = DOCUMENT.parents[1] / "guides/testing.md"
+RECIPES = recipes() | {"The guide": FILE.findall(GUIDE.read_text(encoding="utf-8"))}
 
 
 def environment_of_recipes() -> dict[str, str]:
