@@ -5,6 +5,8 @@ from contextlib import contextmanager
 
 import pytest
 
+from gossamer.ops.backup.archive import Flush
+from gossamer.ops.backup.flushes import worst_flush
 from gossamer.ops.backup.records import mask_ranges, mask_text, slot_mask
 from sim.backups.application import read_server
 from sim.backups.world import BackupWorld
@@ -39,6 +41,11 @@ class Incident:
         for shard in shards:
             self.primaries[shard].value("FLUSHALL")
         self.world.sleep(3)
+
+    def refill(self, shard, old):
+        for _, key in old:
+            self.primaries[shard].value("SET", key + b":new", 1)
+        return self.data()[shard]
 
     def listing(self):
         return self.site.run(self.site.list_job.command).text
@@ -97,8 +104,7 @@ def test_a_flush_of_all_shards_takes_one_command_even_if_one_is_refilled(setup):
     with incident_of(setup) as incident:
         before = incident.data()
         incident.flush(0, 1)
-        for _, key in before[0]:
-            incident.primaries[0].value("SET", key + b":new", 1)
+        incident.refill(0, before[0])
         incident.back_up()
         assert len(incident.follow_advice()) == 1
         assert all(old.items() <= new.items() for old, new in zip(before, incident.data(), strict=True))
@@ -119,15 +125,49 @@ def test_keys_that_were_moved_into_the_flushed_shard_return(setup):
         assert incident.data() == before
 
 
-def test_a_shard_that_is_flushed_after_the_archive_has_ended_returns_too():
+def test_an_archive_knows_the_slots_that_a_shard_had_at_its_flush():
     with incident_of("archiver") as incident:
-        before = incident.data()
-        incident.flush(0)
-        incident.site.stop_service()
+        incident.calendar.events.reshard()
+        incident.world.sleep(3)
+        lost = incident.data()[1]
         incident.flush(1)
+        incident.change(0)
+        intact = incident.data()[0]
+        with incident.site.application.changed_by_others():
+            incident.calendar.events.reshard()
         incident.back_up()
         incident.follow_advice()
-        assert incident.data() == before
+        assert incident.site.application.read() == intact | lost
+
+
+@pytest.mark.parametrize("refills", [False, True])
+@pytest.mark.parametrize("archived_shards", [(), (0,)])
+def test_a_shard_that_is_flushed_after_the_archive_has_ended_returns_to_that_end(archived_shards, refills):
+    with incident_of("archiver") as incident:
+        first = incident.data()[0]
+        incident.flush(*archived_shards)
+        incident.change(1)
+        second = incident.data()[1]
+        incident.site.stop_service()
+        incident.flush(1)
+        new = incident.refill(1, second if refills else {})
+        incident.back_up()
+        incident.follow_advice()
+        assert incident.data() == [first, second | new]
+
+
+def test_a_flush_that_an_archive_has_recorded_gets_no_second_note_from_a_nightly_backup():
+    with incident_of("archiver") as incident:
+        incident.flush(0)
+        incident.back_up()
+        incident.flush(1)
+        incident.back_up()
+        assert commands_in(incident.listing()) == commands_in(incident.site.archiver.text)
+
+
+def test_the_last_full_state_precedes_the_flush_of_the_first_shard():
+    flushes = [Flush(1000, 900, -1), Flush(90_000, 600, -1)]
+    assert worst_flush(flushes, -1, shards=3) == flushes[0]
 
 
 def test_slots_limit_what_an_exact_restore_deletes_and_what_compare_reports():

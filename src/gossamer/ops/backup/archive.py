@@ -31,7 +31,7 @@ SEGMENT_NAME: Final = re.compile(r"/([0-9a-f]{16})-([0-9a-f]{16})-(\d+)-(\d+)\.z
 FLUSH_NAME: Final = re.compile(r"/flush-(\d+)-(\d+)-(?:all|(\d+))$")
 
 Frame = tuple[int, bytes]  # when bytes of the stream arrived, and those bytes
-Marker = Literal["closed", "flushed", "resharded", "unknown-commands"]
+Marker = Literal["closed", "flushed", "unknown-commands"]
 
 
 @dataclass(frozen=True, order=True)
@@ -72,6 +72,7 @@ class ShardFlush:
     flush_ms: int  # the time of that `Flush`
     at_ms: int  # when it reached this shard; the same for shards that it reached together
     shard: int
+    has_slots: bool = False  # the marker lists the shard's slots, because they differed from the manifest's
 
 
 class SegmentWriter:
@@ -234,7 +235,6 @@ class Window:
     restarted_shards: list[int] = field(default_factory=list)
     snapshot_damage: list[str] = field(default_factory=list)  # from the same listing
     shard_flushes: list[ShardFlush] = field(default_factory=list)  # releases up to 0.7.0 recorded none
-    is_resharded: bool = False  # its shards have not always had the slots of the manifest
 
     def periods(self) -> list[tuple[int, int]]:
         """The periods of time to which the backup can be restored."""
@@ -287,7 +287,6 @@ def listed_window(manifest: Manifest, sizes: dict[str, int]) -> Window:
     window.is_closed = stream_marker(manifest.name, "closed") in files
     window.has_unknown_commands = stream_marker(manifest.name, "unknown-commands") in files
     window.has_flush = stream_marker(manifest.name, "flushed") in files
-    window.is_resharded = manifest.needs_replay() or stream_marker(manifest.name, "resharded") in files
     flushes = filter(None, map(FLUSH_NAME.search, files))
     window.flushes = sorted(Flush(int(each[1]), int(each[2]), int(each[3] or -1)) for each in flushes)
     for index, shard in enumerate(manifest.shards):
@@ -297,8 +296,9 @@ def listed_window(manifest: Manifest, sizes: dict[str, int]) -> Window:
         if previous := next((file[len(marker) :] for file in own if file.startswith(marker)), ""):
             window.restarted_after = previous
             window.restarted_shards.append(index)
-        if window.flushes:
-            window.shard_flushes += [ShardFlush(*note, index) for note in notes_in(own, "emptied")]
+        for flush_ms, at_ms in notes_in(own, "emptied") if window.flushes else ():
+            size = sizes.get(shard_flush_marker(manifest.name, ShardFlush(flush_ms, at_ms, index)))
+            window.shard_flushes.append(ShardFlush(flush_ms, at_ms, index, bool(size)))
         segments = chain(own, shard.offset)
         end, last_ms = (segments[-1].end, segments[-1].last_ms) if segments else (shard.offset, 0)
         checkpoint_ms, promised = max(notes_in(own, "checkpoint"), default=(0, 0))

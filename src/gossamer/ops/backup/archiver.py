@@ -17,6 +17,7 @@ acknowledged to a primary only once a stored checkpoint covers it.
 
 from __future__ import annotations
 
+import json
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -30,6 +31,7 @@ from gossamer.ops.backup.archive import (
     KeyCount,
     Marker,
     SegmentWriter,
+    ShardFlush,
     archive_of,
     flush_marker,
     moment_text,
@@ -39,11 +41,11 @@ from gossamer.ops.backup.archive import (
     stream_marker,
 )
 from gossamer.ops.backup.create import Backup, BackupError, has_first_slot, refuse_stale, store_snapshot
-from gossamer.ops.backup.flush_watch import REPEAT_MS, FlushWatch, split_at_flushes
+from gossamer.ops.backup.flush_watch import SIMULTANEOUS_MS, FlushWatch, RecentSlots, split_at_flushes
 from gossamer.ops.backup.flushes import Request, shard_recoveries
 from gossamer.ops.backup.key_moves import FLUSHES, KeyMoves
 from gossamer.ops.backup.primaries import Positions, Primaries, ShardFeed
-from gossamer.ops.backup.records import MANIFEST, slot_mask, snapshot_damage
+from gossamer.ops.backup.records import MANIFEST, mask_ranges, slot_mask, snapshot_damage
 from gossamer.ops.backup.restarts import DIFFERING_KEYS, NO_KEYS, proof_of_loss
 from gossamer.ops.backup.states import State
 from gossamer.ops.backup.unknown_commands import known_names, remedy_for, unknown_among
@@ -244,7 +246,7 @@ class Archiver:
         self.checkpoint_ms = 0
         self.inspected_s = self.started_s
         self.marked: set[bytes] = set()  # the commands that `mark_commands` has seen
-        self.is_resharded = self.is_reshard_marked = False
+        self.slots = RecentSlots()
         self.damage = ""  # why nothing of this backup can be restored any more
         self.timeline = Timeline(len(backup.shards), self.receivers)
 
@@ -481,6 +483,8 @@ class Archiver:
                 if asked_ms - moves.migration_ms > MIGRATION_TIMEOUT_MS:
                     self.problem = error
                 raise error
+        slots = {each.index: positions.slots.get(each.feed.replication_id, 0) for each in self.receivers}
+        self.slots.observe(slots, asked_ms, bool(timeline.flushes.unmarked))
         for receiver, offset in goals:
             if (keys := positions.keys.get(receiver.feed.replication_id)) is not None:
                 receiver.counts.append(KeyCount(offset, keys))
@@ -504,8 +508,6 @@ class Archiver:
                     "min-replicas-to-write; writes are stored every second, and it stops counting if that fails"
                 )
             receiver.is_counted = stream in positions.counting
-            if stream in positions.slots and positions.slots[stream] != slot_mask(receiver.record.slots):
-                self.is_resharded = True
         return [(receiver, positions.offsets[stream]) for stream, receiver in followed.items()]
 
     def store(self) -> None:
@@ -553,29 +555,37 @@ class Archiver:
     def mark_flushes(self) -> None:
         name, flushes = self.backup.manifest.name, self.timeline.flushes
         has_shards = len(self.backup.shards) > 1
-        if self.is_resharded and not self.is_reshard_marked:
-            self.mark("resharded")
-            self.is_reshard_marked = True
         for flush, part in flushes.unmarked.copy():
+            if has_shards and not (self.slots.covers(part) or self.delay or self.stopping.is_set()):
+                break  # the next confirmation shows its slots
             writer = self.receivers[0].writer
             if not flushes.is_marked(flush):
                 writer.store.put(flush_marker(name, flush), b"")
             if has_shards:
-                writer.store.put(shard_flush_marker(name, part), b"")
+                writer.store.put(shard_flush_marker(name, part), self.flushed_slots(part))
             for surplus, parts in flushes.note_marked().items():
                 markers = [shard_flush_marker(name, each) for each in parts] if has_shards else []
                 writer.discard([flush_marker(name, surplus), *markers])
+
+    def flushed_slots(self, part: ShardFlush) -> bytes:
+        """The content of a shard's marker: its slots, `null` if unknown, or nothing if the manifest has them."""
+        if not self.slots.covers(part):
+            return b"null"
+        slots = self.slots.possible[part.shard]
+        if slots == slot_mask(self.receivers[part.shard].record.slots):
+            return b""
+        return json.dumps(mask_ranges(slots)).encode()
 
     def report_flushes(self) -> None:
         """Log each flush once the archive has reached it, so that the printed command works at once."""
         manifest, options = self.backup.manifest, self.backup.options
         waiting = self.timeline.flushes.unreported
         is_stuck = self.is_live.is_set() and (self.stopping.is_set() or bool(self.delay))
-        delay_ms = REPEAT_MS if len(self.backup.shards) > 1 else 0  # other shards may follow
+        delay_ms = SIMULTANEOUS_MS if len(self.backup.shards) > 1 else 0  # other shards may follow
         while waiting and (waiting[0][1] + delay_ms <= self.checkpoint_ms or is_stuck):
             flush, at_ms = waiting[0]
             store = self.receivers[0].writer.store
-            found = shard_recoveries(manifest, archive_of(store, manifest), flush)
+            found = shard_recoveries(store, manifest, archive_of(store, manifest), flush)
             recovery = next((each for each in found if each.until_ms == at_ms), found[0])
             line = recovery.line(store, Request(key_file=options.key_file))
             self.print_line(f"{'note' if options.allows_shrink else 'warning'}: {line}")

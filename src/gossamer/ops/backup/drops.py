@@ -84,7 +84,7 @@ class Drop:
     text: str
     is_routine: bool  # expiry explains it, it is tiny, or nothing suggests a loss
     is_emptied: bool  # by a flush or a restart, and the keys have not come back
-    # The slots of the shards that were flushed or restarted, if other shards were not.
+    # The slots of the shards that were flushed or restarted, if all others are known to be intact.
     cause_slots: list[list[int]] = field(default_factory=list)
 
     def db_index(self) -> int:
@@ -109,7 +109,9 @@ class Drop:
             backup = read_manifest(store, self.backup)
             if (window := window_of(store, backup)) and FLUSH in self.text and not self.is_after(window):
                 db_index = self.db_index() if self.db_index() >= 0 else fullest_database(backup)
-                if flush := worst_flush(flushes_in(store, backup, window, None), db_index):
+                if flush := worst_flush(
+                    flushes_in(store, backup, window, None), db_index, len(backup.shards)
+                ):
                     return shlex.join(recovery_from(backup, window, flush).source_words(store))
                 if window.has_flush:
                     return f"{where} (with --to and a time before the flush in its archive)"
@@ -174,12 +176,12 @@ class Census:
             return drop.is_emptied
         return self.lacks_keys(drop) or (drop.part == TOTAL and not self.keys[TOTAL])
 
-    def emptied(self, db_index: int = -1) -> Drop | None:
-        """The drop that blocks a restore of everything, or of one database."""
+    def emptied(self, db_index: int = -1, slots: int = ALL_SLOTS) -> Drop | None:
+        """The drop that blocks a restore of everything, of one database, or of some slots."""
         selected = f"database {db_index}"
         selected = TOTAL if db_index < 0 or self.count(selected) is None else selected
         for drop in self.drops:
-            is_selected = drop.part == selected or drop.part.startswith("slots")
+            is_selected = drop.part == selected or bool(slot_mask(ranges_in(drop.part)) & slots)
             if drop.is_emptied and is_selected and self.is_current(drop) and self.lacks_keys(drop):
                 return drop
         return None
@@ -339,7 +341,7 @@ def with_latest_source(drop: Drop, census: Census, states: Sequence[State]) -> D
         window, name = end.window, end.backup.name
         if window is None or window.snapshot_damage or end.backup.position_ms() > own.backup.position_ms():
             continue
-        flush = worst_flush(window.flushes, db_index)
+        flush = worst_flush(window.flushes, db_index, len(end.backup.shards))
         if (
             flush
             and FLUSH in drop.text
@@ -395,12 +397,21 @@ def with_hidden_keys(drop: Drop, count: int, after: Census, cause: str) -> Drop:
     return replace(drop, text=f"{drop.text}, and {HIDDEN_KEYS}{when}: {totals}")
 
 
-def with_cause_slots(drop: Drop, after: Census, causes: Causes) -> Drop:
-    """Record in a new drop which shards can have lost keys, so that its recovery spares the others."""
+def affected_slots(before: Census, after: Census, causes: Causes, reports: Sequence[ShardReport]) -> int:
+    """The `slot_mask` of the shards that were flushed or restarted; 0 unless all other slots are known to be intact."""
     slots = reduce(or_, causes.values(), 0)
-    if drop.at_ms != after.at_ms or slots == ALL_SLOTS:
-        return drop
-    return replace(drop, cause_slots=mask_ranges(slots))
+    if not slots or UNKNOWN in causes or len(reports) < 2 or not (before.slots and after.slots):
+        return 0
+    if set(filter(ranges_in, before.keys)) != set(filter(ranges_in, after.keys)):
+        return 0  # any moved slot may have been in such a shard at the time
+    spared = [each for each in reports if slot_mask(each.shard.primary.slots) & ~slots]
+    if any(before.flushes.keys().isdisjoint(each.flushes()) for each in spared):
+        return 0  # restarts may have erased the record of a flush
+    ranges = mask_ranges(slots)
+    rest_before, rest_after = before.slots.without(ranges), after.slots.without(ranges)
+    if has_collapsed(sum(rest_before.persistent), sum(rest_after.persistent)):
+        return 0
+    return 0 if lost_range(rest_before, rest_after) else slots
 
 
 def take_census(
@@ -438,4 +449,8 @@ def take_census(
     cause = emptying_cause(earlier[-1], before.flushes, census.age_ms(before), reports)
     hidden = hidden_drops(snapshot, before.keys[TOTAL], census, cause)
     drops = [with_hidden_keys(drop, before.keys[TOTAL], census, cause) for drop in census.drops]
-    return replace(census, drops=[with_cause_slots(drop, census, causes) for drop in [*drops, *hidden]])
+    drops += hidden
+    if any(drop.at_ms == census.at_ms for drop in drops):
+        ranges = mask_ranges(affected_slots(before, census, causes, reports))
+        drops = [replace(drop, cause_slots=ranges) if drop.at_ms == census.at_ms else drop for drop in drops]
+    return replace(census, drops=drops)

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import reduce
 from operator import or_
 from typing import Final
 
-from gossamer.ops.backup.archive import Window
-from gossamer.ops.backup.drops import HIDDEN_KEYS, Census, ranges_in
-from gossamer.ops.backup.evidence import FLUSH
+from gossamer.base.copies import has_collapsed
+from gossamer.ops.backup.drops import HIDDEN_KEYS, Census, Drop, ranges_in
+from gossamer.ops.backup.evidence import ALL_SLOTS, FLUSH
 from gossamer.ops.backup.flushes import (
     Recovery,
     Request,
@@ -27,24 +27,69 @@ from gossamer.ops.stores.stores import Store
 SHOWN: Final = 3  # the number of an archive's last flushes that get a line
 
 
-def slots_of(found: Sequence[Recovery]) -> int:
-    return reduce(or_, (each.slots for each in found), 0)
+def slots_of(found: Iterable[Recovery]) -> int:
+    """The `slot_mask` of what these recoveries restore."""
+    return reduce(or_, (each.slots or ALL_SLOTS for each in found), 0)
 
 
-def archived_recoveries(
-    store: Store, backup: Manifest, window: Window, lost_slots: int, request: Request
-) -> list[Recovery]:
-    """The recoveries from the flushes in an archive. `lost_slots` is what later backups have found to be lost."""
-    flushes = flushes_in(store, backup, window, request.key)
-    by_flush = [shard_recoveries(backup, window, flush) for flush in flushes]
-    found = [each for parts in by_flush for each in parts]
-    if lost_slots & ~slots_of(found):  # the archive has missed the loss of a shard
-        return [replace(parts[0], slots=0) for parts in by_flush]
-    if request.options is None:
-        return found
-    # The user's own restore needs one moment at which all of its slots had their keys.
-    selected = [[each for each in parts if each.concerns(request)] or parts for parts in by_flush]
-    return [replace(parts[0], slots=slots_of(parts)) for parts in selected]
+def archived_recoveries(store: Store, end: State, request: Request) -> list[Recovery]:
+    """The recoveries from the flushes in an archive."""
+    assert end.window is not None
+    found = []
+    for flush in flushes_in(store, end.backup, end.window, request.key):
+        parts = shard_recoveries(store, end.backup, end.window, flush)
+        if request.options is not None and len(parts) > 1:
+            # The user's own restore needs one moment at which all of its slots had their keys.
+            parts = [each for each in parts if each.concerns(request)] or parts
+            parts = [replace(parts[0], slots=slots_of(parts))]
+        found += parts
+    return found
+
+
+def unarchived_recovery(
+    store: Store, states: Sequence[State], backup: Manifest, drops: Sequence[Drop], key: bytes | None
+) -> Recovery | None:
+    """The recovery from what was lost after a backup, unless the flushes in the archives explain all of it."""
+    until_ms = min(drop.at_ms for drop in drops)
+    ends = [each for each in states if each.window and each.backup.begun_ms <= backup.begun_ms <= each.at_ms]
+    own = next((each for each in ends if each.backup.name == backup.name), None)
+    later_drops = [drop for drop in drops if own and drop.is_after(own.window)]
+    explained = 0
+    for end in ends:
+        found = archived_recoveries(store, end, Request(key))
+        explained |= slots_of(
+            each for each in found if end is own or backup.begun_ms <= each.after_ms < until_ms
+        )
+        if end is own and end.window and end.window.has_flush and not found:
+            explained = ALL_SLOTS  # by a flush whose time is unknown
+    slots = 0
+    if all(drop.cause_slots for drop in drops):
+        slots = slot_mask(each for drop in drops for each in drop.cause_slots) & ~explained
+        slots |= slot_mask(each for drop in later_drops for each in ranges_in(drop.part))
+    unexplained = [each for each in drops if not (slot_mask(ranges_in(each.part)) or ALL_SLOTS) & explained]
+    if not (slots or later_drops or unexplained):
+        return None
+    databases = {-1 if HIDDEN_KEYS in drop.text else drop.db_index() for drop in later_drops or drops}
+    db_index = databases.pop() if len(databases) == 1 else -1
+    usable = [each for each in ends if precedes_loss(each, backup, until_ms, bool(explained))]
+    if source := own if later_drops else next(reversed(usable), None):
+        return Recovery(
+            source.backup, source.window, source.at_ms, until_ms, source.at_ms, db_index, False, slots
+        )
+    return Recovery(backup, own.window if own else None, backup.begun_ms, until_ms, 0, db_index, False, slots)
+
+
+def precedes_loss(end: State, backup: Manifest, until_ms: int, has_other_flush: bool) -> bool:
+    """Whether the end of an archive has the keys that were lost after `backup`, and so is the better source."""
+    window = end.window
+    if window is None or window.damage or window.snapshot_damage or end.at_ms >= until_ms:
+        return False
+    if has_other_flush:
+        return True
+    is_flushed = (
+        any(flush.at_ms > backup.begun_ms for flush in window.flushes) if window.flushes else window.has_flush
+    )
+    return not is_flushed and not has_collapsed(backup.key_count(), end.key_count())
 
 
 def recoveries(
@@ -52,34 +97,21 @@ def recoveries(
 ) -> list[Recovery]:
     """Each flush in a backup's archive, and any later flush or restart that has emptied the source."""
     end = next((state for state in states if state.window and state.backup.name == backup.name), None)
-    window = end.window if end else None
-    own_drops = [drop for drop in (census.warned_drops() if census else ()) if drop.backup == backup.name]
-    lost_slots = slot_mask(each for drop in own_drops for each in drop.cause_slots + ranges_in(drop.part))
-    found = []
-    if window:
-        found = archived_recoveries(store, backup, window, lost_slots, request)
+    found = archived_recoveries(store, end, request) if end else []
     drops = [
         drop
-        for drop in own_drops
-        if drop.is_emptied or FLUSH in drop.text
-        if drop.is_after(window) or not (found or (window and window.has_flush))
+        for drop in (census.warned_drops() if census else ())
+        if drop.backup == backup.name and (drop.is_emptied or FLUSH in drop.text)
     ]
-    if drops:
-        databases = {-1 if HIDDEN_KEYS in drop.text else drop.db_index() for drop in drops}
-        db_index = databases.pop() if len(databases) == 1 else -1
-        to_ms = end.at_ms if end and any(drop.is_after(window) for drop in drops) else 0
-        until_ms = min(drop.at_ms for drop in drops)
-        slots = lost_slots if all(drop.cause_slots for drop in drops) else 0
-        found.append(
-            Recovery(backup, window, to_ms or backup.begun_ms, until_ms, to_ms, db_index, False, slots)
-        )
+    if drops and (recovery := unarchived_recovery(store, states, backup, drops, request.key)):
+        found.append(recovery)
     return [each for each in found if each.concerns(request)]
 
 
 def notes(store: Store, found: Sequence[Recovery], request: Request) -> list[str]:
     """Lines for one backup's recoveries: the last few, and the one that lost most."""
     window = found[0].window if found else None
-    worst = worst_flush(window.flushes, -1) if window else None
+    worst = worst_flush(window.flushes, -1, len(window.segments)) if window else None
     count = (
         max(SHOWN, len(found[0].backup.shards)) if found else SHOWN
     )  # a flush may need a line for each shard

@@ -5,6 +5,7 @@ An archive has the time of each flush (flush_watch.py). Without one, only the ba
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 from collections.abc import Sequence
@@ -12,13 +13,22 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
-from gossamer.ops.backup.archive import NO_END_MS, Flush, Window, frames_of, moment_text
+from gossamer.ops.backup.archive import (
+    NO_END_MS,
+    Flush,
+    ShardFlush,
+    Window,
+    frames_of,
+    moment_text,
+    shard_flush_marker,
+)
 from gossamer.ops.backup.evidence import ALL_SLOTS
-from gossamer.ops.backup.flush_watch import FLUSH_REQUEST, REPEAT_MS
+from gossamer.ops.backup.flush_watch import FLUSH_REQUEST, SIMULTANEOUS_MS
 from gossamer.ops.backup.records import Manifest, has_other_key, mask_ranges, mask_text, slot_mask
-from gossamer.ops.stores.stores import Store, StoreError
+from gossamer.ops.stores.stores import Absent, Store, StoreError
 
 SEARCHED_BYTES: Final = 256 << 20  # of an archive without markers
+PRECISION_MS: Final = 1000  # of the times in an archive
 OVERLAP_BYTES: Final = 32  # a request's first lines may span two frames
 
 
@@ -83,7 +93,10 @@ class Recovery:
         if len(self.backup.shards) == 1 or self.slots == ALL_SLOTS or request.slots:
             return ""
         if not self.slots:
-            return ". If some shards are intact, add --slots with the slots of the others, or deleted keys come back"
+            return (
+                ". The command covers all slots, so it also brings back keys that were since deleted in intact shards. "
+                "If you know which slots lost keys, name them in --slots"
+            )
         if request.options is None:
             return ""
         return f". If the target's other slots are intact, add {shlex.join(self.slot_words())}"
@@ -97,6 +110,8 @@ class Recovery:
             what = f"a part of {what}"
         if self.is_exact:
             event = f"{what} was flushed at {moment_text(self.until_ms, 'milliseconds')}"
+            if self.until_ms - self.after_ms > PRECISION_MS:
+                event += f", and the writes between {moment_text(self.after_ms)} and then cannot be restored"
         else:
             event = f"{what} lost keys between {moment_text(self.after_ms)} and {moment_text(self.until_ms)}"
         event += self.slots_advice(request)
@@ -122,17 +137,29 @@ def recovery_from(backup: Manifest, window: Window, flush: Flush) -> Recovery:
     return Recovery(backup, window, to_ms or backup.begun_ms, flush.at_ms, to_ms, flush.db_index)
 
 
-def shard_recoveries(backup: Manifest, window: Window, flush: Flush) -> list[Recovery]:
+def flushed_slots(store: Store, backup: Manifest, part: ShardFlush) -> int:
+    """The `slot_mask` of a shard when it was flushed; 0 if that is unknown."""
+    if not part.has_slots:
+        return slot_mask(backup.shards[part.shard].slots)
+    try:
+        return slot_mask(json.loads(store.get(shard_flush_marker(backup.name, part))) or ())
+    except (Absent, ValueError, TypeError):
+        return 0  # the advice then covers all slots, and says so
+
+
+def shard_recoveries(store: Store, backup: Manifest, window: Window, flush: Flush) -> list[Recovery]:
     """One recovery for each time at which a flush has reached some shards, limited to their slots.
 
-    It is not limited if slots have moved, or if the archive ends too soon to show that the other shards were spared.
+    It is not limited if those are unknown, or if the archive ends too soon to show that the other shards were spared.
     """
+    whole = recovery_from(backup, window, flush)
     slots: dict[int, int] = {}  # by time
     for part in sorted(each for each in window.shard_flushes if each.flush_ms == flush.at_ms):
-        slots[part.at_ms] = slots.get(part.at_ms, 0) | slot_mask(backup.shards[part.shard].slots)
-    is_known = flush.at_ms in slots and not window.is_resharded and window.last_ms >= flush.at_ms + REPEAT_MS
-    if not is_known:
-        return [recovery_from(backup, window, flush)]
+        if not (mask := flushed_slots(store, backup, part)):
+            return [whole]
+        slots[part.at_ms] = slots.get(part.at_ms, 0) | mask
+    if flush.at_ms not in slots or window.last_ms < flush.at_ms + SIMULTANEOUS_MS:
+        return [whole]
     return [
         replace(recovery_from(backup, window, replace(flush, at_ms=at_ms)), slots=mask)
         for at_ms, mask in slots.items()
@@ -155,8 +182,8 @@ def flushes_in(store: Store, backup: Manifest, window: Window, key: bytes | None
     return sorted(found)[:1]
 
 
-def worst_flush(flushes: Sequence[Flush], db_index: int) -> Flush | None:
-    """The last flush of a database before which the source still had at least half of its largest key count."""
+def worst_flush(flushes: Sequence[Flush], db_index: int, shards: int) -> Flush | None:
+    """The last flush of a database before which the source was full: within half a shard of its largest key count."""
     flushes = [each for each in flushes if each.db_index in (-1, db_index)] or flushes
     most = max((each.keys for each in flushes), default=0)
-    return next((each for each in reversed(flushes) if 2 * each.keys >= most), None)
+    return next((each for each in reversed(flushes) if 2 * shards * (most - each.keys) <= most), None)

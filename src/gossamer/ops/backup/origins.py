@@ -25,6 +25,7 @@ from gossamer.ops.backup.archive import (
     with_counts,
 )
 from gossamer.ops.backup.drops import FEW_KEYS, is_almost_empty, restorable_census
+from gossamer.ops.backup.evidence import ALL_SLOTS
 from gossamer.ops.backup.flush_notes import notes, recoveries
 from gossamer.ops.backup.flushes import Request
 from gossamer.ops.backup.missing_archives import doubtful_archives, has_lost_manifest, lost_archive
@@ -71,12 +72,13 @@ class Choice:
     allows_loss: bool = False
     allows_shrink: bool = False  # accept a source that was emptied, or lost writes in a restart
     db: int = -1  # only this database
+    slots: int = 0  # a `slot_mask`; 0: all slots
     key_file: str = ""  # where `key` is from
     interrupted: Callable[[], ChosenState | None] | None = None  # finds what an unfinished restore has chosen
 
     def request(self, has_written: bool) -> Request:
         """For the commands that notes about flushes recommend."""
-        return Request(self.key, self.key_file, self.replay_server, db_index=self.db)
+        return Request(self.key, self.key_file, self.replay_server, db_index=self.db, slots=self.slots)
 
     def is_unattended(self) -> bool:
         return False
@@ -226,7 +228,7 @@ def check_key_count(
 ) -> None:
     """Refuse a state in which the selected data is practically gone, and warn of other drops."""
     census, latest = restorable_census(store, states, chosen), states[-1]
-    drop, problem = census.emptied(choice.db), ""
+    drop, problem = census.emptied(choice.db, choice.slots or ALL_SLOTS), ""
     # An operator who asks for the end of an archive gets it, with any flush in it.
     if drop and (choice.is_unattended() or drop.backup != chosen.backup.name):
         problem = f"{chosen}: {drop.describe(store)}"

@@ -44,7 +44,6 @@ SERVER_IN_TARGET: Final = re.compile(r"^(\w+://(?:[^/@]*@)?)?[^/@?]+(?=(/\d*)?(\
 @dataclass
 class BackupRestoreOptions(Choice):
     keys: tuple[bytes, ...] = ()  # patterns as for KEYS; none: all keys
-    slots: int = 0  # a `slot_mask`; 0: all slots
     into_db: int = -1
     ttl: str = "shift"  # or "keep", "drop" or "drop-all"
     replaces: bool = False
@@ -85,7 +84,7 @@ class BackupRestoreOptions(Choice):
             words.append("--exact" if self.is_exact else "--replace")
         elif not self.is_selective() and not self.target_word.endswith(".rdb"):
             words += ["--keys", "*"]  # the target need not be empty
-        request = replace(super().request(has_written), slots=self.slots)
+        request = super().request(has_written)
         return (
             replace(request, target=self.target_word, options=tuple(words)) if self.target_word else request
         )

@@ -42,6 +42,13 @@ class SlotCounts:
             self.keys[slot] += other.keys[slot]
             self.persistent[slot] += other.persistent[slot]
 
+    def without(self, ranges: Ranges) -> SlotCounts:
+        """A copy in which these slots have no keys."""
+        rest = SlotCounts(self.keys.copy(), self.persistent.copy())
+        for first, last in ranges:
+            rest.keys[first : last + 1] = rest.persistent[first : last + 1] = [0] * (last + 1 - first)
+        return rest
+
     def encode(self) -> str:
         return base64.b64encode(zlib.compress(PACKED.pack(*self.keys, *self.persistent), 1)).decode()
 
