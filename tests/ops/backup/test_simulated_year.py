@@ -98,6 +98,17 @@ def test_the_advice_for_a_damaged_backup_ends_the_alarm():
         rules.check_quiet_day()
 
 
+def test_after_the_advice_for_a_corrupted_snapshot_the_archive_can_be_restored_again():
+    with calendar_of("both") as (site, rules, events):
+        site.bucket.corrupt(max(path for path in site.bucket.objects if "/shard-" in path))
+        site.run_job(site.verify_job)
+        events.operator.read_mail()
+        site.busy(2)
+        written_s = site.world.unix_time()
+        site.world.sleep(12)
+        restores_latest(site, rules, written_s)
+
+
 def test_the_time_for_which_the_archiver_was_paused_is_not_offered():
     with calendar_of("archiver") as (site, rules, events):
         site.busy(1)

@@ -26,6 +26,7 @@ class Operator:
             r"out of the store: (.*)": self.move_backups,
             r"the newest (?:backup|archive).* is (absent|.* old)|no backup\n": self.inspect_machine,
             r"cannot be read back|The backup is damaged": self.back_up,
+            r"Restart `backup follow`": self.restart_archiver,
         }
 
     def read_mail(self):
@@ -84,6 +85,9 @@ class Operator:
         if site.service:
             self.follow(self.repairs, [site.archiver.text[-1000:]])
             site.restart_service()
+
+    def restart_archiver(self, _):
+        self.site.restart_service()
 
     def back_up(self, _=None, options=""):
         self.site.repair("machine")

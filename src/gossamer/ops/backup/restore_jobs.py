@@ -60,6 +60,12 @@ def run_verify(word: str, choice: Choice, show_progress: bool | None, document: 
         check_newest(store, backups, backup, choice.key, print_error)
     results = [verify_one(store, backup, choice, show_progress) for backup in chosen]
     is_equal = all(result["equal"] for result in results)
+    failed = [result["name"] for result in results if not result["equal"]]
+    if any(each.backup.name in failed and each.archive and not each.archive.is_closed for each in states):
+        print_error(
+            "Writes that are archived after a damaged backup cannot be restored. "
+            "Restart `backup follow`, so that it begins a new backup"
+        )
     is_emptied = restorable_census(store, states, states[-1]).report(store)
     document.update(equal=is_equal, source_was_emptied=is_emptied, backups=results)
     return UNHEALTHY if is_emptied or not is_equal else 0
