@@ -344,6 +344,8 @@ def delete_copy(core: Core, record: Handover) -> None:
         core.backend.delete_keys(slots)
         record.offset = core.backend.offset()
         record.since_ms = core.now_ms
+    elif not core.backend.confirm_data():
+        return  # after a restart, a replica that still has the keys may take over, and needs the record to delete them
     elif have_replicas_caught_up(core, record) or core.now_ms - record.since_ms > DELETED_MS:
         end(core, record)
         for owner in rounds.owners(core, record):
