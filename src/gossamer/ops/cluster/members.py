@@ -527,15 +527,18 @@ def confirm_forgotten(
         session.print_line(
             f"*** {names} is unreachable and may bring the node back: watching for {watch_s:.0f} s"
         )
+    reported: set[tuple[str, ...]] = set()
     for elapsed_s in attempts(watch_s + BAN_S, WATCH_POLL_S):
         is_gone = True
         for member in view.members:
             member.read()
             if back := [node.node_id for node in member.known if node.node_id in gone]:
                 is_gone = False
-                session.print_line(
-                    f"*** {member} heard of {listing(back)} again by gossip; repeating CLUSTER FORGET"
-                )
+                if (event := (member.node_id, *back)) not in reported:
+                    reported.add(event)
+                    session.print_line(
+                        f"*** {member} heard of {listing(back)} again by gossip; repeating CLUSTER FORGET"
+                    )
                 forget_everywhere(view, *back)
         if is_gone and elapsed_s >= watch_s:
             for node in not_notified:
