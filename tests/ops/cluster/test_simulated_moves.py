@@ -541,3 +541,50 @@ def test_keys_that_were_deleted_before_a_clean_restart_are_no_sign_of_a_crash(en
             cluster.target.restart()
             world.sleep(3)
         assert cluster.reshard().status == ("crash" in ends)
+
+
+@pytest.mark.parametrize("crashes", [True, False])
+@pytest.mark.parametrize("sender", [TwoShards.reshard, TwoShards.fix])
+def test_the_loss_of_a_key_that_moved_after_a_clean_restart_is_reported(sender, crashes):
+    with KitWorld() as world:
+        cluster = TwoShards(world)
+        cluster.interrupt_reshard()
+        cluster.target.restart()
+        world.sleep(3)
+        world.before_request.append(lambda sock, data: b"BGSAVE" in data and sock.process.kill())
+        assert sender(cluster).status == 137
+        world.before_request.pop()
+        if crashes:
+            cluster.crash(cluster.target)
+            run = cluster.reshard()
+            assert run.status == 1 and "1 key fewer" in run.text and cluster.call("GET", WAITING) is None, run
+        else:
+            cluster.target.restart()
+            world.sleep(3)
+            cluster.assert_whole(cluster.reshard())
+
+
+def test_a_running_move_sends_no_key_to_a_process_that_it_has_not_recorded():
+    def restart_once(sock, data):
+        if b"\nMIGRATE\r" in data:
+            world.before_request.remove(restart_once)
+            cluster.target.restart()
+
+    with KitWorld() as world:
+        cluster = TwoShards(world)
+        world.before_request.append(restart_once)
+        assert cluster.reshard().status == 1
+        cluster.crash(cluster.target)
+        cluster.assert_whole(cluster.reshard())
+
+
+@pytest.mark.parametrize(
+    ("scenario", "fault"),
+    [
+        ("join-in", "kill:b0@b0 logs Slot handover electing claimed#1"),  # its replica has the aborted import
+        ("join-out", "kill:a0@a0 logs Slot handover fenced released#1"),  # its replica inherits the handover
+        ("join-no-replicas", "kill:b0@a0 CLUSTER SETSLOT MIGRATING#1"),  # all keys move after the crash
+    ],
+)
+def test_a_fix_between_two_runs_causes_no_false_alarm(scenario, fault):
+    check(scenario, fault)

@@ -51,6 +51,9 @@ from gossamer.ops.topology.successor import (
 
 SLOTS_SHOWN = 10  # further slots are only counted; the JSON document has all
 HEAL_TIMEOUT_S = 15.0
+HANDOVER_IN_PROGRESS = (
+    "[ERR] A slot handover is in progress. Bring its nodes back, or CLUSTER FORGET those that are gone."
+)
 
 
 def run_fix(
@@ -66,10 +69,8 @@ def run_fix(
         session.document["actions"] = fixer.actions
         with fixer.mover.recording_stop(), stop_on(Refused, Unreachable, DataError):
             fixer.job.join_returned()
-            if any(member.fenced_slots() for member in view.primaries()):
-                raise Stop(
-                    "[ERR] A slot handover is in progress. Bring its nodes back, or CLUSTER FORGET those that are gone."
-                )
+            if has_handover(view):
+                raise Stop(HANDOVER_IN_PROGRESS)
             fixer.end_ties()
             fixer.report_restarts()
             fixer.job.report_replaced_sources()
@@ -86,6 +87,7 @@ def run_fix(
             if view.uncovered():
                 fixer.cover()
                 view.reread()
+            await_inherited_handovers(view)
             fixer.close_slots(later.intersection(view.open_slots()).difference(view.uncovered()))
             if search_multiple_owners:
                 fixer.resolve_owners()
@@ -120,7 +122,14 @@ class Fixer:
         self.primaries = view.primaries()
         self.mover = Mover(session, migration, view, "lines")
         self.job = MoveJob(self.mover, journal)
-        self.interrupted = MoveJob(Mover(session, migration, view), journal.of_other_move(view))  # only read
+        self.interrupted = MoveJob(Mover(session, migration, view), journal.of_other_move(view))
+        self.mover.before_sending = self.record_process
+
+    def record_process(self, target: Member) -> None:
+        """The interrupted move checks the keys that we move for it when it resumes, so its journal needs this too."""
+        self.job.record_process(target)
+        if self.interrupted.moves:
+            self.interrupted.record_process(target)
 
     def explain(self, text: str) -> None:
         if not self.is_brief:
@@ -333,6 +342,9 @@ class Fixer:
                 ],
                 slots,
             )
+        if self.interrupted.moves and not self.interrupted.has_begun():
+            opened = slots.intersection(self.view.open_slots())
+            self.interrupted.record_receivers([m for m in self.interrupted.remaining() if m.slot in opened])
         self.tell_owners()
         for index, slot in enumerate(sorted(slots)):
             if index == SLOTS_SHOWN:
@@ -595,6 +607,18 @@ class Fixer:
             if not self.session.options.dry_run:
                 strays = [member for member in owners if member is not owner and keys[member.node_id]]
                 self.move_keys_to_owner(slot, owner, strays)
+
+
+def has_handover(view: ClusterView) -> bool:
+    return any(member.fenced_slots() for member in view.primaries())
+
+
+def await_inherited_handovers(view: ClusterView) -> None:
+    """A promoted replica ends its primary's slot handover. Until then, one shard's copies look like stray keys."""
+    if has_handover(view):
+        if not wait_for(lambda: not has_handover(view), HEAL_TIMEOUT_S):
+            raise Stop(HANDOVER_IN_PROGRESS)
+        wait_for(view.settled, HEAL_TIMEOUT_S)
 
 
 def hides_keys(member: Member) -> bool:

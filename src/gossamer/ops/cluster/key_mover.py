@@ -82,6 +82,7 @@ class KeyMover:
         self.source_wins = migration.replace  # whether different copies at the target are replaced
         self.duplicates = 0  # keys that both nodes had
         self.conflicts: set[int] = set()  # slots in which the source's value has replaced a different one
+        self.before_migrate: Callable[[], None] = lambda: None
 
     def drain(self, slot: int, database: int, on_batch: Callable[[], None]) -> None:
         """Move the keys that a migrating slot has in one database."""
@@ -127,6 +128,7 @@ class KeyMover:
 
     def prepare_migrate(self, replaces: bool) -> list[Word]:
         """Give the source time for a MIGRATE from its selected database. Returns the arguments, without the keys."""
+        self.before_migrate()
         source, target, access = self.source, self.target, self.session.options.access
         source.connection.set_timeout(self.timeout_ms / 1000 * 2 + 5)
         # The source may know the target by another address than we do.

@@ -16,7 +16,7 @@ from functools import partial
 from gossamer.ops.cluster.key_mover import RETRY_FOR_S, RETRY_S, KeyMover, is_transient
 from gossamer.ops.cluster.move_checks import may_have_deleted, product_of
 from gossamer.ops.cluster.moved_keys import Baseline, baseline_from_journal, losses, position_of, run_id_of
-from gossamer.ops.cluster.old_snapshots import await_restarted, has_old_history, has_old_keys
+from gossamer.ops.cluster.old_snapshots import await_restarted, has_old_history, has_old_keys, shutdown_run_id
 from gossamer.ops.cluster.open_slot_risks import (
     inherits_open_slots,
     restart_risk,
@@ -54,6 +54,7 @@ class MoveJob:
             late = self.content.get("late_slots")
             mover.late_slots.update(late if isinstance(late, list) else self.slots())
         mover.before_key_moves, mover.on_stop = self.record_method, self.record_stop
+        mover.before_sending = self.record_process
 
     # -- the journal ----------------------------------------------------------------------------------------
 
@@ -69,6 +70,13 @@ class MoveJob:
         if self.content.pop("late_slots", None) is not None or not self.is_by_key or self.baseline.positions:
             self.baseline.positions.clear()
             self.content["by_key"] = True
+            self.write()
+
+    def record_process(self, target: Member) -> None:
+        """Record which snapshot a process has started from, before it gets keys."""
+        run_id = run_id_of(target)
+        if run_id not in self.baseline.started_from:
+            self.baseline.started_from[run_id] = shutdown_run_id(target)
             self.write()
 
     def record_stop(self) -> None:

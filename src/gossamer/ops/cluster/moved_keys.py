@@ -46,6 +46,8 @@ class Baseline:
     restarts: dict[str, tuple[bool, list[int]]] = field(default_factory=dict)
     received: dict[str, list[int]] = field(default_factory=dict)  # by run ID: slots that began to move to it
     migrations: dict[str, int | None] = field(default_factory=dict)  # by primary: its calls of MIGRATE
+    # By the run ID of a target that was sent keys: the process whose final snapshot it had loaded, or "".
+    started_from: dict[str, str] = field(default_factory=dict)
 
     def add_shard(self, view: ClusterView, primary: Member, moving: Collection[int]) -> None:
         if any(primary.node_id in shard for shard in self.shards.values()):
@@ -227,6 +229,7 @@ def baseline_from_journal(content: object) -> Baseline:
                 },
                 {key: list(slots) for key, slots in dict(content.get("received", ())).items()},
                 dict(content.get("migrations", ())),
+                dict(content.get("started_from", ())),
             )
     return Baseline()
 

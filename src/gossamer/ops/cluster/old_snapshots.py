@@ -136,12 +136,25 @@ def lacks_whole_slots(view: ClusterView, primary: Member, baseline: Baseline) ->
     return False
 
 
+def shutdown_run_id(member: Member) -> str:
+    """The process that saved, at its shutdown, the snapshot that this one has loaded. Only Gossamer tells."""
+    return member.info("persistence").get("rdb_shutdown_run_id") or ""
+
+
+def has_lost_received_keys(primary: Member, baseline: Baseline) -> bool:
+    """Whether an earlier process has started from the same snapshot, was sent keys, and so has never saved them."""
+    snapshot, run_id = shutdown_run_id(primary), run_id_of(primary)
+    return bool(snapshot) and any(
+        loaded == snapshot and receiver != run_id for receiver, loaded in baseline.started_from.items()
+    )
+
+
 def has_final_snapshot(view: ClusterView, primary: Member, baseline: Baseline) -> bool:
-    """Whether it has loaded what the job's first process saved at its shutdown. Only Gossamer tells.
+    """Whether it has loaded what the job's first process saved at its shutdown.
 
     That says nothing about keys that the job has since moved to a process that has ended too.
     """
-    saved_by = primary.info("persistence").get("rdb_shutdown_run_id")
+    saved_by = shutdown_run_id(primary)
     return saved_by == baseline.run_ids[primary.node_id] and set(baseline.restarts).issubset(
         map(run_id_of, view.members)
     )
@@ -151,7 +164,7 @@ def has_old_keys(view: ClusterView, primary: Member, baseline: Baseline, slots: 
     """The evidence in the keys. It is gone once the move continues."""
     if baseline.has_continued(view, primary):
         return False
-    if has_moved_keys_again(view, primary, slots):
+    if has_moved_keys_again(view, primary, slots) or has_lost_received_keys(primary, baseline):
         return True
     if primary.node_id in baseline.run_ids:
         return lacks_whole_slots(view, primary, baseline) and not has_final_snapshot(view, primary, baseline)

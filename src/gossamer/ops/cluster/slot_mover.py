@@ -13,6 +13,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from functools import partial
 from itertools import groupby
 from typing import Final
 
@@ -58,6 +59,7 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.replication import status_of
+from gossamer.ops.common.saving import has_aof
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.data.dataset import DataError
@@ -105,6 +107,7 @@ class Mover:
         self.late_slots: set[int] = set()
         self.silent_replicas: set[str] = set()
         self.before_key_moves: Callable[[], None] = lambda: None
+        self.before_sending: Callable[[Member], None] = lambda target: None
         self.on_stop: Callable[[], None] = lambda: None
 
     def move(self, moves: Sequence[Move]) -> None:
@@ -306,15 +309,19 @@ class Mover:
             is_exposed = is_first and not target.me.slots and product_of(target)[0] == "valkey"
             return kept_in_shard(session, self.view, target) if is_exposed else nullcontext()
 
+        keys = KeyMover(session, self.migration, source, target)
+        if not self.view.replicas_of(target.node_id) and target.is_gossamer() and not has_aof(target):
+            # The source reconnects by itself, so any batch may be the first that reaches a new process.
+            keys.before_migrate = partial(self.before_sending, target)
         if whole and not has_begun and uses_atomic(session, self.migration, self.view, source, target):
             moved: set[int] = set()
             for batch in atomic_batches(whole, source):
+                keys.before_migrate()
                 with drain_guard(batch) as following:
                     if following or not self.move_whole(batch, source, target):
                         break
                 moved.update(batch)
             slots = [slot for slot in slots if slot not in moved]
-        keys = KeyMover(session, self.migration, source, target)
         size = THROTTLED_SLOTS_AT_ONCE if keys.pace.is_throttled else SLOTS_AT_ONCE
         for begin in range(0, len(slots), size):
             batch = slots[begin : begin + size]
