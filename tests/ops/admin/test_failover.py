@@ -287,3 +287,62 @@ def test_a_run_advises_no_server_to_follow_the_primary_that_it_then_replaces():
     assert (
         "An earlier failover was interrupted" in transcript and "replicaof 127.0.0.1 7000" not in transcript
     )
+
+
+def interrupted_handover(world, request):
+    """The old primary, the other replica and the new primary, after a killed run whose journal is lost."""
+    old, other, new = Replicated(world, 2).servers
+    old.call_each([["SET", "key", "kept"], ["WAIT", 2, 1000]])
+    world.before_request.append(
+        lambda sock, data: sock.server is other and request in data and sock.process.kill()
+    )
+    assert world.run(f"failover {old} --to {new} --yes").status == 137
+    next(world.directory.rglob("failover-*.json")).unlink()
+    world.before_request.pop()
+    world.sleep(2)
+    return old, other, new
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("request_name", [b"REPLICAOF", b"REWRITE"])
+@pytest.mark.parametrize("options", ["--step-down", "--to {new}", "--to {other}"])
+def test_a_failover_is_finished_without_its_journal(options, request_name):
+    with KitWorld() as world:
+        old, other, new = servers = interrupted_handover(world, request_name)
+        command = f"failover {old} {options.format(new=new, other=other)}"
+        world.succeed(f"{command} --yes --dry-run")
+        unconfirmed = world.run(command, "no\n")
+        assert unconfirmed.status == 1 or "--yes saves the roles" in unconfirmed.text
+        assert saved(other, "replicaof") == f"127.0.0.1 {old.port}"
+        world.succeed(f"{command} --yes")
+        primary = other if "other" in options else new
+        for server in servers:
+            assert saved(server, "replicaof") == (None if server is primary else f"127.0.0.1 {primary.port}")
+            assert server.value("GET", "key") == b"kept"
+
+
+@pytest.mark.slow
+def test_a_chain_that_may_be_intended_is_reported_and_kept():
+    with KitWorld() as world:
+        old, other, new = interrupted_handover(world, b"REPLICAOF")
+        old.restart()
+        world.sleep(5)
+        for options, status in (("--step-down", 0), (f"--to {new}", 0), (f"--to {other}", 1)):
+            run = world.run(f"failover {old} {options} --yes")
+            assert run.status == status and f"-p {other.port} REPLICAOF 127.0.0.1 {new.port}" in run.text, run
+            assert other.info()["master_port"] == str(old.port)
+
+
+@pytest.mark.slow
+def test_a_refused_switch_to_quorum_is_removed_from_the_primarys_file():
+    with KitWorld() as world:
+        system = Replicated(world, 2, appendonly="yes")
+        primary, _, refusing = system.servers
+        in_file = set()
+        world.before_request.append(lambda sock, data: in_file.add(saved(primary, "durability")))
+        refusing.value("ACL", "SETUSER", "default", "-config|set")
+        run = world.run(f"config set {primary} durability quorum --yes")
+        assert run.status == 1 and "nothing was changed" in run.text and "quorum" in in_file, run
+        primary.restart()
+        assert system.wait_until_ok().call("SET", "key", 1) == b"OK"
+        assert {each.value("CONFIG", "GET", "durability")[1] for each in system.servers} == {b"async"}

@@ -7,7 +7,7 @@ must do the failover: they would undo one that they did not start.
 
 In a FailoverRequest, `to` names the new primary. With `steps_down`, the server that the user addressed will not be a
 primary any more. If the roles are already as requested, nothing happens, so the same command can be repeated.
-A run first finishes what an interrupted one has left (`failover_journal.py`).
+A run first finishes what an interrupted one has left (`failover_journal.py`, `last_handover.py`).
 
 Under `durability quorum`, a majority of a shard's servers (its members) must acknowledge each write. See
 docs/reference/durability.md. With `group-members`, the servers follow the new primary and replace a dead one by
@@ -24,6 +24,14 @@ from typing import Final
 
 from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.admin.failover_journal import Attempt, FailoverJournal
+from gossamer.ops.admin.last_handover import (
+    has_been_promoted,
+    has_sentinels,
+    is_watched,
+    left_by_handover,
+    may_have_handed_over,
+    replicas_of,
+)
 from gossamer.ops.admin.named_servers import add_named, follows
 from gossamer.ops.admin.quorum_group import CHECK_THIS_HOST, QuorumGroup, groups_in
 from gossamer.ops.cluster.best_copy import refuse_worse_copy, why_worse_than
@@ -44,7 +52,7 @@ from gossamer.ops.cluster.view import Member, settled_view
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.channel import TIMED_OUT
-from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
+from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import (
     HELLO_CHANNEL,
     OTHER_SERVER,
@@ -110,6 +118,8 @@ class FailoverRequest:
 
 def run_failover(session: Session, target: Target, request: FailoverRequest) -> int:
     earlier = FailoverJournal(session, target).read()
+    if not earlier and request.steps_down and not finish_step_down(session, target):
+        return declined(session)
     if not earlier and has_stepped_down(session, target, request):
         return 0
     if earlier and earlier.followers:  # the named server may have stopped during that run
@@ -187,8 +197,9 @@ def in_replication(
     request: FailoverRequest,
     earlier: Attempt | None,
     absent: Sequence[Address] = (),
+    is_finished: bool = False,
 ) -> int:
-    """`absent` are the servers of an earlier failover that did not answer."""
+    """`absent` are the servers of an earlier failover that did not answer. `is_finished`: this run has ended it."""
     journal = FailoverJournal(session, target)
     if earlier:
         with suppress(Unreachable), session.connect(earlier.primary, target.access) as connection:
@@ -223,7 +234,7 @@ def in_replication(
         primary, *rivals = opened.primaries()
         is_outdated = has_lost_data(primary, opened)
         if request.to == primary.address and not (is_outdated or earlier or rivals or request.force):
-            return report_primary(session, primary)
+            return confirm_primary(session, opened, primary, is_finished)
         if (watcher := sentinel_of(session, target, primary)) is not None:
             return by_sentinels(session, target, watcher, request)
         if earlier and not any(earlier.concerns(status_of(server)) for server in opened.servers):
@@ -235,9 +246,13 @@ def in_replication(
         if not (earlier or left):
             journal.end()
             if request.to == primary.address:
-                return report_primary(session, primary)
+                return confirm_primary(session, opened, primary, is_finished)
             if has_stepped_down(session, target, request):
                 return 0
+            if not is_finished and left_by_handover(opened, primary):
+                if not finish_without_journal(session, opened, primary):
+                    return declined(session)
+                return in_replication(session, target, request, None, silent, is_finished=True)
             successor = chosen(session, opened, request)
             refuse_guarded(primary, successor)
             if request.force and not rejected_writes(successor):
@@ -254,7 +269,7 @@ def in_replication(
             is_done = earlier is None or opened.find(earlier.successor) is primary
             if request.to is None and not is_leaving and is_done:
                 return report_primary(session, primary)
-            return in_replication(session, target, request, None, silent)
+            return in_replication(session, target, request, None, silent, is_finished=True)
         finally:
             # A further handover outdates this advice, and gives its own.
             is_replaced = session.document.get("primary", str(primary)) != str(primary)
@@ -263,6 +278,58 @@ def in_replication(
             ):
                 for address in silent:
                     report_absent(session, address, primary)
+
+
+def finish_step_down(session: Session, target: Target) -> bool:
+    """`finish_without_journal`, if the named server has handed over already. Returns False if the user declines."""
+    with session.connect(target.seeds[0], target.access) as connection:
+        status = status_of(connection)
+        if status.primary is None or not may_have_handed_over(connection, status):
+            return True
+        wait_for_handover(session, connection, status.primary)
+        if not status_of(connection).is_linked:
+            return True
+    with open_system(target, session.connect) as opened:
+        primaries = opened.primaries() if opened.system.kind == "replication" else []
+        return not primaries or finish_without_journal(session, opened, primaries[0])
+
+
+def confirm_primary(session: Session, opened: OpenSystem, primary: InspectedServer, is_finished: bool) -> int:
+    if is_finished or finish_without_journal(session, opened, primary):
+        return report_primary(session, primary)
+    return declined(session)
+
+
+def finish_without_journal(session: Session, opened: OpenSystem, primary: InspectedServer) -> bool:
+    """Do or print what the promotion of this primary may have left undone. Returns False if the user declines.
+
+    No server tells whether its file has its role. That alone is no reason for a question, so only --yes saves it.
+    """
+    if not has_been_promoted(primary) or is_watched(primary):
+        return True
+    left = left_by_handover(opened, primary)
+    direct = replicas_of(opened, primary)
+    for server in opened.servers:
+        if server not in (primary, *direct, *left):
+            session.print_line(
+                f"*** {server} follows {status_of(server).primary}, not the primary. Unless that is intended, run "
+                f"{following(server.address, primary)}, and then {cli_command(str(server), 'CONFIG', 'REWRITE')}."
+            )
+    if left:
+        names = ", ".join(map(str, left))
+        if not agreed(session, f"An earlier failover has left {names} behind: the new primary is {primary}"):
+            return False
+        follow(session, primary, [*direct, *left], ())
+    elif with_files := [each for each in (*direct, primary) if each.info("server").get("config_file")]:
+        names = ", ".join(map(str, with_files))
+        if not session.options.yes:
+            session.print_line(
+                f"*** If a failover was interrupted, {names} may restart in a former role: --yes saves the roles."
+            )
+        elif agreed(session, f"Saving the roles of {names}, in case a failover was interrupted"):
+            for server in with_files:
+                save_role(session, server)
+    return True
 
 
 def reverted_successor(
@@ -418,6 +485,11 @@ def direct_failover(
     """Send FAILOVER: the primary waits until the successor has all data, and then hands over."""
     at = str(primary.address)  # replicas of replicas keep their primary
     others = [server for server in opened.servers if server.node.primary == at and server is not successor]
+    if any(successor in replicas_of(opened, each) for each in opened.servers if each is not primary):
+        raise Stop(
+            f"[ERR] {successor} follows {successor.node.primary}, and {primary} can hand over only to its own "
+            f"replicas. Run {following(successor.address, primary)}, and then the same command again."
+        )
     refuse_worse_copy(primary, [successor, *others])
     followers = "".join(f", {other}" for other in others)
     if not agreed(
@@ -732,7 +804,7 @@ def await_members(
 def sentinel_of(session: Session, target: Target, primary: InspectedServer) -> Target | None:
     """A Sentinel that watches the primary, found by its hello messages; None if none is connected."""
     try:
-        if " name=sentinel-" not in text_of(primary.call("CLIENT", "LIST")):
+        if not has_sentinels(primary):
             return None
         with session.connect(primary.address, target.access) as listener:
             hello = next_hello(listener)

@@ -1,6 +1,6 @@
 """What a run of `gossamer failover` is about to change, so that the next run on that target can finish it.
 
-The servers cannot tell a chain of replicas or a priority that an interrupted run has left from one that is intended.
+The servers cannot always tell a chain of replicas or a priority that an interrupted run has left from an intended one.
 """
 
 from __future__ import annotations

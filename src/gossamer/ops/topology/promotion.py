@@ -51,7 +51,7 @@ def hand_over_directly(session: Session, primary: InspectedServer, successor: In
     try:
         call_extended(primary, words, [*words, "REWRITE"] if primary.is_gossamer() else None)
     except Refused as error:
-        if error.is_denial():
+        if error.is_denial() and not error.text.startswith("ERR FAILOVER "):  # the command's own errors
             reason = "that needs Redis 6.2 or later, and the right to send FAILOVER"
             raise Stop(f"[ERR] {primary} cannot hand over: {reason} ({error})") from None
         raise

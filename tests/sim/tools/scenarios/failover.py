@@ -399,7 +399,8 @@ MUTANTS = [
     ),
     Mutant(
         "failover leaves the roles of an interrupted run unsaved",
-        edit(failover.FailoverJournal, "read", "self.file.read()", "{}"),
+        edit(failover.FailoverJournal, "read", "self.file.read()", "{}")
+        + edit(failover, "finish_without_journal", "not has_been_promoted(primary)", "True"),
         Case("failover", ("kill-tool-after@s0 FAILOVER#1",)),
         "unhealthy",
     ),
