@@ -105,7 +105,7 @@ def test_after_the_advice_for_a_corrupted_snapshot_the_archive_can_be_restored_a
         events.operator.read_mail()
         site.busy(2)
         written_s = site.world.unix_time()
-        site.world.sleep(12)
+        site.stop_service()
         restores_latest(site, rules, written_s)
 
 
