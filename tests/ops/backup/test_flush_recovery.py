@@ -104,6 +104,17 @@ def test_the_command_names_the_flushed_database_and_the_key_file(server, store, 
 
 
 @pytest.mark.processes
+def test_an_archived_flush_does_not_hide_a_later_flush_of_another_database(server, store):
+    for db in (1, 2):
+        server.client(db=db).mset(KEYS)
+    flush_while_archiving(server, store, "FLUSHDB", db=3)
+    server.client(db=1).flushdb()
+    succeeds("backup", server, store)
+    run(commands_in(tool("backup", "list", store)[1])[-1])
+    assert keys_of(server, 1) == set(KEYS)
+
+
+@pytest.mark.processes
 def test_a_flush_of_a_whole_cluster_is_one_event(store):
     with gossamer.Cluster(2, 0, repl_diskless_sync_delay=0) as cluster:
         cluster.open_ports()

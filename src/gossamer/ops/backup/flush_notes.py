@@ -54,22 +54,23 @@ def unarchived_recovery(
     ends = [each for each in states if each.window and each.backup.begun_ms <= backup.begun_ms <= each.at_ms]
     own = next((each for each in ends if each.backup.name == backup.name), None)
     later_drops = [drop for drop in drops if own and drop.is_after(own.window)]
-    explained = 0
+    archived: list[Recovery] = []
     for end in ends:
         found = archived_recoveries(store, end, Request(key))
-        explained |= slots_of(
-            each for each in found if end is own or backup.begun_ms <= each.after_ms < until_ms
-        )
-        if end is own and end.window and end.window.has_flush and not found:
-            explained = ALL_SLOTS  # by a flush whose time is unknown
+        archived += [each for each in found if end is own or backup.begun_ms <= each.after_ms < until_ms]
+        if end is own and end.window and end.window.has_flush and not (found or later_drops):
+            return None  # a flush whose time is unknown
+    explained = slots_of(archived)
     slots = 0
     if all(drop.cause_slots for drop in drops):
         slots = slot_mask(each for drop in drops for each in drop.cause_slots) & ~explained
         slots |= slot_mask(each for drop in later_drops for each in ranges_in(drop.part))
-    unexplained = [each for each in drops if not (slot_mask(ranges_in(each.part)) or ALL_SLOTS) & explained]
+    unexplained = [each for each in drops if not is_explained(each, archived)]
     if not (slots or later_drops or unexplained):
         return None
-    databases = {-1 if HIDDEN_KEYS in drop.text else drop.db_index() for drop in later_drops or drops}
+    databases = {
+        -1 if HIDDEN_KEYS in drop.text else drop.db_index() for drop in [*later_drops, *unexplained] or drops
+    }
     db_index = databases.pop() if len(databases) == 1 else -1
     usable = [each for each in ends if precedes_loss(each, backup, until_ms, bool(explained))]
     if source := own if later_drops else next(reversed(usable), None):
@@ -77,6 +78,12 @@ def unarchived_recovery(
             source.backup, source.window, source.at_ms, until_ms, source.at_ms, db_index, False, slots
         )
     return Recovery(backup, own.window if own else None, backup.begun_ms, until_ms, 0, db_index, False, slots)
+
+
+def is_explained(drop: Drop, archived: Sequence[Recovery]) -> bool:
+    """Whether one of these flushes has emptied the database or the slots that have lost keys."""
+    lost = Request(db_index=drop.db_index(), slots=slot_mask(ranges_in(drop.part)))
+    return any(each.concerns(lost) for each in archived)
 
 
 def precedes_loss(end: State, backup: Manifest, until_ms: int, has_other_flush: bool) -> bool:
@@ -112,9 +119,8 @@ def notes(store: Store, found: Sequence[Recovery], request: Request) -> list[str
     """Lines for one backup's recoveries: the last few, and the one that lost most."""
     window = found[0].window if found else None
     worst = worst_flush(window.flushes, -1, len(window.segments)) if window else None
-    count = (
-        max(SHOWN, len(found[0].backup.shards)) if found else SHOWN
-    )  # a flush may need a line for each shard
+    shards = len(found[0].backup.shards) if found else 1
+    count = max(SHOWN, shards)  # a flush may need a line for each shard
     shown = [each for each in found[:-count] if worst and each.until_ms == worst.at_ms] + list(found[-count:])
     lines = [f"note: {each.line(store, request)}" for each in shown]
     if hidden := len(found) - len(shown):
