@@ -109,6 +109,17 @@ def test_after_the_advice_for_a_corrupted_snapshot_the_archive_can_be_restored_a
         restores_latest(site, rules, written_s)
 
 
+@pytest.mark.parametrize("verb", ["GET", "PUT", "DELETE"])
+def test_one_failed_request_does_not_cost_a_stopping_archiver_its_last_writes(verb):
+    with calendar_of("archiver") as (site, _, events):
+        site.skip(11)
+        faults = ["fail"]
+        site.bucket.choose_fault = lambda _, line: faults.pop() if faults and line.startswith(verb) else None
+        archiver = site.archiver
+        events.signal_archiver()
+        assert not faults and archiver.status == 0
+
+
 def test_the_time_for_which_the_archiver_was_paused_is_not_offered():
     with calendar_of("archiver") as (site, rules, events):
         site.busy(1)

@@ -375,7 +375,10 @@ class Archiver:
                 self.report_problems()
             if self.timeline.confirmed_ms:
                 self.confirm_the_end()
-                self.store()
+                for _ in attempts(STALLED_S, CONFIRM_S):  # what is not stored now is lost
+                    self.store()
+                    if not self.store_error or self.damage:
+                        break
                 if not self.store_error and not self.damage:
                     with suppress(StoreError):  # retention then keeps the archive a day longer
                         self.mark("closed")
