@@ -165,6 +165,17 @@ def test_a_flush_that_an_archive_has_recorded_gets_no_second_note_from_a_nightly
         assert commands_in(incident.listing()) == commands_in(incident.site.archiver.text)
 
 
+def test_the_command_names_the_address_of_the_newest_backup():
+    with incident_of("nightly") as incident:
+        before = incident.data()
+        incident.flush(1)
+        incident.calendar.events.rename_host()
+        incident.site.repair("address")
+        incident.back_up()
+        incident.follow_advice()
+        assert incident.data() == before
+
+
 def test_the_last_full_state_precedes_the_flush_of_the_first_shard():
     flushes = [Flush(1000, 900, -1), Flush(90_000, 600, -1)]
     assert worst_flush(flushes, -1, shards=3) == flushes[0]

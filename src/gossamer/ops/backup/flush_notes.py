@@ -112,7 +112,7 @@ def recoveries(
     ]
     if drops and (recovery := unarchived_recovery(store, states, backup, drops, request.key)):
         found.append(recovery)
-    return [each for each in found if each.concerns(request)]
+    return [replace(each, newest=states[-1].backup) for each in found if each.concerns(request)]
 
 
 def notes(store: Store, found: Sequence[Recovery], request: Request) -> list[str]:

@@ -57,6 +57,7 @@ class Recovery:
     db_index: int = -1
     is_exact: bool = True  # `until_ms` is the time of a flush
     slots: int = 0  # the `slot_mask` of the shards that have lost keys; 0 if those are unknown
+    newest: Manifest | None = None  # the system's newest backup, which has its present address
 
     def concerns(self, request: Request) -> bool:
         if request.slots and self.slots and not request.slots & self.slots:
@@ -73,7 +74,8 @@ class Recovery:
 
     def command(self, store: Store, request: Request) -> str:
         backup, (where, *to) = self.backup, self.source_words(store)
-        address = backup.source if backup.source.startswith("@") else backup.primary or backup.source
+        named = backup if backup.source.startswith("@") else self.newest or backup
+        address = named.source if named.source.startswith("@") else named.primary or named.source
         words = ["gossamer", "restore", where if "://" in where else os.path.abspath(where)]
         words += [request.target or address, *to]
         if request.options is not None:
