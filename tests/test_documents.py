@@ -1,6 +1,7 @@
 """The documents agree with the code: the tests and files that they name exist, and their lists are complete."""
 
 import ast
+import csv
 import doctest
 import re
 from pathlib import Path
@@ -183,6 +184,17 @@ def figures_in(text: str) -> set[str]:
     return set(re.findall(r"\d+(?:[.,]\d+)*", text))
 
 
+def figures_of_a_run(measured_with, section):
+    """The figures in a section of the benchmarks' page, and in the CSV files that it links to."""
+    link = re.compile(r"\[.*\]\((.*\.csv)\)")
+    cells = [link.sub("", section)]
+    for name in link.findall(section):
+        header, *rows = csv.reader((ROOT / "docs" / name).read_text(encoding="utf-8").splitlines())
+        assert {row[-1] for row in rows} == {measured_with}, name
+        cells += [cell for row in [header, *rows] for cell in row[:-1]]
+    return figures_in(" ".join(cells))
+
+
 def test_each_row_of_the_speed_table_was_measured_with_the_release_and_processor_that_the_readme_names() -> (
     None
 ):
@@ -192,7 +204,7 @@ def test_each_row_of_the_speed_table_was_measured_with_the_release_and_processor
     ((release, speed),) = re.findall(r"(Gossamer [\d.]+\d), compiled, .* Xeon at (\S+GHz)", section)
     runs = re.findall(r"<!-- bench:\w+ -->\n(.*)\n((?s:.*?))<!-- /bench", MANUAL["benchmarks.md"])
     measured = [
-        figures_in(tables)
+        figures_of_a_run(head, tables)
         for head, tables in runs
         if f"{release} (compiled" in head and f"Xeon(R) Processor @ {speed}" in head
     ]

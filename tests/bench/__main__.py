@@ -213,8 +213,8 @@ def run_further(chosen: argparse.Namespace, commands: dict[str, list[str]], outp
     depth = max(map(int, chosen.pipeline))
     rows, provenance = measure_loads(FURTHER_LOADS, [depth], chosen, commands)
     if rows and output is not None:
-        lines = report.table(production.header(depth), [row.cells() for row in rows])
-        report.replace_section(output, "further", [provenance, "", *lines])
+        whole = report.Table("further", production.header(depth), [row.cells() for row in rows])
+        report.publish(output, "further", provenance, whole)
 
 
 def run_production(
@@ -225,15 +225,16 @@ def run_production(
     if not rows:
         return []
     missed: list[str] = []
-    text = [provenance]
+    blocks: list[report.Table | str] = []
     for depth in reversed(depths):
         part = [row for row in rows if row.pipeline == depth]
         print(f"pipeline {depth}: {production.summary(part)}")
-        text += ["", *report.table(production.header(depth), [row.cells() for row in part])]
-        text += ["", production.summary(part)]
+        cells = [row.cells() for row in part]
+        blocks += [f"Pipeline {depth}. {production.summary(part)}"]
+        blocks += [report.Table(f"production-{depth}", production.header(depth), cells)]
         missed += production.missed_bounds(part)
     if output is not None:
-        report.replace_section(output, "production", text)
+        report.publish(output, "production", provenance, *blocks)
         (output.parent / "images" / "benchmarks.svg").write_text(chart.svg(rows), encoding="utf-8")
     return missed
 
@@ -261,8 +262,7 @@ def run_footprint(
         if growth[SUBJECT] >= footprint.LIMITED_MOST_MB:
             missed.append(f"{data}: {growth[SUBJECT]:.0f} MiB under maxmemory 100mb")
     if output is not None:
-        tables = [*report.table(footprint.HEADER, rows), "", *report.table(footprint.LIMITED_HEADER, limited)]
-        report.replace_section(output, "footprint", [report.provenance(servers, "one run"), "", *tables])
+        report.publish(output, "footprint", report.provenance(servers, "one run"), report.Table("footprint", footprint.HEADER, rows), report.Table("footprint-limited", footprint.LIMITED_HEADER, limited))
     return missed
 
 
@@ -271,11 +271,11 @@ def run_quorum(chosen: argparse.Namespace, commands: dict[str, list[str]], outpu
     print(f"quorum: {pairs} runs of each load and {failovers} failovers of each kind", flush=True)
     rows, servers = quorum.measure_throughput(commands, pairs)
     rows += quorum.measure_failovers(failovers)
-    lines = report.table(quorum.HEADER, [row.cells for row in rows])
-    print("\n".join(lines))
+    whole = report.Table("quorum", quorum.HEADER, [row.cells for row in rows])
+    print(report.in_full([whole]))
     if output is not None:
         options = f"medians of {pairs} runs of {quorum.RUN_S} s and of {failovers} failovers"
-        report.replace_section(output, "quorum", [report.provenance(servers, options), "", *lines])
+        report.publish(output, "quorum", report.provenance(servers, options), whole)
     return [f"durability quorum, {row.cells[0]}: {row.cells[4]}" for row in rows if not row.is_met]
 
 
@@ -284,11 +284,11 @@ def run_group(chosen: argparse.Namespace, commands: dict[str, list[str]], output
     print(f"group: {turns} runs of each load and {turns} failovers of each system", flush=True)
     rows, servers = group.measure_throughput(commands, turns)
     rows += group.measure_failovers(commands, turns)
-    lines = report.table(group.HEADER, [row.cells for row in rows])
-    print("\n".join(lines))
+    whole = report.Table("group", group.HEADER, [row.cells for row in rows])
+    print(report.in_full([whole]))
     if output is not None:
         options = f"medians of {turns} runs of {group.RUN_S} s and of {turns} failovers"
-        report.replace_section(output, "group", [report.provenance(servers, options), "", *lines])
+        report.publish(output, "group", report.provenance(servers, options), whole)
     return [f"group, {row.cells[0]} ({row.cells[2]}): {row.cells[4]}" for row in rows if not row.is_met]
 
 

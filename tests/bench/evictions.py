@@ -66,5 +66,5 @@ def run(cases: Sequence[Case], commands: dict[str, list[str]], turns: int, outpu
             missed.append(f"{case.name}: {row.ratio():.3f} < {LEAST_RATIO}")
     if cells and output is not None:
         provenance = report.provenance(list(servers), f"medians of {turns} runs of {production.RUN_S} s")
-        report.replace_section(output, "evictions", [provenance, "", *report.table(header, cells)])
+        report.publish(output, "evictions", provenance, report.Table("evictions", header, cells))
     return missed

@@ -23,7 +23,7 @@ from support.systems.groups import GroupOfProcesses
 from support.systems.quorum import AOF
 from support.systems.sentinels import SentinelGroup
 
-HEADER = ("what", "group", "reference", "", "result", "bound")
+HEADER = ("what", "group", "reference", "its figure", "result", "bound")
 RUN_S = 2.0
 ALWAYS = (*AOF, "--appendfsync", "always")
 WAITAOF = "WAITAOF 1 1 0"

@@ -58,17 +58,19 @@ class Results:
     def record(self, line: str) -> None:
         print(f"{time.monotonic() - self.began_s:5.0f} s  {line}", flush=True)
         PARTIAL.parent.mkdir(exist_ok=True)
-        PARTIAL.write_text("\n".join(self.lines()) + "\n", encoding="utf-8")
+        PARTIAL.write_text(report.in_full([self.provenance(), *self.tables()]) + "\n", encoding="utf-8")
 
     def cell(self, event: str, size: str) -> str:
         waits = [self.pauses[event].get((size, name)) for name in self.names]
         return " / ".join("-" if wait is None else f"{wait:.0f}" for wait in waits)
 
-    def lines(self) -> list[str]:
+    def provenance(self) -> str:
+        return report.provenance(list(self.servers.values()), "one run")
+
+    def tables(self) -> list[report.Table]:
         header = ["longest pause, ms, during", *[f"{size} GB" for size in self.sizes]]
         rows = [[event, *[self.cell(event, size) for size in self.sizes]] for event in self.pauses]
-        provenance = report.provenance(list(self.servers.values()), "one run")
-        return [provenance, "", *report.table(header, rows), "", *report.table(SAVE_HEADER, self.saves)]
+        return [report.Table("pauses", header, rows), report.Table("pauses-saves", SAVE_HEADER, self.saves)]
 
     def missed_bounds(self) -> list[str]:
         """A fork is one system call, whose duration the server cannot bound."""
@@ -346,7 +348,7 @@ def run(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path
             measure(name, command, size, results)
         if size == results.sizes[0]:
             measure_search(commands[SUBJECT], size, results)
-    print("\n".join(results.lines()))
+    print(report.in_full([results.provenance(), *results.tables()]))
     if output is not None and not missed:
-        report.replace_section(output, "pauses", results.lines())
+        report.publish(output, "pauses", results.provenance(), *results.tables())
     return missed + results.missed_bounds()

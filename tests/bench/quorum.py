@@ -30,7 +30,7 @@ SHARD_KEYS = ("b", "c", "a")  # one in each third of the slots
 WRITES_MIN_RATIO = 1.0
 READS_MIN_RATIO = 0.8
 FAILOVER_MAX_EXTRA_S = 1.0
-HEADER = ("what", "quorum", "reference", "", "result", "bound")
+HEADER = ("what", "quorum", "reference", "its figure", "result", "bound")
 SET = f"SET key:{UNIFORM} {text(100)}"
 
 

@@ -457,9 +457,7 @@ def run(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path
         servers |= recovery.descriptions
     if output is not None and (chosen.write or not (chosen.sizes or chosen.jobs)):
         method = f"one run; up to {ALL_JOBS_KEYS:,} keys, `--pipe` and `restore` are medians of 3"
-        table = report.table(HEADER, [row.cells() for row in rows])
-        report.replace_section(
-            output, "recovery", [report.provenance(list(servers.values()), method), "", *table]
-        )
+        whole = report.Table("recovery", HEADER, [row.cells() for row in rows])
+        report.publish(output, "recovery", report.provenance(list(servers.values()), method), whole)
     # In a smaller data set, the start of the tool outweighs its work.
     return [missed for row in rows if row.keys >= ALL_JOBS_KEYS // 2 for missed in row.missed()]

@@ -22,7 +22,7 @@ from bench.replication import DIRECTIVES, synchronize
 from gossamer.resp.requests import request_bytes
 
 JOBS = ("load", "replay", "save", "full sync")
-HEADER = ("data", *[cell for job in JOBS for cell in (f"{job}, ms", "ratio")])
+HEADER = ("data", *[cell for job in JOBS for cell in (f"{job}, ms", f"{job} ratio")])
 TURNS = 3
 ELEMENTS_PER_COMMAND = 20
 LOGGING = ("--appendonly", "yes", "--appendfsync", "no", "--auto-aof-rewrite-percentage", "0")
@@ -207,4 +207,4 @@ def run(
     print(empty)
     if output is not None:
         provenance = report.provenance(servers, f"medians of {turns} runs")
-        report.replace_section(output, "restarts", [provenance, "", *report.table(HEADER, rows), "", empty])
+        report.publish(output, "restarts", provenance, report.Table("restarts", HEADER, rows), empty)

@@ -62,8 +62,8 @@ def run(commands: dict[str, list[str]], output: Path | None) -> None:
                 shares.append(added_share(server, shape))
                 server.crash()
         rows.append([shape.name, f"{shape.keys:,}", " / ".join(f"+{share:.0%}" for share in shares)])
-    lines = report.table(["data", "keys", "memory added by BGSAVE"], rows)
-    print("\n".join(lines))
+    whole = report.Table("saves", ["data", "keys", "memory added by BGSAVE"], rows)
+    print(report.in_full([whole]))
     if output is not None:
         provenance = report.provenance(list(servers.values()), "one run")
-        report.replace_section(output, "saves", [provenance, "", *lines])
+        report.publish(output, "saves", provenance, whole)

@@ -9,6 +9,7 @@ from xml.etree import ElementTree
 
 import pytest
 
+from bench import report
 from bench.misses import plot, rows, traces
 from bench.misses.replay import Result, replay
 from bench.misses.workloads import DAY_MS, Request
@@ -57,7 +58,7 @@ def test_misses_and_bytes_are_each_compared_with_the_best_peer():
         "missed bytes, shop mixed 10%: 1.100 > 1.03",
         "misses, geometric mean mixed 10%: 0.820 > 0.8",
     ]
-    assert "0.82 (1.10)" in rows.tables(measured)[2]
+    assert "0.82 (1.10)" in report.in_full(rows.tables(measured)).splitlines()[2]
     assert "60%" in ElementTree.fromstring(plot.svg(measured)).itertext()
 
 
@@ -66,5 +67,5 @@ def test_lost_sessions_miss_a_goal_although_the_total_is_better():
     results = {who: Result(who[0], sum(each), 1, 1000, 1, each) for who, each in kinds.items()}
     measured = [rows.Row("mixed cache", "", 0, 1000, 100, results)]
     assert rows.missed_goals(measured, checks_means=False) == ["misses, mixed cache, session: 7 > 0"]
-    [line] = [line for line in rows.tables(measured) if "session" in line]
+    [line] = [line for line in report.in_full(rows.tables(measured)).splitlines() if "session" in line]
     assert [cell.strip() for cell in line.split("|")[2:-1]] == ["980", "7", "0"]

@@ -1,11 +1,14 @@
 """The benchmark's arithmetic and its page."""
 
+import csv
 from pathlib import Path
 from xml.etree import ElementTree
 
-from bench import chart, production
+import pytest
+
+from bench import chart, excerpts, production
 from bench.durability import means as durable_means
-from bench.report import replace_section, table
+from bench.report import Table, publish, replace_section, table
 from bench.speed import Row, Run, geometric_mean, means
 
 
@@ -38,6 +41,33 @@ def test_a_run_replaces_its_own_section_and_keeps_the_prose(tmp_path: Path) -> N
     text = page.read_text()
     assert text.startswith("# Title\n\nBefore.\n<!-- bench:speed -->\nnew\n<!-- /bench:speed -->\nAfter.\n")
     assert text.endswith("<!-- bench:memory -->\nmore\n<!-- /bench:memory -->\n")
+
+
+def test_the_page_has_the_rows_that_we_lose_and_the_csv_file_has_all(tmp_path):
+    page = tmp_path / "benchmarks.md"
+    rows = [["won", "1.20", "s", "c", "r", "latency"], ["lost, badly", "0.70", "s", "c", "r", "latency"]]
+    publish(page, "production", "A, B.", "Summary.", Table("production-16", production.header(16), rows))
+    text = page.read_text(encoding="utf-8")
+    assert all(part in text for part in ("A, B.", "Summary.", "| lost, badly", "(benchmarks/production-16.csv)"))
+    assert "won" not in text and "latency" not in text
+    lines = (tmp_path / "benchmarks/production-16.csv").read_text(encoding="utf-8").splitlines()
+    assert list(csv.reader(lines))[1:] == [[*row, "A, B."] for row in rows]
+
+
+@pytest.mark.parametrize(
+    ("figure", "ours", "is_shown"),
+    [
+        ("largest RSS, MiB", "1,200", True),
+        ("largest RSS, MiB", "80", False),
+        ("largest RSS, MiB", "failed", True),
+        ("at twice: completed, % of the capacity", "80", True),
+        ("at twice: completed, % of the capacity", "120", False),
+        ("saves a snapshot", "yes", False),
+        ("saves a snapshot", "no", True),
+    ],
+)
+def test_a_burst_is_shown_if_a_peer_does_better(figure, ours, is_shown):
+    assert excerpts.BURSTS.shows({"figure": figure, "Gossamer": ours, "Redis": "100", "Valkey": "-"}) == is_shown
 
 
 def test_all_lines_of_a_table_are_equally_wide() -> None:

@@ -61,12 +61,12 @@ class Result:
         return bound is not None and {SUBJECT, bound.peer} <= found.keys() and not bound.holds(found)
 
     def rows(self) -> list[list[str]]:
-        rows = [[f"**{self.burst.name}**", *[""] * (len(self.names) + 1)]]
+        rows = []
         for figure, bound in self.burst.figures.items():
             cells = dict.fromkeys(self.errors, "failed")
             cells |= {name: text_of(value) for name, value in self.by_server(figure).items()}
             verdict = (bound.text if bound else "") + (", **missed**" if self.is_missed(figure) else "")
-            rows.append([figure, *[cells.get(name, "-") for name in self.names], verdict])
+            rows.append([self.burst.name, figure, *[cells.get(name, "-") for name in self.names], verdict])
         return rows
 
     def failures(self) -> list[str]:
@@ -102,7 +102,7 @@ def run(
     names = [SUBJECT] if chosen.alone else list(commands)
     options = "a fifth of each size" if chosen.quick else "one run"
     provenance = report.provenance([description(name, commands[name]) for name in names], options)
-    header = ["burst", *[TITLES.get(name, name) for name in names], "bound"]
+    header = ["burst", "figure", *[TITLES.get(name, name) for name in names], "bound"]
     print(f"{part}: {provenance}", flush=True)
     results = []
     for burst in bursts:
@@ -115,6 +115,6 @@ def run(
         print("", *report.table(header, result.rows()), *result.failures(), took, sep="\n", flush=True)
     failures = [line for result in results for line in result.failures()]
     if output is not None:
-        lines = [provenance, "", *report.table(header, [row for each in results for row in each.rows()])]
-        report.replace_section(output, part, lines)
+        rows = [row for each in results for row in each.rows()]
+        report.publish(output, part, provenance, report.Table(part, header, rows))
     return [line for result in results for line in result.missed_bounds()] + failures

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import csv
 from collections import Counter
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -18,7 +17,6 @@ LEAST_MEAN = 1.1
 LEAST_ROW = 0.8
 DOUBTFUL = 0.9  # rows below it get more runs
 GROUPS = tuple(dict.fromkeys(case.group for case in CASES))
-TABLE = "benchmarks-commands.csv"
 
 
 def add_arguments(parser: argparse.ArgumentParser, words: Callable[[str], list[str]]) -> None:
@@ -87,14 +85,13 @@ def missed_bounds(results: Sequence[Result], clock: str) -> list[str]:
 def write_pages(
     output: Path, results: Sequence[Result], servers: Sequence[str], clock: str, how: str
 ) -> None:
-    report.replace_section(output, "commands", [how, "", headline(results, clock)])
-    with output.with_name(TABLE).open("w", encoding="utf-8", newline="") as file:
-        rows = csv.writer(file, lineterminator="\n")
-        rows.writerow(["group", "requests", "data", "ratio", *(f"{name}_{clock}_us" for name in servers)])
-        for result in sorted(results, key=lambda each: each.ratio(clock)):
-            case = result.case
-            times = [f"{median(result.costs(s, clock)):.2f}" if s in result.runs else "" for s in servers]
-            rows.writerow([case.group, case.title, case.dataset.name, f"{result.ratio(clock):.2f}", *times])
+    header = ["group", "requests", "data", "ratio", *(f"{name}_{clock}_us" for name in servers)]
+    rows = []
+    for result in sorted(results, key=lambda each: each.ratio(clock)):
+        case = result.case
+        times = [f"{median(result.costs(s, clock)):.2f}" if s in result.runs else "" for s in servers]
+        rows.append([case.group, case.title, case.dataset.name, f"{result.ratio(clock):.2f}", *times])
+    report.publish(output, "commands", how, headline(results, clock), report.Table("commands", header, rows))
 
 
 def run(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path | None) -> list[str]:

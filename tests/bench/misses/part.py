@@ -100,14 +100,12 @@ def run(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path
             raise SystemExit(f"No row has these words in its name: {', '.join(unknown)}")
     if not rows or SUBJECT not in commands or len(commands) < 2:
         return []
-    lines = tables(rows)
-    print("\n".join(lines))
+    blocks = tables(rows)
+    print(report.in_full(blocks))
     if output is not None and (given or chosen.write):
         servers = list(dict.fromkeys(result.server for result in rows[0].results.values()))
         if of_traces := [row for row in rows if row.sizes]:
             (output.parent / "images" / "misses.svg").write_text(plot.svg(of_traces), encoding="utf-8")
-            lines = ["![Misses against memory, for each policy](images/misses.svg)", "", *lines]
-        report.replace_section(
-            output, "misses", [report.provenance(servers, f"one run; {source}"), "", *lines]
-        )
+            blocks.insert(0, "![Misses against memory, for each policy](images/misses.svg)")
+        report.publish(output, "misses", report.provenance(servers, f"one run; {source}"), *blocks)
     return missed_goals(rows, checks_means=bool(given) and not chosen.rows)

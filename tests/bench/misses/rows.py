@@ -75,7 +75,7 @@ def missed_goals(rows: Sequence[Row], checks_means: bool) -> list[str]:
     return missed
 
 
-def trace_table(rows: Sequence[Row]) -> list[str]:
+def trace_table(rows: Sequence[Row]) -> report.Table:
     columns = sorted({(row.sizes, row.percent) for row in rows})
 
     def cell(some: Sequence[Row], sizes: str, percent: int) -> str:
@@ -85,7 +85,8 @@ def trace_table(rows: Sequence[Row]) -> list[str]:
         return f"{misses:.2f} ({missed_bytes:.2f})" if sizes == "mixed" else f"{misses:.2f}"
 
     groups = [(name, list(some)) for name, some in groupby(rows, lambda row: row.workload)]
-    return report.table(
+    return report.Table(
+        "misses-traces",
         ["ratio of misses (of bytes)", *(f"{sizes}, {percent}%" for sizes, percent in columns)],
         [
             [name, *(cell(some, *column) for column in columns)]
@@ -94,16 +95,16 @@ def trace_table(rows: Sequence[Row]) -> list[str]:
     )
 
 
-def case_table(rows: Sequence[Row]) -> list[str]:
+def case_table(rows: Sequence[Row]) -> report.Table:
     cells = []
     for row in rows:
         _, best = row.best_peer()
         percents = (f"{row.missed_percent(policy):.1f}%" for policy in (OURS[1], best))
         cells.append([row.name, f"{row.ratio():.2f}", *percents, f"allkeys-{best}"])
-    return report.table(["case", "ratio", "Gossamer misses", "the best peer misses", "with"], cells)
+    return report.Table("misses-cases", ["case", "ratio", "Gossamer misses", "the best peer misses", "with"], cells)
 
 
-def kind_table(row: Row) -> list[str]:
+def kind_table(row: Row) -> report.Table:
     """The misses of each kind of key, on the server that has the fewest with each policy."""
     reads = Counter(request.key // KIND_KEYS for request in mixed_cache() if not request.is_write)
     by_policy: dict[str, list[Sequence[int]]] = {}
@@ -114,7 +115,7 @@ def kind_table(row: Row) -> list[str]:
         delay = f", read after {kind.delay_s} s" if kind.delay_s else ""
         counts = [reads[index], *(min(each[index] for each in servers) for servers in by_policy.values())]
         cells.append([f"{kind.name}, {kind.size:,} B{delay}", *(f"{count:,}" for count in counts)])
-    return report.table([f"misses in the {row.name}", "reads", *by_policy], cells)
+    return report.Table("misses-kinds", [f"misses in the {row.name}", "reads", *by_policy], cells)
 
 
 def memory_use(rows: Sequence[Row]) -> str:
@@ -126,13 +127,11 @@ def memory_use(rows: Sequence[Row]) -> str:
     return f"Share of the room in use, by `used_memory`: {', '.join(ranges)}."
 
 
-def tables(rows: Sequence[Row]) -> list[str]:
-    lines = []
+def tables(rows: Sequence[Row]) -> list[report.Table | str]:
+    blocks: list[report.Table | str] = []
     if traces := [row for row in rows if row.sizes]:
-        lines += [*trace_table(traces), ""]
+        blocks.append(trace_table(traces))
     if cases := [row for row in rows if not row.sizes]:
-        lines += [*case_table(cases), ""]
-    for row in cases:
-        if row.workload == MIXED_CACHE:
-            lines += [*kind_table(row), ""]
-    return [*lines, memory_use(rows)]
+        blocks.append(case_table(cases))
+    blocks += [kind_table(row) for row in cases if row.workload == MIXED_CACHE]
+    return [*blocks, memory_use(rows)]

@@ -1,7 +1,7 @@
 """What a node's work costs in virtual time, in microseconds.
 
 These are rounded CPU times of a compiled node among 200 and 1,000 imitated peers (bench/bursts/cluster_peers.py), on
-shared cores. docs/benchmarks.md quotes them with the recovery times that depend on them.
+shared cores. The recovery times in docs/benchmarks.md depend on them.
 """
 
 from __future__ import annotations
