@@ -262,7 +262,13 @@ def run_footprint(
         if growth[SUBJECT] >= footprint.LIMITED_MOST_MB:
             missed.append(f"{data}: {growth[SUBJECT]:.0f} MiB under maxmemory 100mb")
     if output is not None:
-        report.publish(output, "footprint", report.provenance(servers, "one run"), report.Table("footprint", footprint.HEADER, rows), report.Table("footprint-limited", footprint.LIMITED_HEADER, limited))
+        report.publish(
+            output,
+            "footprint",
+            report.provenance(servers, "one run"),
+            report.Table("footprint", footprint.HEADER, rows),
+            report.Table("footprint-limited", footprint.LIMITED_HEADER, limited),
+        )
     return missed
 
 

@@ -1,6 +1,6 @@
 """Tables for the terminal and for the manual.
 
-A run writes all rows to docs/benchmarks/*.csv, and an excerpt to its own section of docs/benchmarks.md. It changes no prose.
+A run writes all rows to docs/benchmarks/*.csv, and an excerpt to its own section of docs/benchmarks.md.
 """
 
 from __future__ import annotations

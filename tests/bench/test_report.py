@@ -48,7 +48,9 @@ def test_the_page_has_the_rows_that_we_lose_and_the_csv_file_has_all(tmp_path):
     rows = [["won", "1.20", "s", "c", "r", "latency"], ["lost, badly", "0.70", "s", "c", "r", "latency"]]
     publish(page, "production", "A, B.", "Summary.", Table("production-16", production.header(16), rows))
     text = page.read_text(encoding="utf-8")
-    assert all(part in text for part in ("A, B.", "Summary.", "| lost, badly", "(benchmarks/production-16.csv)"))
+    assert all(
+        part in text for part in ("A, B.", "Summary.", "| lost, badly", "(benchmarks/production-16.csv)")
+    )
     assert "won" not in text and "latency" not in text
     lines = (tmp_path / "benchmarks/production-16.csv").read_text(encoding="utf-8").splitlines()
     assert list(csv.reader(lines))[1:] == [[*row, "A, B."] for row in rows]
@@ -67,7 +69,9 @@ def test_the_page_has_the_rows_that_we_lose_and_the_csv_file_has_all(tmp_path):
     ],
 )
 def test_a_burst_is_shown_if_a_peer_does_better(figure, ours, is_shown):
-    assert excerpts.BURSTS.shows({"figure": figure, "Gossamer": ours, "Redis": "100", "Valkey": "-"}) == is_shown
+    assert (
+        excerpts.BURSTS.shows({"figure": figure, "Gossamer": ours, "Redis": "100", "Valkey": "-"}) == is_shown
+    )
 
 
 def test_all_lines_of_a_table_are_equally_wide() -> None:

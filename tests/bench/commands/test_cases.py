@@ -99,7 +99,9 @@ def test_a_row_is_compared_with_the_better_peer_that_has_the_command(tmp_path):
     assert [result.ratio("wall") for result in results] == [1, 1]
     part.write_pages(tmp_path / "benchmarks.md", results, ["gossamer", "a", "b"], "cpu", "Method.")
     assert "Method." in (tmp_path / "benchmarks.md").read_text()
-    assert [line.split(",")[-5:] for line in (tmp_path / "benchmarks/commands.csv").read_text().splitlines()] == [
+    assert [
+        line.split(",")[-5:] for line in (tmp_path / "benchmarks/commands.csv").read_text().splitlines()
+    ] == [
         ["ratio", "gossamer_cpu_us", "a_cpu_us", "b_cpu_us", "measured with"],
         ["0.50", "2.00", "", "1.00", "Method."],
         ["2.00", "1.00", "3.00", "2.00", "Method."],

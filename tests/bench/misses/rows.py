@@ -101,7 +101,9 @@ def case_table(rows: Sequence[Row]) -> report.Table:
         _, best = row.best_peer()
         percents = (f"{row.missed_percent(policy):.1f}%" for policy in (OURS[1], best))
         cells.append([row.name, f"{row.ratio():.2f}", *percents, f"allkeys-{best}"])
-    return report.Table("misses-cases", ["case", "ratio", "Gossamer misses", "the best peer misses", "with"], cells)
+    return report.Table(
+        "misses-cases", ["case", "ratio", "Gossamer misses", "the best peer misses", "with"], cells
+    )
 
 
 def kind_table(row: Row) -> report.Table:
