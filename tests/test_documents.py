@@ -11,7 +11,7 @@ import pytest
 from gossamer import __version__
 from gossamer.cli.tools import all_subcommands
 from gossamer.config.directives import DIRECTIVES
-from gossamer.ops.diagnosis.doctor import KINDS
+from gossamer.ops.diagnosis.registry import KINDS
 
 pytestmark = pytest.mark.sources
 

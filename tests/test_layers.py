@@ -46,16 +46,15 @@ LAYERS = {
 }
 HIGHEST_LAYER_WITHOUT_IO = 7
 
-# The packages of ops/, as in docs/design/toolbox.md. A module that is named has a layer of its own.
+# The packages of ops/, as in docs/design/toolbox.md.
 OPS_LAYERS = {
     "common": 0,
     "stores": 1,
     "topology": 1,
-    "backup.records": 1.5,
     "data": 2,
     "files": 3,
     "shell": 3,
-    "monitor": 3,
+    "sampling": 3,
     "backup": 4,
     "cluster": 4,
     "copy": 5,
@@ -63,9 +62,9 @@ OPS_LAYERS = {
     "browse": 7,
     "admin": 7,
     "diagnosis": 8,
+    "doctor": 9,
     "kubernetes": 9,
-    "monitor.node_actions": 9,
-    "monitor.stat_screen": 10,
+    "screens": 10,
 }
 
 # Modules by which a process reaches clock, chance, disk, network, threads, other processes or its log.
@@ -88,7 +87,7 @@ READS_CLOCK_WITH_ARGUMENTS = {"time.strftime": 1, "time.localtime": 0, "time.gmt
 OUTSIDE_THE_RUNTIME = {
     "stores": "os queue threading time",  # object stores and SFTP
     "shell.terminal_shell": "subprocess",  # the terminal's pager
-    "monitor.stat_screen": "subprocess",  # the terminal's shell
+    "screens.stat_screen": "subprocess",  # the terminal's shell
     "shell.mass_load": "gossamer",  # `cli --pipe` waits until its socket is writable
     "common.targets": "subprocess",  # a command that prints a password
     "common.tunnel": "subprocess",  # ssh
@@ -160,8 +159,7 @@ def part_of(module: str) -> str | None:
 def ops_part_of(module: str) -> str | None:
     if not module.startswith("gossamer.ops."):
         return None
-    name = module.removeprefix("gossamer.ops.")
-    return name if name in OPS_LAYERS else name.partition(".")[0]
+    return module.removeprefix("gossamer.ops.").partition(".")[0]
 
 
 def upward_imports(uses: list[Use]) -> list[str]:
@@ -448,7 +446,7 @@ PLANTED = [
     ("upward", "resp/parser.py", "from ..engine import dispatch"),
     ("upward", "cluster/gossip.py", "import gossamer.sentinel.monitor"),
     ("upward", "keyspace/database.py", "from gossamer.rdb import strings"),
-    ("upward", "ops/monitor/monitor.py", "from gossamer.server.main import main"),
+    ("upward", "ops/sampling/monitor.py", "from gossamer.server.main import main"),
     ("upward", "ops/common/session.py", "from gossamer.ops.cluster.view import Member"),
     ("upward", "ops/cluster/fix.py", "from gossamer.ops.backup.jobs import run"),
     ("io", "engine/dispatch.py", "import time"),

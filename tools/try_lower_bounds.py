@@ -45,7 +45,7 @@ def main() -> None:
     extras = [name for name in project["optional-dependencies"] if name not in FOR_DEVELOPERS]
     together = lower_bounds(["runtime", *extras])
     try:
-        try_environment("all", together, SMOKE_TEST, "tests/ops/monitor/test_stat_screen.py")
+        try_environment("all", together, SMOKE_TEST, "tests/ops/screens/test_stat_screen.py")
         for extra in extras:  # alone, an extra may allow an older version of a library that it shares
             if not (alone := lower_bounds(["runtime", extra])).items() <= together.items():
                 try_environment(extra, alone, SMOKE_TEST, "-k", f"extra_{extra}")

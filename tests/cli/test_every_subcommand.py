@@ -208,7 +208,7 @@ def test_every_subcommand_that_writes_or_connects_has_a_line():
     without_target = declared(lambda each: Writes.SERVERS in each.writes) - names(
         line for line in WRITING if "<" in line
     )
-    # These take no target, but for `stat`, whose failover is tested in ops/monitor.
+    # These take no target, but for `stat`, whose failover is tested in ops/screens.
     assert without_target == {"cluster join", "cluster up", "cluster down", "stat"}
 
 

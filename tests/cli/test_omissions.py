@@ -85,7 +85,7 @@ def connecting(lines):
 
 @pytest.fixture
 def omitter(monkeypatch):
-    monkeypatch.setattr("gossamer.ops.diagnosis.doctor.SAMPLE_INTERVAL_S", 0.01)
+    monkeypatch.setattr("gossamer.ops.doctor.examination.SAMPLE_INTERVAL_S", 0.01)
     monkeypatch.setattr("sys.stdin", io.StringIO())
     for module in ("backup", "browse", "restore", "standby"):
         monkeypatch.setattr(f"gossamer.cli.{module}.event_on", steering(module))

@@ -11,7 +11,7 @@ import pytest
 
 from gossamer.cli.stat import STAT, options_of
 from gossamer.cli.stat import main as stat
-from gossamer.ops.monitor.feed import Feed
+from gossamer.ops.screens.feed import Feed
 from support.forked_python import TOOLS, forked_python
 from support.servers import ServerProcess, free_port, wait_until
 from support.wire import WireClient

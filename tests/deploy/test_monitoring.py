@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from gossamer.ops.monitor.metrics import COUNTERS, GAUGES, exposition
-from gossamer.ops.monitor.readings import Readings
-from gossamer.ops.monitor.samples import REPLICA, NodeSample, Sample, SystemSample
+from gossamer.ops.sampling.samples import REPLICA, NodeSample, Sample, SystemSample
+from gossamer.ops.screens.metrics import COUNTERS, GAUGES, exposition
+from gossamer.ops.screens.readings import Readings
 from support.servers import ServerAbsent, free_port, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.web.pages import PASSWORD, served

@@ -23,9 +23,9 @@ from gossamer.ops.common.client import Connection
 from gossamer.ops.common.parallel import FIRST_THREADS, in_parallel
 from gossamer.ops.common.session import Session, SessionOptions
 from gossamer.ops.common.targets import Access, Address, Target
-from gossamer.ops.diagnosis import doctor
-from gossamer.ops.diagnosis.twins import TwinSearch
-from gossamer.ops.monitor.monitor import Monitor
+from gossamer.ops.doctor import examination as doctor
+from gossamer.ops.doctor.twins import TwinSearch
+from gossamer.ops.sampling.monitor import Monitor
 from support.servers import wait_until
 from support.tools.manager import run_tool
 from support.wire import take_replies

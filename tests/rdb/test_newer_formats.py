@@ -15,8 +15,8 @@ from gossamer.base.limits import Limits
 from gossamer.ops.backup.archive import Window
 from gossamer.ops.backup.create import store_snapshot
 from gossamer.ops.backup.listing import ListedBackup
-from gossamer.ops.backup.records import Manifest, ShardRecord, write_manifest
 from gossamer.ops.data.key_reader import entry_of_payload
+from gossamer.ops.stores.backup_records import Manifest, ShardRecord, write_manifest
 from gossamer.ops.stores.stores import open_location
 from gossamer.rdb.input import Input
 from gossamer.rdb.payload import with_footer

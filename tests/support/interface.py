@@ -15,7 +15,7 @@ import gossamer
 from gossamer import fakeredis
 from gossamer.cli.tools import SERVERS, all_subcommands
 from gossamer.config.directives import DIRECTIVES
-from gossamer.ops.monitor import metrics
+from gossamer.ops.screens import metrics
 
 # Classes that users get from a method or an attribute.
 RETURNED = {"clock": "TestClock", "faults": "Fault", "server": "Node", "cluster": "ClusterNode"}
@@ -25,7 +25,7 @@ IN_TEXT = (
     ("pytest", "src/gossamer/testing/plugin.py", r'add(?:option|ini)\(\s*"([\w-]+)"'),
     ("route", "src/gossamer/web/monitor.py", r'"(/[a-z]*)"'),
     ("route browse", "src/gossamer/web/browse/page.py", r'"(/[a-z]*)"'),
-    ("metric", "src/gossamer/ops/monitor/metrics.py", r'metrics\.add\(\s*"(\w+)"'),
+    ("metric", "src/gossamer/ops/screens/metrics.py", r'metrics\.add\(\s*"(\w+)"'),
     ("variable", "src/gossamer/**/*.py", r'"((?:GOSSAMER|REDISCLI)_[A-Z_]+)"'),
     ("make", "Makefile", r"(?m)^([a-z-]+):.*## "),
 )

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from gossamer.base.info import info_fields
-from gossamer.ops.monitor.metrics import COUNTERS, GAUGES
+from gossamer.ops.screens.metrics import COUNTERS, GAUGES
 from gossamer.web.monitor import Page
 from gossamer.web.serving import PageError, PageOptions
 from support.servers import ServerProcess, wait_until

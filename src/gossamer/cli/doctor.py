@@ -1,4 +1,4 @@
-"""Declares `gossamer doctor`. The work is done in `ops/diagnosis/doctor.py`."""
+"""Declares `gossamer doctor`. The work is done in `ops/doctor/examination.py`."""
 
 from __future__ import annotations
 
@@ -17,12 +17,13 @@ from gossamer.cli.key_encoding import KEY_ENCODING
 from gossamer.cli.options import Arguments, Means, Option, flag
 from gossamer.cli.session import session_of
 from gossamer.cli.subcommand import Subcommand, Writes
-from gossamer.ops.diagnosis.doctor import KINDS, run_doctor
+from gossamer.ops.diagnosis.registry import KINDS, RETIRED_KINDS
+from gossamer.ops.doctor.examination import run_doctor
 
 
 def doctor(arguments: Arguments) -> int:
     ignored = ",".join(arguments.ignore).replace(",", " ").split()
-    for kind in sorted(set(ignored) - set(KINDS)):
+    for kind in sorted(set(ignored) - {*KINDS, *RETIRED_KINDS}):
         arguments.warn(f"--ignore {kind} has no effect: the kinds are {', '.join(KINDS)}")
     arguments.outcome.document.update(findings=[], plans=[], unchecked=[])
     targets = [target_of(arguments, text) for text in arguments.targets or [DEFAULT_TARGET]]

@@ -42,7 +42,7 @@ SHOWN_OPTIONS: Final = (
 
 def point_in_time(text: str) -> int:
     from gossamer.ops.backup.origins import LATEST, BackupName
-    from gossamer.ops.backup.records import is_name
+    from gossamer.ops.stores.backup_records import is_name
 
     if is_name(text):
         return BackupName.of(text, moment_ms(text))
@@ -65,8 +65,8 @@ def database_of(arguments: Arguments, location: Location, chosen: int, option: s
 
 def options_of(arguments: Arguments, source: Location, target: Location) -> BackupRestoreOptions:
     """Build the restore options from DATA_SET_OPTIONS, --ttl and the database numbers in the two addresses."""
-    from gossamer.ops.backup.records import slot_mask
     from gossamer.ops.backup.restore_source import BackupRestoreOptions
+    from gossamer.ops.stores.backup_records import slot_mask
 
     return BackupRestoreOptions(
         key=key_of(arguments),

@@ -31,7 +31,7 @@ from gossamer.ops.common.libraries import needs_library
 from gossamer.ops.common.targets import TargetError, is_port, port_hint
 
 if TYPE_CHECKING:
-    from gossamer.ops.monitor.feed import StatOptions
+    from gossamer.ops.screens.feed import StatOptions
 
 DEFAULT_PORT: Final = 63790
 NUMBER: Final = re.compile(f"{DECIMAL}|{DURATION_PART}")  # the interval, then the count
@@ -68,7 +68,7 @@ def resembles_port(interval: str) -> bool:
 
 
 def stat(arguments: Arguments) -> int:
-    from gossamer.ops.monitor import stat as tool
+    from gossamer.ops.screens import stat as tool
 
     if arguments.version:
         print(f"gossamer stat {__version__}")
@@ -82,8 +82,8 @@ def stat(arguments: Arguments) -> int:
 
 def show(arguments: Arguments, options: StatOptions) -> int:
     """Start the output mode that the options select."""
-    from gossamer.ops.monitor.feed import Feed
-    from gossamer.ops.monitor.stat import print_hot_keys, print_readings
+    from gossamer.ops.screens.feed import Feed
+    from gossamer.ops.screens.stat import print_hot_keys, print_readings
 
     if arguments.hot_keys:
         with closing(Feed(options)) as feed:
@@ -103,7 +103,7 @@ def show(arguments: Arguments, options: StatOptions) -> int:
     wants_lines = arguments.lines or arguments.json or options.count or arguments.csv is not None
     if not wants_lines and sys.stdin.isatty() and sys.stdout.isatty():
         try:
-            from gossamer.ops.monitor import stat_screen
+            from gossamer.ops.screens import stat_screen
         except ImportError:
             arguments.warn(f"the full-screen view {needs_library('textual')}")
         else:
@@ -127,7 +127,7 @@ def port(text: str) -> int:
 
 
 def failures() -> tuple[type[Exception], ...]:
-    from gossamer.ops.monitor.recording import RecordingError
+    from gossamer.ops.sampling.recording import RecordingError
     from gossamer.web.serving import PageError
 
     return PageError, RecordingError
@@ -135,7 +135,7 @@ def failures() -> tuple[type[Exception], ...]:
 
 def options_of(arguments: Arguments) -> StatOptions:
     """The tool's options, from the parsed arguments. Raises UsageError and TargetError."""
-    from gossamer.ops.monitor.feed import StatOptions
+    from gossamer.ops.screens.feed import StatOptions
     from gossamer.ops.standby.status import StatusReader
 
     numbers = [duration_s(word) for word in arguments.words if NUMBER.fullmatch(word)]

@@ -3,7 +3,7 @@
 Owns which requests exist, and the stream of readings; `serving.py` decides who has access. Must not know how the
 numbers are measured. The page is one document without outside resources, assembled from theme.css and
 monitor.html, .css and .js beside this file. A "reading" is everything that the page shows about one moment
-(ops/monitor/readings.py). The page polls, because a browser has only six connections for all its tabs.
+(ops/screens/readings.py). The page polls, because a browser has only six connections for all its tabs.
 
     GET /                 the page
     GET /readings?after=TIME    the history since that time, the latest reading if it is another, and its age
@@ -35,20 +35,21 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
 
+from gossamer.ops.common.advice import CommandPrinter
 from gossamer.ops.common.console import print_line
 from gossamer.ops.common.guard import check_change
-from gossamer.ops.monitor import hot_keys, node_actions
-from gossamer.ops.monitor.alert import Alert
-from gossamer.ops.monitor.alert_groups import grouped, worst_by_server
-from gossamer.ops.monitor.feed import Feed, StatOptions
-from gossamer.ops.monitor.history import SPANS_S, TOTALS
-from gossamer.ops.monitor.metrics import exposition
-from gossamer.ops.monitor.node_actions import ActionError
-from gossamer.ops.monitor.readings import Reading
-from gossamer.ops.monitor.samples import Sample
-from gossamer.ops.monitor.standby_view import statuses, summaries
-from gossamer.ops.monitor.stat import print_readings
-from gossamer.ops.monitor.symptoms.causes import alike
+from gossamer.ops.diagnosis.causes import alike
+from gossamer.ops.diagnosis.finding import Finding
+from gossamer.ops.diagnosis.groups import grouped, worst_by_server
+from gossamer.ops.sampling.samples import Sample
+from gossamer.ops.sampling.standby_view import statuses, summaries
+from gossamer.ops.screens import hot_keys, node_actions
+from gossamer.ops.screens.feed import Feed, StatOptions
+from gossamer.ops.screens.history import SPANS_S, TOTALS
+from gossamer.ops.screens.metrics import exposition
+from gossamer.ops.screens.node_actions import ActionError
+from gossamer.ops.screens.readings import Reading
+from gossamer.ops.screens.stat import print_readings
 from gossamer.system.kind import IS_WINDOWS, refusal
 from gossamer.system.processes import fork, new_session
 from gossamer.web.serving import REQUEST_TIMEOUT_S, PageOptions, PageRequest, PageServer, Site, hash_source
@@ -82,10 +83,9 @@ def page_document(navigation: str = PRODUCT_NAME, more_style: str = "") -> tuple
     return page.encode(), policy
 
 
-def alert_document(alert: Alert) -> dict[str, Any]:
-    """The steps are sent once, in the plans."""
-    fields = {name: value for name, value in vars(alert).items() if name not in ("steps", "precautions")}
-    return {**fields, "remedy": alert.remedy}
+def alert_document(alert: Finding, printer: CommandPrinter) -> dict[str, Any]:
+    """An alert for the page. Its steps are sent once, in the plans."""
+    return {**alert.document(printer), "explains": alert.explains, "leads_to": alert.leads_to}
 
 
 def reading_document(reading: Reading) -> dict[str, Any]:
@@ -96,7 +96,7 @@ def reading_document(reading: Reading) -> dict[str, Any]:
         "systems": [asdict(system) for system in reading.sample.systems],
         "rows": [vars(row) for row in reading.rows],
         "columns": reading.columns,
-        "alerts": [alert_document(alert) for alert in reading.alerts],
+        "alerts": [alert_document(alert, reading.printer) for alert in reading.alerts],
         "alert_groups": [[positions[id(alert)] for alert in group] for group in grouped(reading.alerts)],
         "causes": [
             {
@@ -106,8 +106,7 @@ def reading_document(reading: Reading) -> dict[str, Any]:
             for group, consequences in alike(reading.causes)
         ],
         "worst_alerts": {
-            address: positions[id(alert)]
-            for address, alert in worst_by_server(reading.alerts, reading.sample).items()
+            address: positions[id(alert)] for address, alert in worst_by_server(reading.alerts).items()
         },
         "plans": [plan.document() for plan in reading.plans if plan.steps],
         "unchecked": reading.unchecked,

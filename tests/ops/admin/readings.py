@@ -3,8 +3,8 @@
 import json
 
 from gossamer.ops.common.targets import parse_target
-from gossamer.ops.monitor.monitor import Monitor
-from gossamer.ops.monitor.readings import Readings
+from gossamer.ops.sampling.monitor import Monitor
+from gossamer.ops.screens.readings import Readings
 from support.tools.data_path import at
 from support.tools.manager import run_tool
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from gossamer.ops.diagnosis.doctor import Evidence, Finding, examine
-from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING
-from gossamer.ops.monitor.readings import Readings
-from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample, SystemSample
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING
+from gossamer.ops.doctor.examination import Evidence, Finding, examine
+from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample, Sample, SystemSample
+from gossamer.ops.screens.readings import Readings
 
 MB = 1 << 20
 SETTINGS = {"save": "3600 1", "appendonly": "no", "bind": "* -::*", "protected-mode": "no"}
@@ -58,7 +58,7 @@ def test_a_healthy_system_has_no_findings() -> None:
 def test_a_servers_info_is_evaluated(kind: str, severity: str, fields: dict[str, object]) -> None:
     found = findings(node("a:1", PRIMARY, **fields), node("b:1", REPLICA))
     assert list(found) == [kind] and found[kind].severity == severity
-    assert found[kind].where.startswith("a") and found[kind].remedy
+    assert found[kind].where.startswith("a") and found[kind].remedy()
 
 
 @pytest.mark.parametrize("method", ["auto", "fork", "forkless"])
@@ -72,10 +72,10 @@ def test_a_backlog_is_measured_in_seconds() -> None:
     pair = node("a:1", PRIMARY), node("b:1", REPLICA)
     assert "short-backlog" not in findings(*pair, written_bytes=1 * MB)
     found = findings(*pair, written_bytes=8 * MB)["short-backlog"]
-    assert found.text == "The backlog lasts 8 s" and "maxmemory (100.0 MiB) has no room" in found.remedy
+    assert found.text == "The backlog lasts 8 s" and "maxmemory (100.0 MiB) has no room" in found.remedy()
     for limit, advice in ((0, "2400mb` lasts 5 min"), (4000 * MB, "1000mb` lasts 2 min")):
         roomy = node("a:1", PRIMARY, maxmemory=limit)
-        assert advice in findings(roomy, pair[1], written_bytes=8 * MB)["short-backlog"].remedy
+        assert advice in findings(roomy, pair[1], written_bytes=8 * MB)["short-backlog"].remedy()
 
 
 def test_a_group_keeps_more_than_its_backlog_but_only_for_members() -> None:
@@ -86,7 +86,7 @@ def test_a_group_keeps_more_than_its_backlog_but_only_for_members() -> None:
     assert "short-backlog" in findings(primary, member, node("c:1", REPLICA), written_bytes=MB)
     primary = node("a:1", PRIMARY, group_state="leading", repl_backlog_disk_limit=1024 * MB)
     assert "short-backlog" not in findings(primary, member, written_bytes=8 * MB)
-    assert "disk-size 9000mb" in findings(primary, member, written_bytes=30 * MB)["short-backlog"].remedy
+    assert "disk-size 9000mb" in findings(primary, member, written_bytes=30 * MB)["short-backlog"].remedy()
 
 
 @pytest.mark.parametrize(("sent_mb", "is_short"), [(1, False), (9000, True)])
@@ -152,7 +152,7 @@ def test_a_host_with_the_deciding_votes_of_a_cluster_is_found(shards: str, is_fo
 def test_the_pod_to_move_is_named() -> None:
     found = on_nodes("aba", 3)["quorum-same-host"]
     assert found.severity == WARNING and found.why == "2 of the 3 members are on the node a: pod-0, pod-2."
-    assert found.remedy.endswith("delete the pod pod-2.")
+    assert found.remedy().endswith("delete the pod pod-2.")
 
 
 def test_a_primary_without_persistence_is_more_severe_than_a_cache() -> None:
@@ -209,8 +209,8 @@ def test_a_quorum_is_not_advised_to_force_a_failover() -> None:
 def test_a_missing_link_is_no_reason_to_suspect_a_password(primary: NodeSample, is_syncing: int) -> None:
     replica = node("b:1", REPLICA, master_link_status="down", master_sync_in_progress=is_syncing)
     found = findings(primary, replica)
-    assert ("Wait" if is_syncing else "log says why") in found["cut-off"].remedy
-    assert not any("masterauth" in finding.remedy for finding in found.values())
+    assert ("Wait" if is_syncing else "log says why") in found["cut-off"].remedy()
+    assert not any("masterauth" in finding.remedy() for finding in found.values())
 
 
 def test_a_server_that_a_group_keeps_refusing_is_reported() -> None:

@@ -13,12 +13,12 @@ from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.parallel import GrowingPool
 from gossamer.ops.common.targets import Access, Address, Target, parse_target
 from gossamer.ops.common.tls import Loaders
-from gossamer.ops.diagnosis import doctor_evidence
-from gossamer.ops.monitor import discoveries
-from gossamer.ops.monitor.feed import Feed, StatOptions
-from gossamer.ops.monitor.monitor import Monitor
-from gossamer.ops.monitor.monitor_link import MonitorLink
-from gossamer.ops.monitor.readings import Readings
+from gossamer.ops.doctor import collection as doctor_evidence
+from gossamer.ops.sampling import discoveries
+from gossamer.ops.sampling.monitor import Monitor
+from gossamer.ops.sampling.monitor_link import MonitorLink
+from gossamer.ops.screens.feed import Feed, StatOptions
+from gossamer.ops.screens.readings import Readings
 from support.servers import ServerProcess, free_port, wait_until
 from support.tools.first_advice import follow_first_advice
 from support.tools.incidents import in_step
@@ -158,7 +158,7 @@ def test_a_login_that_hangs_is_a_hang(monkeypatch):
         raise Unreachable(address, "released")
 
     for module in ("monitor", "monitor_link"):
-        monkeypatch.setattr(f"gossamer.ops.monitor.{module}.connect_leniently", hang)
+        monkeypatch.setattr(f"gossamer.ops.sampling.{module}.connect_leniently", hang)
     with closing(Monitor([parse_target("a:1")], 0.01, finds_others=False, is_thorough=True)) as monitor:
         [node] = monitor.poll().nodes
     released.set()

@@ -15,7 +15,7 @@ USERS = f"{CLOSED}\nuser app on >first-secret ~app:* +get +set"
 
 @pytest.fixture
 def group(tmp_path, monkeypatch):
-    monkeypatch.setattr("gossamer.ops.diagnosis.doctor.SAMPLE_INTERVAL_S", 0.05)
+    monkeypatch.setattr("gossamer.ops.doctor.examination.SAMPLE_INTERVAL_S", 0.05)
     with GroupWithFiles(tmp_path, USERS, real_time=True) as started:
         assert started.group.url
         yield started

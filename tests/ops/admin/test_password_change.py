@@ -11,7 +11,7 @@ pytestmark = pytest.mark.processes
 
 @pytest.mark.parametrize("kind", ["gossamer", pytest.param("valkey-server", marks=pytest.mark.peers)])
 def test_a_stale_masterauth_is_reported(kind, monkeypatch):
-    monkeypatch.setattr("gossamer.ops.diagnosis.doctor.SAMPLE_INTERVAL_S", 0.05)
+    monkeypatch.setattr("gossamer.ops.doctor.examination.SAMPLE_INTERVAL_S", 0.05)
     options = ["--requirepass", "old", "--masterauth", "old", "--repl-diskless-sync-delay", "0"]
     with (
         Server(kind, options) as primary,

@@ -4,9 +4,9 @@ import re
 
 import pytest
 
-from gossamer.ops.monitor.metrics import exposition
-from gossamer.ops.monitor.readings import Readings
-from gossamer.ops.monitor.samples import NodeSample, Sample, SystemSample
+from gossamer.ops.sampling.samples import NodeSample, Sample, SystemSample
+from gossamer.ops.screens.metrics import exposition
+from gossamer.ops.screens.readings import Readings
 from ops.admin.readings import findings, reading_of
 from support.systems.quorum import AOF, QUORUM, Servers, await_group, await_log, restart
 from support.systems.sentinels import NAME, SentinelGroup
@@ -95,7 +95,7 @@ def test_the_doctor_suggests_forgetting_a_dead_node_only_in_a_cluster(kind):
         NodeSample("b:1", "shop", 2, fields={"role": "master"}),
     ]
     sample = Sample(0, [SystemSample("shop", kind)], nodes)
-    remedy = next(each.remedy for each in Readings().add_sample(sample).alerts if each.kind == "down")
+    remedy = next(each.remedy() for each in Readings().add_sample(sample).alerts if each.kind == "down")
     assert ("cluster forget b:1 a:1" in remedy) == (kind == "cluster")
 
 
@@ -260,7 +260,7 @@ def test_force_asks_first_and_keeps_the_longest_log(servers):
 @pytest.mark.slow
 @pytest.mark.usefixtures("simulated")
 def test_the_doctor_finds_logins_that_would_fail_after_a_failover(servers, monkeypatch):
-    monkeypatch.setattr("gossamer.ops.diagnosis.doctor.SAMPLE_INTERVAL_S", 0)
+    monkeypatch.setattr("gossamer.ops.doctor.examination.SAMPLE_INTERVAL_S", 0)
     group = primary, *replicas = servers.group()
     for server in group:
         do(server, *(["CONFIG SET masterauth pw"] if server in replicas else []), "CONFIG SET requirepass pw")

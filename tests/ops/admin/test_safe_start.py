@@ -14,7 +14,7 @@ GUARD = ("--safe-start-guard", "yes", "--safe-start-delay", "0", "--save", "")
 
 @pytest.fixture
 def servers(monkeypatch):
-    monkeypatch.setattr("gossamer.ops.diagnosis.doctor.SAMPLE_INTERVAL_S", 0)
+    monkeypatch.setattr("gossamer.ops.doctor.examination.SAMPLE_INTERVAL_S", 0)
     with Servers() as started:
         yield started
 

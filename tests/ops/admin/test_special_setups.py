@@ -5,8 +5,8 @@ import json
 import pytest
 
 from gossamer.ops.common.targets import parse_target
-from gossamer.ops.monitor.monitor import Monitor
-from gossamer.ops.monitor.node_actions import fail_over
+from gossamer.ops.sampling.monitor import Monitor
+from gossamer.ops.screens.node_actions import fail_over
 from support.network.certificates import make_certificates
 from support.servers import free_port, wait_until
 from support.systems.clusters import tls_options

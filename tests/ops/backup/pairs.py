@@ -1,8 +1,8 @@
 """Runs the backup tools, and fills and counts their servers."""
 
 from gossamer.cli.main import main
-from gossamer.ops.backup.records import backups_in
 from gossamer.ops.backup.restore import MARKER
+from gossamer.ops.stores.backup_records import backups_in
 from gossamer.ops.stores.stores import open_location
 from support.servers import ServerProcess
 from support.tools.data_path import do

@@ -19,11 +19,11 @@ from gossamer.base.limits import Limits
 from gossamer.datatypes.lists import List
 from gossamer.ops.backup.archive import Window, frames_of, window_of
 from gossamer.ops.backup.origins import Choice, parts_of
-from gossamer.ops.backup.records import backups_in, open_shard
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.dataset import KeyTally, Scope
 from gossamer.ops.data.reader import DataReader
+from gossamer.ops.stores.backup_records import backups_in, open_shard
 from gossamer.ops.stores.stores import open_location
 from gossamer.rdb.payload import restore
 from gossamer.rdb.transfer.entries import Entry, EntryReader

@@ -21,10 +21,10 @@ from gossamer.ops.backup.archive import (
 from gossamer.ops.backup.archiver import Receiver
 from gossamer.ops.backup.create import Backup, BackupError
 from gossamer.ops.backup.key_moves import KeyMoves
-from gossamer.ops.backup.records import backups_in, open_shard
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.shards import Layout, SlotsMoved
+from gossamer.ops.stores.backup_records import backups_in, open_shard
 from gossamer.ops.stores.stores import Folder, StoreError, open_location
 from gossamer.rdb.transfer.entries import EntryReader
 from support.network.links import Link

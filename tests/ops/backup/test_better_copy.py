@@ -10,9 +10,9 @@ import pytest
 from gossamer.ops.backup import create
 from gossamer.ops.backup.archiver import LATE_MS
 from gossamer.ops.backup.create import BackupError
-from gossamer.ops.backup.records import backups_in
 from gossamer.ops.cluster import replace_nodes
 from gossamer.ops.common import runtime
+from gossamer.ops.stores.backup_records import backups_in
 from gossamer.ops.stores.stores import open_location
 from ops.backup.pairs import AOF, UNATTENDED, fill, names, run, size
 from ops.backup.released import STORES

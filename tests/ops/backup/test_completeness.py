@@ -7,8 +7,8 @@ import pytest
 
 from gossamer.ops.backup.archive import KeyCount, with_counts
 from gossamer.ops.backup.create import Backup, store_snapshot
-from gossamer.ops.backup.records import ShardRecord
 from gossamer.ops.data.dataset import DataError
+from gossamer.ops.stores.backup_records import ShardRecord
 from gossamer.ops.stores.stores import open_location
 from gossamer.rdb.crc64 import crc64
 from support.servers import NO_MODULES, ServerProcess, packaged_program, program_of, wait_until

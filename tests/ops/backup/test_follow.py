@@ -17,9 +17,9 @@ from gossamer.ops.backup.archive import (
     chain,
     frames_of,
 )
-from gossamer.ops.backup.records import backups_in
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.write_stream import WriteStream
+from gossamer.ops.stores.backup_records import backups_in
 from gossamer.ops.stores.stores import open_location
 from support.samples.data_set import change, content, fill
 from support.servers import ServerProcess, wait_until

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import gossamer
-from gossamer.ops.backup.records import open_store, read_catalog
+from gossamer.ops.stores.backup_records import open_store, read_catalog
 from support.tools.data_path import fails, succeeds
 
 pytest.importorskip("cryptography", reason="cryptography is not installed")

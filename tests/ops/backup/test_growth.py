@@ -8,9 +8,9 @@ import pytest
 
 from gossamer.base.copies import Copy
 from gossamer.ops.backup.archive import KeyCount, SegmentWriter, stream_folder
-from gossamer.ops.backup.records import NAME_FORM, Manifest, backups_in, write_manifest
 from gossamer.ops.backup.replay import Replay
 from gossamer.ops.backup.states import State, in_order
+from gossamer.ops.stores.backup_records import NAME_FORM, Manifest, backups_in, write_manifest
 from gossamer.ops.stores.stores import open_location
 from gossamer.resp.requests import request_bytes
 from support.servers import ServerProcess

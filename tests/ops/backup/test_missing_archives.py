@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from gossamer.ops.backup.archive import KeyCount, SegmentWriter, stream_folder, stream_marker
-from gossamer.ops.backup.records import backups_in, write_manifest
+from gossamer.ops.stores.backup_records import backups_in, write_manifest
 from gossamer.ops.stores.stores import open_location
 from gossamer.resp.requests import request_bytes
 from ops.backup.released import STORES

@@ -10,7 +10,6 @@ import pytest
 
 from gossamer.ops.backup.aof_source import load_aof
 from gossamer.ops.backup.archive import SegmentWriter, stream_folder
-from gossamer.ops.backup.records import backups_in, write_manifest
 from gossamer.ops.backup.scratch import ScratchServer
 from gossamer.ops.backup.unknown_commands import INTERPRETED
 from gossamer.ops.common.client import encode
@@ -18,6 +17,7 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.recorded_writes import Command, WriteScanner
 from gossamer.ops.files.aof_reading import OpenAof
+from gossamer.ops.stores.backup_records import backups_in, write_manifest
 from gossamer.ops.stores.stores import open_location
 from support.servers import ServerProcess, program_of, wait_until
 from support.tools.archiving import archived_until, following, now_ms

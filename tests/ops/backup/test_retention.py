@@ -12,14 +12,6 @@ import pytest
 from gossamer.base.copies import Copy
 from gossamer.cli.main import main
 from gossamer.ops.backup.drops import Census
-from gossamer.ops.backup.records import (
-    NAME_FORM,
-    Manifest,
-    ShardRecord,
-    backups_in,
-    read_catalog,
-    write_manifest,
-)
 from gossamer.ops.backup.retention import (
     apply_retention,
     kept_by_rules,
@@ -29,6 +21,14 @@ from gossamer.ops.backup.retention import (
     reasons_to_keep,
 )
 from gossamer.ops.backup.states import states_of
+from gossamer.ops.stores.backup_records import (
+    NAME_FORM,
+    Manifest,
+    ShardRecord,
+    backups_in,
+    read_catalog,
+    write_manifest,
+)
 from gossamer.ops.stores.stores import Store, StoreError, open_location
 from ops.backup.released import STORES
 from support.servers import ServerProcess, wait_until

@@ -12,9 +12,9 @@ import pytest
 from gossamer.base.copies import Copy
 from gossamer.ops.backup.archive import Window
 from gossamer.ops.backup.drops import census_at
-from gossamer.ops.backup.records import read_catalog
 from gossamer.ops.backup.states import State, snapshot_state
 from gossamer.ops.common import runtime
+from gossamer.ops.stores.backup_records import read_catalog
 from gossamer.ops.stores.stores import open_location
 from support.servers import ServerProcess
 from support.systems.topologies import TOPOLOGIES, Grouped, Replicated, Sharded, strings_of

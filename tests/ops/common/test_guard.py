@@ -75,7 +75,7 @@ EXEMPT = {
     "ops/stores/sftp.py": "ssh as a transport",
     "ops/shell/terminal.py": "the history",
     "ops/shell/terminal_shell.py": "the pager",
-    "ops/monitor/stat_screen.py": "a shell that inherits the guards",
+    "ops/screens/stat_screen.py": "a shell that inherits the guards",
 }
 
 

@@ -133,7 +133,7 @@ def test_printed_users_are_harmless_and_old_and_new_ones_read_a_snapshot(kind):
 @pytest.mark.processes
 @pytest.mark.parametrize(("kind", "named"), [("gossamer", ["wide"]), ("redis-server", ["old", "wide"])])
 def test_doctor_names_only_the_users_who_are_too_powerful(kind, named, monkeypatch):
-    monkeypatch.setattr("gossamer.ops.diagnosis.doctor.SAMPLE_INTERVAL_S", 0.01)
+    monkeypatch.setattr("gossamer.ops.doctor.examination.SAMPLE_INTERVAL_S", 0.01)
     users = {"old": RELEASED_BACKUP, "new": printed_rules("backup"), "app": APPLICATION, "link": REPLICATION,
              "sentinel": SENTINEL, "disabled": f"{RELEASED_BACKUP} off",
              "wide": f"~* +@all -@admin {REPLICATION}"}  # fmt: skip

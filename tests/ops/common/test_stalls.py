@@ -9,8 +9,8 @@ import pytest
 from gossamer.cli.signals import event_on
 from gossamer.ops.backup.archive import frames_of, window_of
 from gossamer.ops.backup.archiver import Timeline
-from gossamer.ops.backup.records import backups_in, open_store
-from gossamer.ops.monitor.key_samples import KeySampler
+from gossamer.ops.screens.key_samples import KeySampler
+from gossamer.ops.stores.backup_records import backups_in, open_store
 from gossamer.ops.stores.stores import Folder
 from sim.tools.kit import KitWorld
 from sim.tools.scenarios.copies import shorten_waits

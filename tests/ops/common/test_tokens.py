@@ -12,8 +12,8 @@ import pytest
 from gossamer.ops.common.client import Connection, Refused, encode
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.router import Router
-from gossamer.ops.monitor.monitor import Monitor
-from gossamer.ops.monitor.readings import Readings
+from gossamer.ops.sampling.monitor import Monitor
+from gossamer.ops.screens.readings import Readings
 from support.network.service_proxies import ManagedServer
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses

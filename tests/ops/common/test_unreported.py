@@ -78,7 +78,7 @@ def test_a_run_id_of_zero_identifies_nothing(start):
 
 
 def test_doctor_does_not_take_unreported_for_off(start, monkeypatch):
-    monkeypatch.setattr("gossamer.ops.diagnosis.doctor.SAMPLE_INTERVAL_S", 0.01)
+    monkeypatch.setattr("gossamer.ops.doctor.examination.SAMPLE_INTERVAL_S", 0.01)
     _, target = start(serverless, answer=lambda words: b"*0\r\n" if words[0] == b"CONFIG" else None)
     output = succeeds("doctor", target, "--ignore", "no-password")
     assert "persistence-off" not in output and "no-maxmemory" not in output
@@ -119,6 +119,6 @@ def test_a_replica_that_timed_out_is_not_waited_for_again(start, unreachable, tm
 
 
 def test_doctor_does_not_ask_to_start_a_replica_that_is_online(start, unreachable, monkeypatch):
-    monkeypatch.setattr("gossamer.ops.diagnosis.doctor.SAMPLE_INTERVAL_S", 0.01)
+    monkeypatch.setattr("gossamer.ops.doctor.examination.SAMPLE_INTERVAL_S", 0.01)
     _, output = tool("doctor", start(unreachable[0])[1])
     assert "[unreachable]" in output and "[down]" not in output and "[no-replica]" not in output

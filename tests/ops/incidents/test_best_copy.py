@@ -8,18 +8,18 @@ import re
 
 import pytest
 
-from gossamer.ops.monitor.cluster_views import ClusterView
-from gossamer.ops.monitor.plan import plans_of
-from gossamer.ops.monitor.readings import Readings
-from gossamer.ops.monitor.samples import REPLICA, SENTINEL
-from gossamer.ops.monitor.steps import SAVE_FIRST
-from ops.monitor.made_samples import down, node, sample
+from gossamer.ops.diagnosis.plan import plans_of
+from gossamer.ops.diagnosis.steps import SAVE_FIRST
+from gossamer.ops.sampling.cluster_views import ClusterView
+from gossamer.ops.sampling.samples import REPLICA, SENTINEL
+from gossamer.ops.screens.readings import Readings
 from support.servers import wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.systems.sentinels import DOWN_AFTER_MS, NAME, SentinelGroup, read_from, stays_down
 from support.timeouts import PATIENT_MS
 from support.tools.data_path import at, do
 from support.tools.incidents import examination, in_step
+from support.tools.made_samples import down, node, sample
 from support.tools.manager import run_tool
 from support.tools.plans import Operator
 from support.tools.system_incidents import GOSSAMER, QUICK, REDIS, VALKEY, mainly_on, replicated
@@ -238,7 +238,7 @@ def reading_of(*nodes, kind="replication"):
 
 
 def remedies(*nodes, kind="replication"):
-    return {alert.kind: alert.remedy for alert in reading_of(*nodes, kind=kind).alerts}
+    return {alert.kind: alert.remedy() for alert in reading_of(*nodes, kind=kind).alerts}
 
 
 def steps_of(*nodes, kind="replication"):
@@ -261,7 +261,7 @@ def steps_of(*nodes, kind="replication"):
 def test_any_repair_that_can_relink_a_better_copy_saves_it_first(kind, others):
     reading = reading_of(*others, orphan())
     alone = [alert for alert in reading.alerts if alert.kind == kind]
-    assert alone[0].remedy.startswith((SAVE_FIRST, "Save the data of b:1"))
+    assert alone[0].remedy().startswith((SAVE_FIRST, "Save the data of b:1"))
     for [plan] in (reading.plans, plans_of(reading.sample, alone)):  # as with --ignore
         assert [step.number for step in plan.steps if step.command.endswith("-h b -p 1 SAVE")] == [1]
 

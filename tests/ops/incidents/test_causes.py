@@ -7,17 +7,17 @@ import time
 
 import pytest
 
-from gossamer.ops.diagnosis import local_host
-from gossamer.ops.diagnosis.doctor import with_evidence
-from gossamer.ops.diagnosis.doctor_evidence import Evidence
-from gossamer.ops.diagnosis.limit_risks import with_user_state
-from gossamer.ops.diagnosis.local_host import HostFacts, LogLine
-from gossamer.ops.diagnosis.logged_causes import with_logs
-from gossamer.ops.monitor.key_survey import Prefix
-from gossamer.ops.monitor.readings import Readings
-from gossamer.ops.monitor.samples import REPLICA, SENTINEL
-from ops.monitor.made_fields import FULL, alerts, calls, denied, reading_of, settings, surveyed
-from ops.monitor.made_samples import START, down, node, sample
+from gossamer.ops.diagnosis.rules.limit_risks import with_user_state
+from gossamer.ops.diagnosis.rules.logged_causes import with_logs
+from gossamer.ops.doctor.collection import Evidence
+from gossamer.ops.doctor.examination import with_evidence
+from gossamer.ops.sampling import local_host
+from gossamer.ops.sampling.key_survey import Prefix
+from gossamer.ops.sampling.local_host import HostFacts, LogLine
+from gossamer.ops.sampling.samples import REPLICA, SENTINEL
+from gossamer.ops.screens.readings import Readings
+from support.tools.made_fields import FULL, alerts, calls, denied, reading_of, settings, surveyed
+from support.tools.made_samples import START, down, node, sample
 
 OVERFLOWS = "client_output_buffer_limit_disconnections"
 UNSAVED = {"rdb_last_bgsave_status": "err"} | settings({"dir": "/data", "logfile": "/log"})
@@ -40,7 +40,7 @@ def test_a_failed_save_gets_its_cause_or_the_path_of_the_log():
     line = "Failed opening the temp RDB file secret for saving: Permission denied"
     assert "permission to write in /data" in logged(UNSAVED, line).why
     assert "secret" not in str(logged(UNSAVED, line))
-    assert "(/log)" in logged(UNSAVED, line, age_s=3600).remedy
+    assert "(/log)" in logged(UNSAVED, line, age_s=3600).remedy()
     assert "/data is full" in logged(UNSAVED, fault="No space left on device").why
 
 
@@ -113,8 +113,8 @@ def test_a_replica_that_cannot_read_the_snapshot(version, is_blamed):
 def test_a_replica_that_was_dropped_for_a_full_disk_gets_no_larger_buffer():
     disk = {"repl_backlog_disk_limit": 1 << 30, "repl_backlog_disk_error": "No space left on device"}
     alert = over_time(lambda at: [node(sync_full=9, **{OVERFLOWS: at}, **disk)])["output-limit"]
-    assert "No space left" in alert.why and "working disk" in alert.remedy
-    assert "client-output-buffer-limit" not in alert.remedy
+    assert "No space left" in alert.why and "working disk" in alert.remedy()
+    assert "client-output-buffer-limit" not in alert.remedy()
 
 
 @pytest.mark.parametrize("lag_mb", [20, 400])
@@ -129,7 +129,7 @@ def test_a_replica_that_is_far_behind_is_reported_although_it_gains(lag_mb):
 
 def test_a_loop_is_found_without_its_replica():
     found = over_time(lambda at: [node(sync_full=9 + at, **{OVERFLOWS: 8 + at})])
-    assert "replica 512mb" in found["sync-loop"].remedy and "replica" in found["output-limit"].who
+    assert "replica 512mb" in found["sync-loop"].remedy() and "replica" in found["output-limit"].who
     assert not over_time(lambda at: [node(sync_full=9 + at, **{OVERFLOWS: 8})])
 
 
@@ -167,4 +167,4 @@ def test_a_granted_right_is_not_asked_for_again(rules, severity):
 
 def test_the_plan_says_what_to_do_if_a_server_does_not_start():
     reading = Readings().add_sample(sample(0, down()))
-    assert "check-aof" in with_evidence(reading.alerts[0], Evidence(reading)).remedy
+    assert "check-aof" in with_evidence(reading.alerts[0], Evidence(reading)).remedy()

@@ -10,8 +10,8 @@ from contextlib import closing
 import pytest
 
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.monitor.monitor import Monitor
-from gossamer.ops.monitor.readings import Readings
+from gossamer.ops.sampling.monitor import Monitor
+from gossamer.ops.screens.readings import Readings
 from support.network.certificates import make_certificates
 from support.servers import free_port, wait_until
 from support.tools.incidents import check_incident, in_step
@@ -27,8 +27,8 @@ JOB = b"x" * 2000
 
 @pytest.fixture(autouse=True)
 def without_time_limits(monkeypatch):
-    monkeypatch.setattr("gossamer.ops.monitor.key_survey.SEARCH_S", 60)
-    monkeypatch.setattr("gossamer.ops.diagnosis.key_evidence.SURVEY_S", 60)
+    monkeypatch.setattr("gossamer.ops.sampling.key_survey.SEARCH_S", 60)
+    monkeypatch.setattr("gossamer.ops.doctor.key_evidence.SURVEY_S", 60)
 
 
 def report(scene, work=lambda: None):

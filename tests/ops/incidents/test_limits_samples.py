@@ -2,11 +2,11 @@
 
 import pytest
 
-from gossamer.ops.diagnosis.limit_risks import limit_risks, with_user_state
-from gossamer.ops.monitor.key_survey import Group, Key, prefixes_in
-from gossamer.ops.monitor.symptoms.count_rules import COSTS
-from ops.monitor.made_fields import FULL, MB, alerts, calls, denied, failing, reading_of, settings, surveyed
-from ops.monitor.made_samples import START
+from gossamer.ops.diagnosis.rules.costly_counts import COSTS
+from gossamer.ops.diagnosis.rules.limit_risks import limit_risks, with_user_state
+from gossamer.ops.sampling.key_survey import Group, Key, prefixes_in
+from support.tools.made_fields import FULL, MB, alerts, calls, denied, failing, reading_of, settings, surveyed
+from support.tools.made_samples import START
 
 
 @pytest.mark.parametrize("cost", COSTS, ids=lambda cost: cost.name)
@@ -23,16 +23,16 @@ def test_a_count_is_blamed_only_if_it_is_high_and_its_command_slow(cost):
 def test_a_lowered_limit_is_restored_and_a_raised_one_is_not():
     lowered = alerts(FULL | {"maxmemory": 300 * MB}, *[FULL] * 20)["memory"]
     assert "changed from 300mb" in lowered.why and f"maxmemory {300 * MB}`" in lowered.steps[0].command
-    assert "Restore" not in alerts(FULL | {"maxmemory": MB}, FULL)["memory"].remedy
+    assert "Restore" not in alerts(FULL | {"maxmemory": MB}, FULL)["memory"].remedy()
 
 
 def test_a_former_limit_that_is_too_low_as_well_is_not_restored():
-    assert "Restore" not in alerts(FULL | {"maxmemory": 15 * MB}, FULL)["memory"].remedy
+    assert "Restore" not in alerts(FULL | {"maxmemory": 15 * MB}, FULL)["memory"].remedy()
 
 
 def test_a_changed_policy_is_named_but_no_step_evicts():
     alert = alerts(FULL | {"maxmemory_policy": "allkeys-lru", "db0": "keys=1"}, FULL)["memory"]
-    assert "changed from allkeys-lru" in alert.why and "allkeys" not in alert.remedy
+    assert "changed from allkeys-lru" in alert.why and "allkeys" not in alert.remedy()
 
 
 def test_a_step_that_weakens_durability_says_so():
@@ -43,7 +43,7 @@ def test_a_step_that_weakens_durability_says_so():
 
 def test_the_proposed_limit_is_the_same_in_each_sample():
     assert (
-        len({alerts(FULL | {"used_memory": 10 * MB + n * 300_000})["memory"].remedy for n in range(5)}) == 1
+        len({alerts(FULL | {"used_memory": 10 * MB + n * 300_000})["memory"].remedy() for n in range(5)}) == 1
     )
 
 
@@ -72,7 +72,7 @@ def test_the_proposed_limit_is_the_same_in_each_sample():
 )
 def test_the_cause_is_named(fields, peer, named):
     assert any(
-        named in f"{each.why} {each.who} {each.remedy}" for each in alerts({}, fields, peer=peer).values()
+        named in f"{each.why} {each.who} {each.remedy()}" for each in alerts({}, fields, peer=peer).values()
     )
 
 

@@ -6,15 +6,15 @@ import pytest
 
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import parse_address
-from gossamer.ops.diagnosis import local_host
-from gossamer.ops.diagnosis.overload import SlowServer, with_costly_command
-from gossamer.ops.monitor.alert import Alert
-from gossamer.ops.monitor.client_list import digest
-from gossamer.ops.monitor.key_survey import Surveyor
-from gossamer.ops.monitor.readings import Readings
-from ops.monitor.made_samples import node, sample
+from gossamer.ops.diagnosis.finding import Finding
+from gossamer.ops.doctor.overload import SlowServer, with_costly_command
+from gossamer.ops.sampling import local_host
+from gossamer.ops.sampling.client_list import digest
+from gossamer.ops.sampling.key_survey import Surveyor
+from gossamer.ops.screens.readings import Readings
 from sim.tools.kit import KitWorld
 from sim.tools.systems import Replicated
+from support.tools.made_samples import node, sample
 
 MB = 1 << 20
 
@@ -37,10 +37,10 @@ def test_a_server_that_computes_is_waited_for_and_not_stopped(monkeypatch, seed,
 
 
 def test_one_answer_names_the_costly_command():
-    late = Alert("critical", "slow-answers", "a:1", "", "")
+    late = Finding("critical", "slow-answers", "a:1", "", "")
     totals = {"cmdstat_publish": "calls=9,usec=9000000", "cmdstat_lrem": "calls=5,usec=5000000"}
     found = with_costly_command(late, node(**totals, pubsub_patterns=30_000))
-    assert found.who == "probably PUBLISH" and "30000" in found.why and "patterns" in found.remedy
+    assert found.who == "probably PUBLISH" and "30000" in found.why and "patterns" in found.remedy()
     log = json.dumps([[1, node().at, 20_000, "LREM", "jobs", "c:9", ""]])
     assert with_costly_command(late, node(**totals, probe_slow_log=log)).who == "LREM on jobs from c:9"
     assert with_costly_command(late, node(cmdstat_get="calls=5,usec=50")) == late
@@ -73,11 +73,11 @@ def test_large_strings_are_counted_without_a_survey():
     fields = {"db0": "keys=9,expires=0", "db0_distrib_strings_sizes": "32=8,16M=1"}
     full = node(used_memory=32 * MB, maxmemory=20 * MB, maxmemory_policy="noeviction", **fields)
     [alert] = Readings().add_sample(sample(0, full)).alerts
-    assert "16.0 MiB to 32.0 MiB" in alert.why and "--memkeys" in alert.remedy
+    assert "16.0 MiB to 32.0 MiB" in alert.why and "--memkeys" in alert.remedy()
 
 
 def test_the_buffers_of_several_clients_are_added_up():
     listed = "".join(f"id={each} addr=c:{each} idle=5 qbuf={2 * MB} cmd=NULL\n" for each in range(10))
     server = node(probe_clients=json.dumps(digest([listed.encode()])))
     [alert] = Readings().add_sample(sample(0, server)).alerts
-    assert "10 such clients hold 20.0 MiB" in alert.why and alert.remedy.count("CLIENT KILL") == 10
+    assert "10 such clients hold 20.0 MiB" in alert.why and alert.remedy().count("CLIENT KILL") == 10

@@ -4,10 +4,10 @@ import json
 
 import pytest
 
-from gossamer.ops.monitor.plan import plans_of
-from gossamer.ops.monitor.readings import Readings
-from gossamer.ops.monitor.samples import REPLICA
-from ops.monitor.made_samples import START, node, sample
+from gossamer.ops.diagnosis.plan import plans_of
+from gossamer.ops.sampling.samples import REPLICA
+from gossamer.ops.screens.readings import Readings
+from support.tools.made_samples import START, node, sample
 
 MB = 1 << 20
 
@@ -102,7 +102,7 @@ def test_a_denied_replica_has_its_user_named_and_is_no_client():
         yield replica(master_link_status="down", probe_replication_settings='{"masteruser": ""}')
 
     found = alerts(nodes)
-    assert "SETUSER default +psync" in found["masterauth"].remedy and "connection-churn" not in found
+    assert "SETUSER default +psync" in found["masterauth"].remedy() and "connection-churn" not in found
 
 
 def test_a_deleted_directory_is_called_so():

@@ -8,15 +8,19 @@ from dataclasses import replace
 
 import pytest
 
+from gossamer.ops.common.commands import (
+    cli_command,
+    shell_word,
+)
 from gossamer.ops.common.reports import Info
-from gossamer.ops.monitor import acl_log, client_list
-from gossamer.ops.monitor.alert import CRITICAL, NOTICE, WARNING, cli_command, shell_word
-from gossamer.ops.monitor.latency_events import LATENCY_EVENTS
-from gossamer.ops.monitor.probes import Question
-from gossamer.ops.monitor.readings import Readings
-from gossamer.ops.monitor.samples import NodeSample, Sample, SystemSample
-from gossamer.ops.monitor.slow_log import SLOW_LOG, name_and_key
-from gossamer.ops.monitor.symptoms.access_rules import granting_rule
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING
+from gossamer.ops.diagnosis.rules.access import granting_rule
+from gossamer.ops.sampling import acl_log, client_list
+from gossamer.ops.sampling.latency_events import LATENCY_EVENTS
+from gossamer.ops.sampling.probes import Question
+from gossamer.ops.sampling.samples import NodeSample, Sample, SystemSample
+from gossamer.ops.sampling.slow_log import SLOW_LOG, name_and_key
+from gossamer.ops.screens.readings import Readings
 
 NOW = 1_000_000
 MB = 1 << 20
@@ -93,7 +97,7 @@ def test_a_remedy_grants_only_the_denied_key(key, rule):
 def test_a_failed_handshake_is_no_outage():
     node = NodeSample("a:1", "s", 1, problem="TLS: certificate verify failed: self-signed certificate")
     [alert] = Readings().add_sample(Sample(NOW, [SystemSample("s", "single")], [node])).alerts
-    assert alert.kind == "login" and "--cacert" in alert.remedy
+    assert alert.kind == "login" and "--cacert" in alert.remedy()
 
 
 def test_stalls_are_dated_by_our_clock_and_name_their_cause():
@@ -335,7 +339,9 @@ def test_the_cause_of_a_delay_is_named(waits, after, kind, word):
     counters = ("total_reads_processed", "active_defrag_hits", "evicted_keys", "total_eviction_exceeded_time")
     before = IDLE | stalls() | dict.fromkeys(counters, 0) | {"total_forks": 8}
     found = [each for each in alerts(before | waits, after | waits).values() if each.severity != NOTICE]
-    assert [(each.kind, word in each.why + each.remedy) for each in found] == ([(kind, True)] if kind else [])
+    assert [(each.kind, word in each.why + each.remedy()) for each in found] == (
+        [(kind, True)] if kind else []
+    )
 
 
 @pytest.mark.parametrize(("loop_us", "is_blocking"), [(100_000, False), (1_800_000, True)])

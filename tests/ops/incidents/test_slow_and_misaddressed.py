@@ -11,9 +11,9 @@ import pytest
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.targets import parse_target
-from gossamer.ops.monitor.monitor import Monitor
-from gossamer.ops.monitor.readings import Readings
-from gossamer.ops.monitor.symptoms.window import Window
+from gossamer.ops.diagnosis.window import Window
+from gossamer.ops.sampling.monitor import Monitor
+from gossamer.ops.screens.readings import Readings
 from sim.tools.kit import KitWorld
 from sim.tools.systems import Cluster, Group, Replicated, Sentinels
 

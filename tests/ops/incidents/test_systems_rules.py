@@ -3,14 +3,14 @@
 import json
 
 import pytest
+from gossamer.ops.diagnosis.system_rules import KINDS
 
 from gossamer.ops.common.discovery import System, parse_nodes, shards_of
 from gossamer.ops.common.targets import Address, parse_target
-from gossamer.ops.monitor.followed import Answer, FollowedSystem
-from gossamer.ops.monitor.readings import Readings
-from gossamer.ops.monitor.samples import REPLICA, SENTINEL, Sample
-from gossamer.ops.monitor.symptoms.system_rules import KINDS
-from ops.monitor.made_samples import START, down, node, sample
+from gossamer.ops.sampling.followed import Answer, FollowedSystem
+from gossamer.ops.sampling.samples import REPLICA, SENTINEL, Sample
+from gossamer.ops.screens.readings import Readings
+from support.tools.made_samples import START, down, node, sample
 
 LINKED = {"master_host": "a", "master_port": 1, "master_link_status": "up", "master_replid": "r"}
 
@@ -23,7 +23,7 @@ def problems(nodes_at, kind="replication"):
         made.systems[0].kind, made.systems[0].primary_name = kind, "orders"
         alerts = readings.add_sample(made).alerts
     assert all(
-        alert.remedy and alert.kind in (*KINDS, "down") for alert in alerts if alert.kind != "failover"
+        alert.remedy() and alert.kind in (*KINDS, "down") for alert in alerts if alert.kind != "failover"
     )
     return {alert.kind: alert for alert in alerts if alert.severity != "notice"}
 
@@ -48,7 +48,7 @@ def test_a_loop_of_full_synchronizations_gets_the_remedy_of_its_cause(fields, re
         replica = node("b:1", REPLICA, **LINKED | {"master_link_status": "down"})
         return node(sync_full=10 + second, **fields), replica
 
-    assert remedy in problems(nodes)["sync-loop"].remedy
+    assert remedy in problems(nodes)["sync-loop"].remedy()
 
 
 def test_a_replica_that_is_always_a_little_behind_is_not_stalled():
@@ -65,7 +65,7 @@ def test_a_replica_of_a_former_primary_is_pointed_at_the_new_one():
         return node("c:1"), down("a:1", REPLICA), node("b:1", REPLICA, **LINKED | lost)
 
     alert = problems(nodes)["cut-off"]
-    assert "-h b -p 1 REPLICAOF c 1" in alert.remedy and alert.since == START + 2 - 60
+    assert "-h b -p 1 REPLICAOF c 1" in alert.remedy() and alert.since == START + 2 - 60
 
 
 def test_a_member_that_cannot_forward_its_clients_says_why():
@@ -119,7 +119,7 @@ def test_the_old_primary_has_some_time_to_be_demoted(since_ms, is_reported):
     switched = {"config-epoch": "1", "role-reported-time": since_ms}
     found = problems(lambda _: [node(), node("b:1"), sentinel("s:1", **switched)], "sentinel")
     assert ("two-primaries" in found) == is_reported
-    assert not is_reported or "-h b -p 1 REPLICAOF a 1" in found["two-primaries"].remedy
+    assert not is_reported or "-h b -p 1 REPLICAOF a 1" in found["two-primaries"].remedy()
 
 
 def cluster_lines(count, me, slots=()):
@@ -190,7 +190,7 @@ def test_a_primary_that_has_lost_its_id_is_saved_before_its_slots_are_assigned(h
     first, *_, last = alert.steps
     assert "nodes.conf" in alert.why and "SAVE" in first.command
     assert "cluster fix" in last.command and last.loses
-    assert ("CLUSTER MEET h 1 10001" in alert.remedy) != has_replica
+    assert ("CLUSTER MEET h 1 10001" in alert.remedy()) != has_replica
 
 
 def without_quorum(port, own_id, peers=()):
@@ -205,7 +205,7 @@ def without_quorum(port, own_id, peers=()):
 def test_sentinels_that_do_not_know_each_other_keep_their_quorum(own_id):
     found = problems(lambda _: [node(), without_quorum(1, own_id), without_quorum(2, own_id)], "sentinel")
     alert = found["no-quorum"]
-    assert "sentinel myid" in alert.remedy and "SENTINEL SET" not in alert.remedy
+    assert "sentinel myid" in alert.remedy() and "SENTINEL SET" not in alert.remedy()
     assert ("the same ID" in alert.why) == bool(own_id)
 
 
@@ -215,4 +215,4 @@ def test_a_sentinel_that_answers_at_another_address_is_not_dead(peer_id, is_runn
     found = problems(
         lambda _: [node(), without_quorum(1, "one", peers), without_quorum(2, "two")], "sentinel"
     )
-    assert ("announce-port of s:2" in found["no-quorum"].remedy) == ("announced" in found) == is_running
+    assert ("announce-port of s:2" in found["no-quorum"].remedy()) == ("announced" in found) == is_running

@@ -14,15 +14,15 @@ from gossamer.ops.admin.group_files import without_protection
 from gossamer.ops.common.parallel import GrowingPool
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.standby_site import ANCHOR_KEY
-from gossamer.ops.diagnosis import doctor
-from gossamer.ops.monitor import standby_watch
-from gossamer.ops.monitor.followed import FollowedSystem
-from gossamer.ops.monitor.metrics import exposition
-from gossamer.ops.monitor.monitor import Monitor
-from gossamer.ops.monitor.readings import Readings
-from gossamer.ops.monitor.samples import NodeSample, Sample
-from gossamer.ops.monitor.standby_view import statuses
-from gossamer.ops.monitor.standby_watch import SiteWatch
+from gossamer.ops.doctor import examination as doctor
+from gossamer.ops.sampling import standby_watch
+from gossamer.ops.sampling.followed import FollowedSystem
+from gossamer.ops.sampling.monitor import Monitor
+from gossamer.ops.sampling.samples import NodeSample, Sample
+from gossamer.ops.sampling.standby_view import statuses
+from gossamer.ops.sampling.standby_watch import SiteWatch
+from gossamer.ops.screens.metrics import exposition
+from gossamer.ops.screens.readings import Readings
 from gossamer.ops.standby.records import ANCHOR, record_key
 from gossamer.ops.standby.status import StatusReader
 from support.servers import wait_until

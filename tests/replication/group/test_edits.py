@@ -10,9 +10,9 @@ from gossamer.base.clock import ManualClock
 from gossamer.base.errors import CommandError
 from gossamer.base.info import info_fields
 from gossamer.engine.observation.info import info_text
-from gossamer.ops.monitor.alert import CRITICAL
-from gossamer.ops.monitor.readings import Readings
-from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample, SystemSample
+from gossamer.ops.diagnosis.finding import CRITICAL
+from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample, Sample, SystemSample
+from gossamer.ops.screens.readings import Readings
 from gossamer.replication.group.proposals import Proposal, Proposals, encode_proposals, outcome
 from gossamer.replication.group.shared_file import SharedFile
 from gossamer.replication.group.shared_state import SharedState

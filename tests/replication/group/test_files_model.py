@@ -14,7 +14,7 @@ from gossamer.ops.admin.group_files import member_files
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.targets import Address
-from gossamer.ops.diagnosis.file_findings import file_findings
+from gossamer.ops.diagnosis.rules.group_file_risks import file_findings
 from support.systems.group_files import CLOSED, GroupWithFiles
 
 SEEDS = int(os.environ.get("GOSSAMER_SEEDS", "3"))

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 from obstore import exceptions
 
-from gossamer.ops.backup.records import is_authentic
+from gossamer.ops.stores.backup_records import is_authentic
 from sim.tools.scheduler import never
 
 LATENCY_S = 0.001

@@ -7,7 +7,8 @@ computed again when the world ends: a tool that has changed one fails the case.
 from functools import cache
 
 from gossamer.cli.subcommand import Subcommand
-from gossamer.ops.backup import archive, records
+from gossamer.ops.backup import archive
+from gossamer.ops.stores import backup_records as records
 
 
 def shared_results(world, function, key_of):

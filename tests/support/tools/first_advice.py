@@ -7,7 +7,7 @@ from unittest.mock import patch
 from support.tools.manager import run_tool
 
 
-@patch("gossamer.ops.diagnosis.doctor.SAMPLE_INTERVAL_S", 0.05)
+@patch("gossamer.ops.doctor.examination.SAMPLE_INTERVAL_S", 0.05)
 def follow_first_advice(port):
     """Afterwards the system has a limit of 77mb and the password `word`. Returns the doctor's outputs."""
     before = run_tool(["doctor", f"127.0.0.1:{port}"])[1]

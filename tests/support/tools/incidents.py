@@ -53,7 +53,7 @@ def repeating(work, pause_s=0.05):
 @contextmanager
 def in_step(work):
     """Run an application's requests in place of each of the doctor's ten pauses, so that no case depends on time."""
-    with mock.patch("gossamer.ops.diagnosis.doctor_evidence.pause", lambda _: work()):
+    with mock.patch("gossamer.ops.doctor.collection.pause", lambda _: work()):
         yield
 
 

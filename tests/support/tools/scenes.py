@@ -5,7 +5,7 @@ from unittest import mock
 
 import pytest
 
-from gossamer.ops.monitor.symptoms.server_view import Server
+from gossamer.ops.diagnosis.server_view import Server
 from support.servers import ServerProcess
 from support.timeouts import NO_SLOW_LOG
 from support.tools.incidents import Incident

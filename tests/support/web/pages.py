@@ -11,7 +11,7 @@ from contextlib import ExitStack, closing, contextmanager
 import pytest
 
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.monitor.feed import Feed, StatOptions
+from gossamer.ops.screens.feed import Feed, StatOptions
 from gossamer.web.monitor import Page
 from gossamer.web.serving import PageOptions
 from support.servers import ServerProcess

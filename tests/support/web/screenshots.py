@@ -20,8 +20,8 @@ from redis.cluster import RedisCluster
 from redis.exceptions import RedisError
 
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.monitor.feed import StatOptions
-from gossamer.ops.monitor.stat_screen import StatScreen
+from gossamer.ops.screens.feed import StatOptions
+from gossamer.ops.screens.stat_screen import StatScreen
 from support.systems.clusters import ClusterOfProcesses
 from support.web.browser import Browser
 from support.web.pages import open_page, served

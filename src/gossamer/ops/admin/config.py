@@ -37,7 +37,7 @@ from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, open_system
 from gossamer.ops.common.targets import Access, Address, Target
-from gossamer.ops.monitor.monitor_link import NO_PASSWORD_SET
+from gossamer.ops.sampling.monitor_link import NO_PASSWORD_SET
 
 SECRETS: Final = frozenset(
     (

@@ -16,7 +16,7 @@ from gossamer.ops.common.client import unless_denied
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.system_nodes import InspectedServer
-from gossamer.ops.monitor.symptoms.memory_rules import MEMORY_CRITICAL_PERCENT
+from gossamer.ops.sampling.memory_limits import MEMORY_CRITICAL_PERCENT
 
 LIMIT: Final = "maxmemory"
 POLICY: Final = "maxmemory-policy"

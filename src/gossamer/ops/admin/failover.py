@@ -53,6 +53,10 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.commands import (
+    cli_command,
+    tool_command,
+)
 from gossamer.ops.common.discovery import (
     HELLO_CHANNEL,
     OTHER_SERVER,
@@ -78,7 +82,6 @@ from gossamer.ops.common.system_nodes import (
 )
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.common.waiting import attempts, wait_for
-from gossamer.ops.monitor.alert import cli_command, typed
 from gossamer.ops.topology.promotion import (
     GRACE_S,
     address_for_peers,
@@ -394,7 +397,7 @@ def left_behind(
         ):
             if not (request.force and request.to == primary.address):
                 everyone = ",".join(map(str, opened.servers))
-                promotion = typed("failover", everyone, "--force", "--to", server)
+                promotion = tool_command("failover", everyone, "--force", "--to", server)
                 raise Stop(
                     f"[ERR] {server} has writes that {primary} lacks. To keep them and lose the primary's "
                     f"data, run {following(primary.address, server)}, and then {promotion}. To discard "
@@ -632,7 +635,7 @@ def without_primary(
         problem += f" (safe-start-guard: {guard})"
     statuses = [(server, status_of(server)) for server in opened.servers]
     orphans = [server for server, status in statuses if status.is_link_down or follows(status, name)]
-    forced = (
+    forced = tool_command(
         "failover",
         ",".join(map(str, [*orphans, *old, *(each for each in silent if each != name)])),
         "--force",
@@ -641,20 +644,20 @@ def without_primary(
         raise Stop(f"[ERR] {problem}. Name its replicas: `gossamer failover REPLICA,REPLICA --force`.")
     if not request.force:
         raise Stop(
-            f"[ERR] {problem}: unreplicated writes would be lost. --force promotes a replica: {typed(*forced)}."
+            f"[ERR] {problem}: unreplicated writes would be lost. --force promotes a replica: {forced}."
         )
     if request.to:
         successor = opened.find(request.to)
     else:
         choice = choose_successor(orphans, read_candidate)
-        command = typed(*forced, "--to", choice.best)
+        command = forced.with_arguments("--to", choice.best)
         successor = accept_choice(
             session, choice, f"Name the replica whose data you want to keep: {command}."
         )
     if successor is None or successor not in orphans:
         raise Stop(
             f"[ERR] {request.to} is not a reachable replica of {name}. "
-            f"To promote one that answers, run {typed(*forced)}."
+            f"To promote one that answers, run {forced}."
         )
     followers = [server for server in [*orphans, *old] if server is not successor]
     refuse_worse_copy(successor, followers)

@@ -16,8 +16,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final, Literal
 
-from gossamer.ops.backup.records import Manifest, snapshot_damage
 from gossamer.ops.common import runtime
+from gossamer.ops.stores.backup_records import Manifest, snapshot_damage
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter
 from gossamer.ops.stores.stores import Absent, Store, StoreError, StoreRefused
 

@@ -45,7 +45,6 @@ from gossamer.ops.backup.flush_watch import SIMULTANEOUS_MS, FlushWatch, RecentS
 from gossamer.ops.backup.flushes import Request, shard_recoveries
 from gossamer.ops.backup.key_moves import FLUSHES, KeyMoves
 from gossamer.ops.backup.primaries import Positions, Primaries, ShardFeed
-from gossamer.ops.backup.records import MANIFEST, mask_ranges, slot_mask, snapshot_damage
 from gossamer.ops.backup.restarts import DIFFERING_KEYS, NO_KEYS, proof_of_loss
 from gossamer.ops.backup.states import State
 from gossamer.ops.backup.unknown_commands import known_names, remedy_for, unknown_among
@@ -59,6 +58,7 @@ from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.replica_feed import Gap
 from gossamer.ops.data.shards import SlotsMoved
 from gossamer.ops.data.staleness import replica_staleness
+from gossamer.ops.stores.backup_records import MANIFEST, mask_ranges, slot_mask, snapshot_damage
 from gossamer.ops.stores.stores import Absent, Store, StoreError
 from gossamer.ops.topology.identity import UPTIME_PRECISION_S, node_ids_of, was_replica
 

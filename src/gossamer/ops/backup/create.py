@@ -22,14 +22,6 @@ from gossamer.base.errors import CorruptError, NewerVersionError
 from gossamer.ops.backup.drops import for_recovery, take_census, write_census
 from gossamer.ops.backup.evidence import read_reports
 from gossamer.ops.backup.key_changes import OtherKey, refuse_other_key, warn_of_key
-from gossamer.ops.backup.records import (
-    Manifest,
-    ShardRecord,
-    free_name,
-    read_catalog,
-    snapshot_damage,
-    write_manifest,
-)
 from gossamer.ops.backup.retention import apply_retention, read_back, remove_backup
 from gossamer.ops.backup.slot_counts import SlotCounts
 from gossamer.ops.backup.states import State, snapshot_state, states_of
@@ -52,6 +44,14 @@ from gossamer.ops.data.server_clock import ServerClock, read_clock
 from gossamer.ops.data.server_info import check_count, shares_definitions
 from gossamer.ops.data.shards import SlotsMoved, check_coverage, data_shards
 from gossamer.ops.data.staleness import RecordJoiner, SiteRecord, Staleness
+from gossamer.ops.stores.backup_records import (
+    Manifest,
+    ShardRecord,
+    free_name,
+    read_catalog,
+    snapshot_damage,
+    write_manifest,
+)
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter
 from gossamer.ops.stores.stores import Store, StoreError
 from gossamer.rdb.crc64 import crc64

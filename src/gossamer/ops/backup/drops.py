@@ -35,10 +35,10 @@ from gossamer.ops.backup.evidence import (
     emptying_cause,
 )
 from gossamer.ops.backup.flushes import flushes_in, recovery_from, worst_flush
-from gossamer.ops.backup.records import Manifest, canonical, mask_ranges, read_manifest, slot_mask
 from gossamer.ops.backup.slot_counts import Ranges, SlotCounts, lost_range, sum_in
 from gossamer.ops.backup.states import State
 from gossamer.ops.common.console import print_error
+from gossamer.ops.stores.backup_records import Manifest, canonical, mask_ranges, read_manifest, slot_mask
 from gossamer.ops.stores.stores import Absent, Store, StoreError
 
 CENSUS: Final = "census.json"

@@ -12,13 +12,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.base.copies import CONTINUES, has_collapsed, relation
-from gossamer.ops.backup.records import slot_mask
 from gossamer.ops.backup.states import State
 from gossamer.ops.common.discovery import SLOTS, Shard
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.shards import candidates, info_if_reachable
+from gossamer.ops.stores.backup_records import slot_mask
 from gossamer.ops.topology.identity import was_replica
 
 FLUSH: Final = "a flush"

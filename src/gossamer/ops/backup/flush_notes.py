@@ -19,9 +19,9 @@ from gossamer.ops.backup.flushes import (
     shard_recoveries,
     worst_flush,
 )
-from gossamer.ops.backup.records import Manifest, slot_mask
 from gossamer.ops.backup.states import State
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.stores.backup_records import Manifest, slot_mask
 from gossamer.ops.stores.stores import Store
 
 SHOWN: Final = 3  # the number of an archive's last flushes that get a line

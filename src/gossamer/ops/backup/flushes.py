@@ -24,7 +24,7 @@ from gossamer.ops.backup.archive import (
 )
 from gossamer.ops.backup.evidence import ALL_SLOTS
 from gossamer.ops.backup.flush_watch import FLUSH_REQUEST, SIMULTANEOUS_MS
-from gossamer.ops.backup.records import Manifest, has_other_key, mask_ranges, mask_text, slot_mask
+from gossamer.ops.stores.backup_records import Manifest, has_other_key, mask_ranges, mask_text, slot_mask
 from gossamer.ops.stores.stores import Absent, Store, StoreError
 
 SEARCHED_BYTES: Final = 256 << 20  # of an archive without markers

@@ -17,7 +17,6 @@ from gossamer.base.errors import CorruptError
 from gossamer.ops.backup.archiver import ITERATION_S, Archiver
 from gossamer.ops.backup.create import Backup, BackupError, BackupOptions, summary_line
 from gossamer.ops.backup.key_changes import rotated_key
-from gossamer.ops.backup.records import open_store
 from gossamer.ops.backup.retention import remove_backup
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable
@@ -28,6 +27,7 @@ from gossamer.ops.data.live_source import check_followable
 from gossamer.ops.data.replica_feed import Gap
 from gossamer.ops.data.replica_snapshot import ReadTooSlowly, SnapshotRefused
 from gossamer.ops.data.sync_failures import SyncFailures, SyncLimited
+from gossamer.ops.stores.backup_records import open_store
 from gossamer.ops.stores.stores import Store, StoreError, WriteAgain
 from gossamer.ops.topology.tracking import tracked
 

@@ -31,14 +31,6 @@ from gossamer.ops.backup.drops import (
 from gossamer.ops.backup.evidence import read_reports
 from gossamer.ops.backup.follow import follow
 from gossamer.ops.backup.listing import list_backups
-from gossamer.ops.backup.records import (
-    Manifest,
-    ShardRecord,
-    authenticate,
-    backups_in,
-    open_store,
-    read_catalog,
-)
 from gossamer.ops.backup.retention import apply_retention, read_back
 from gossamer.ops.backup.states import newest_snapshot, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
@@ -58,6 +50,14 @@ from gossamer.ops.data.shards import status_if_reachable
 from gossamer.ops.data.sources import SourceError
 from gossamer.ops.data.staleness import replica_staleness
 from gossamer.ops.files.rdb_reading import ToolError
+from gossamer.ops.stores.backup_records import (
+    Manifest,
+    ShardRecord,
+    authenticate,
+    backups_in,
+    open_store,
+    read_catalog,
+)
 from gossamer.ops.stores.object_store import is_object_url
 from gossamer.ops.stores.stores import Store, StoreError
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 
-from gossamer.ops.backup.records import Catalog, read_catalog
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.errors import NeedsOperator
 from gossamer.ops.common.targets import without_passwords
+from gossamer.ops.stores.backup_records import Catalog, read_catalog
 from gossamer.ops.stores.encryption import read_key
 from gossamer.ops.stores.stores import Store, StoreError
 

@@ -18,7 +18,6 @@ from gossamer.ops.backup.drops import Census, restorable_census
 from gossamer.ops.backup.flush_notes import notes, recoveries
 from gossamer.ops.backup.flushes import Recovery, Request
 from gossamer.ops.backup.missing_archives import doubtful_archives
-from gossamer.ops.backup.records import Manifest, check_key_fits_any, open_shard, read_catalog
 from gossamer.ops.backup.states import newest_snapshot, states_of
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of, size_text
@@ -26,6 +25,7 @@ from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.outcome import Outcome
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.targets import without_passwords
+from gossamer.ops.stores.backup_records import Manifest, check_key_fits_any, open_shard, read_catalog
 from gossamer.ops.stores.stores import Store, StoreError
 
 CLOCKS_DIFFER_S: Final = 300.0  # tolerated clock skew; a backup dated further ahead has a wrong time

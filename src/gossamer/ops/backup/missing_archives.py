@@ -11,9 +11,9 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from gossamer.ops.backup.archive import moment_text
-from gossamer.ops.backup.records import MANIFEST, Manifest, is_name
 from gossamer.ops.backup.states import State
 from gossamer.ops.data.dataset import now_ms
+from gossamer.ops.stores.backup_records import MANIFEST, Manifest, is_name
 from gossamer.ops.stores.stores import Absent, Store
 
 STARTING_MS: Final = (

@@ -29,16 +29,6 @@ from gossamer.ops.backup.evidence import ALL_SLOTS
 from gossamer.ops.backup.flush_notes import notes, recoveries
 from gossamer.ops.backup.flushes import Request
 from gossamer.ops.backup.missing_archives import doubtful_archives, has_lost_manifest, lost_archive
-from gossamer.ops.backup.records import (
-    MANIFEST,
-    Manifest,
-    authenticate,
-    backups_at,
-    has_other_key,
-    is_name,
-    open_shard,
-    read_catalog,
-)
 from gossamer.ops.backup.replay import ReplayedSnapshot
 from gossamer.ops.backup.restarts import changes_across
 from gossamer.ops.backup.resumption import ChosenState
@@ -52,6 +42,16 @@ from gossamer.ops.data.extras import UNREAD_AOF
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.locations import Kind, Location, locate
 from gossamer.ops.data.sources import NoSnapshotFound, sources_at
+from gossamer.ops.stores.backup_records import (
+    MANIFEST,
+    Manifest,
+    authenticate,
+    backups_at,
+    has_other_key,
+    is_name,
+    open_shard,
+    read_catalog,
+)
 from gossamer.ops.stores.object_store import is_object_url, is_web_url
 from gossamer.ops.stores.stores import Absent, Store, open_location
 

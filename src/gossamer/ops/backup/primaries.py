@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.backup.create import BackupError, shards_to_save
-from gossamer.ops.backup.records import slot_mask
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System, discover, read_cluster
@@ -23,6 +22,7 @@ from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.data.replica_feed import ReplicaFeed
 from gossamer.ops.data.shards import candidates, data_shards
+from gossamer.ops.stores.backup_records import slot_mask
 from gossamer.ops.topology.identity import node_ids_of
 from gossamer.ops.topology.tracking import tracked, tracker_of
 

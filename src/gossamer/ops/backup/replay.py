@@ -23,7 +23,6 @@ from gossamer.base.crc16 import key_slot
 from gossamer.base.errors import CorruptError
 from gossamer.ops.backup.archive import Frame, KeyCount
 from gossamer.ops.backup.migration_events import MigrationEvent, migration_event, slots_in
-from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.scratch import ANSWER_S, POLL_S, START_S, ScratchServer
 from gossamer.ops.backup.unknown_commands import INTERPRETED, remedy_for, unknown_among
 from gossamer.ops.common import runtime
@@ -37,6 +36,7 @@ from gossamer.ops.data.dataset import TIME_MAX_MS, DataError, Name, Part
 from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.recorded_writes import RELATIVE_TTL, Command, Piece, WriteScanner
 from gossamer.ops.data.write_stream import WriteStream, first_database
+from gossamer.ops.stores.backup_records import Manifest
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES
 from gossamer.rdb.payload import with_footer
 from gossamer.rdb.transfer.entries import Entry, EntryReader

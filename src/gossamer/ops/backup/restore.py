@@ -23,7 +23,6 @@ from typing import Any, Final
 
 from gossamer.ops.backup.flushed_keys import flushed_keys
 from gossamer.ops.backup.origins import CollapsedBackup, NoBackup, parts_of
-from gossamer.ops.backup.records import mask_text
 from gossamer.ops.backup.restore_file import FileRestore
 from gossamer.ops.backup.restore_preview import Preview, make_repeatable
 from gossamer.ops.backup.restore_source import (
@@ -80,6 +79,7 @@ from gossamer.ops.data.surplus import (
     prune_libraries,
 )
 from gossamer.ops.data.writer import PIPELINED_KEYS, TrialWriter
+from gossamer.ops.stores.backup_records import mask_text
 from gossamer.ops.topology.own_key import OwnKey
 from gossamer.ops.topology.system_ids import ids_of_sides, unrecognized_sides
 from gossamer.ops.topology.tracking import tracker_of

@@ -11,7 +11,6 @@ from gossamer.base.quoting import quote
 from gossamer.ops.backup.drops import restorable_census
 from gossamer.ops.backup.missing_archives import doubtful_archives, lost_archive
 from gossamer.ops.backup.origins import NEWEST_SNAPSHOT, Choice, check_newest, may_be_store, parts_of
-from gossamer.ops.backup.records import Manifest, backups_at, mask_text
 from gossamer.ops.backup.restore import restore
 from gossamer.ops.backup.restore_source import BackupRestoreOptions
 from gossamer.ops.backup.states import newest_snapshot, states_of
@@ -37,6 +36,7 @@ from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.locations import Kind, locate
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS, warn_of_clocks
 from gossamer.ops.data.sides import Side, common_shard, live_side
+from gossamer.ops.stores.backup_records import Manifest, backups_at, mask_text
 from gossamer.ops.stores.encryption import require_libraries
 from gossamer.ops.stores.stores import Store, StoreError
 from gossamer.rdb.transfer.conversion import Losses

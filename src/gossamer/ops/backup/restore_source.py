@@ -12,7 +12,6 @@ from typing import Any, Final
 
 from gossamer.ops.backup.flushes import Request
 from gossamer.ops.backup.origins import Choice
-from gossamer.ops.backup.records import mask_text
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.key_names import pattern_text
 from gossamer.ops.common.targets import Address
@@ -29,6 +28,7 @@ from gossamer.ops.data.reader import LOST_DUPLICATE, DataReader
 from gossamer.ops.data.removal import UNFINISHED
 from gossamer.ops.data.server_clock import ServerClock
 from gossamer.ops.data.writer import decoding, encoded_for
+from gossamer.ops.stores.backup_records import mask_text
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
 from gossamer.rdb.transfer.entries import Entry
 from gossamer.rdb.transfer.entry_batches import of_types

@@ -18,7 +18,12 @@ from typing import Final
 
 from gossamer.ops.backup.archive import ARCHIVED, backup_damage, moment_text
 from gossamer.ops.backup.drops import CENSUS, PIN_MS, Census, counted
-from gossamer.ops.backup.records import (
+from gossamer.ops.backup.states import State, snapshot_state, states_of
+from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.console import print_error
+from gossamer.ops.common.guard import is_dry_run
+from gossamer.ops.stores.backup_records import (
     MANIFEST,
     NAME_FORM,
     Catalog,
@@ -26,11 +31,6 @@ from gossamer.ops.backup.records import (
     open_shard,
     read_catalog,
 )
-from gossamer.ops.backup.states import State, snapshot_state, states_of
-from gossamer.ops.common import runtime
-from gossamer.ops.common.amounts import number_of
-from gossamer.ops.common.console import print_error
-from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.stores.stores import CLAIMED, Store, StoreError
 
 ABANDONED_AFTER: Final = timedelta(days=1)  # without a manifest, or without a write to the archive

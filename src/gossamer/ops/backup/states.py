@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from gossamer.base.copies import BEHIND, CONTINUES, Copy, relation
 from gossamer.ops.backup.archive import Window, archive_of
-from gossamer.ops.backup.records import Manifest
+from gossamer.ops.stores.backup_records import Manifest
 from gossamer.ops.stores.stores import Store
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from gossamer.ops.backup.archive import backup_damage
 from gossamer.ops.backup.origins import check_newest, snapshot_parts
-from gossamer.ops.backup.records import backups_at
 from gossamer.ops.backup.states import newest_snapshot, states_of
 from gossamer.ops.common.console import print_error
 from gossamer.ops.data.extras import UNREAD_ARCHIVE
 from gossamer.ops.data.sources import Source, SourceError
+from gossamer.ops.stores.backup_records import backups_at
 
 
 def store_sources(word: str, key: bytes | None, system: str) -> list[Source]:

@@ -14,12 +14,12 @@ from collections.abc import Sequence
 from typing import Final
 
 from gossamer.ops.backup.evidence import ShardReport
-from gossamer.ops.backup.records import Manifest, matching_backup, unused_name
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import System
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.targets import Address, Target, TargetError, parse_target
 from gossamer.ops.data.live_source import identifiers_in
+from gossamer.ops.stores.backup_records import Manifest, matching_backup, unused_name
 
 LOCAL_HOSTS: Final = ("localhost", "::1", "")
 

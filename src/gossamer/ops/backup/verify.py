@@ -11,7 +11,6 @@ from typing import Final
 
 from gossamer.ops.backup.archive import archive_of, backup_damage, moment_text, read_segment
 from gossamer.ops.backup.origins import LATEST, Choice, replayed_parts, snapshot_parts
-from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.progress import Progress
@@ -25,6 +24,7 @@ from gossamer.ops.data.router import Router
 from gossamer.ops.data.server_clock import read_clock
 from gossamer.ops.data.sides import Side
 from gossamer.ops.data.writer import FOREIGN_TYPES, KeyWriter
+from gossamer.ops.stores.backup_records import Manifest
 from gossamer.ops.stores.stores import Store
 from gossamer.rdb.format import TYPE_BITMAP, TYPE_MODULE_2
 from gossamer.rdb.transfer.entries import Entry

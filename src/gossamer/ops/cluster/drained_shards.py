@@ -17,12 +17,14 @@ from gossamer.ops.cluster.known_owners import GOSSIP_S, listed_slots
 from gossamer.ops.cluster.resetting import reset_softly
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.commands import (
+    cli_command,
+)
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.server_work import WorkWatch
 from gossamer.ops.common.session import Session
 from gossamer.ops.common.waiting import STALL_S, retry_refused, wait_for
-from gossamer.ops.monitor.alert import cli_command
 from gossamer.ops.topology.promotion import promote_in_cluster
 
 MIGRATION: Final = "cluster-allow-replica-migration"

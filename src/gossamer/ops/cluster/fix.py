@@ -38,12 +38,14 @@ from gossamer.ops.cluster.view import (
 )
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.commands import (
+    cli_command,
+)
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.data.dataset import DataError
-from gossamer.ops.monitor.alert import cli_command
 from gossamer.ops.topology.promotion import promote_in_cluster
 from gossamer.ops.topology.successor import (
     choose_successor,

@@ -34,8 +34,11 @@ from gossamer.ops.cluster.steps import (
 )
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text, replicas_of, serving
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.commands import (
+    cli_command,
+    tool_command,
+)
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode, unowned_slots
-from gossamer.ops.monitor.alert import cli_command, typed
 from gossamer.ops.topology.successor import (
     choose_successor,
 )
@@ -195,7 +198,7 @@ def unfinished_job(state: State, members: Sequence[Member], wanted: DesiredLayou
 
 
 def fix_command(members: Sequence[Member]) -> str:
-    return typed("cluster", "fix", (serving(members) or members)[0])
+    return tool_command("cluster fix", (serving(members) or members)[0])
 
 
 def drained_with_keys(state: State, members: Sequence[Member], wanted: DesiredLayout) -> Step | None:

@@ -6,8 +6,10 @@ import os
 import re
 import shlex
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Final
 
+from gossamer.ops.common.commands import Command
 from gossamer.ops.common.targets import PASSWORD_VARIABLE, Access, Target
 
 # In backticks, or indented on a line of its own. The server follows the subcommand.
@@ -15,6 +17,24 @@ COMMAND: Final = re.compile(
     r"(?m)(?P<start>(?:`|^ +)gossamer\s(?P<tool>[a-z]+)(?: [a-z][a-z-]*)? )"
     r"(?P<server>-h (?P<host>\S+) -p (?P<port>\d+)|-s [^\s`]+|'?[\w.:\[\]-]+:\d+'?)(?P<rest>(?: [^`\n]*)?)(?=`|$)"
 )
+
+
+@dataclass(frozen=True)
+class CommandPrinter:
+    """Writes a command as the user types it, with the options by which the user has connected."""
+
+    targets: Sequence[Target] = ()
+
+    def line(self, command: Command, system: str = "") -> str:
+        """`system` is the name of the target that the command's server belongs to."""
+        return command.line()
+
+    def quoted(self, command: Command, system: str = "") -> str:
+        """The command for use within a sentence."""
+        return f"`{self.line(command, system)}`"
+
+
+PLAIN_PRINTER: Final = CommandPrinter()
 
 
 def connection_words(access: Access, address: str) -> list[str]:

@@ -11,8 +11,8 @@ import os
 from pathlib import Path
 from typing import Final
 
-from gossamer.ops.backup.records import is_name
 from gossamer.ops.common.targets import LocationError
+from gossamer.ops.stores.backup_records import is_name
 from gossamer.persistence.manifest import Manifest, ManifestError
 
 AOF_DIRECTORY: Final = "appendonlydir"

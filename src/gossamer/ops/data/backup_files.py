@@ -12,10 +12,10 @@ import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from gossamer.ops.backup.records import is_name, read_manifest
 from gossamer.ops.data.dataset import Slots
 from gossamer.ops.data.extras import UNREAD_ARCHIVE
 from gossamer.ops.data.node_files import SNAPSHOTS, saved_nodes, slots_of_node
+from gossamer.ops.stores.backup_records import is_name, read_manifest
 from gossamer.ops.stores.object_store import is_object_url
 from gossamer.ops.stores.stores import Absent, StoreError, open_location
 

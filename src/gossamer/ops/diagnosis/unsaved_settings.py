@@ -8,9 +8,9 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.config.shared import is_shared
-from gossamer.ops.diagnosis.finding import Finding
-from gossamer.ops.monitor.samples import SENTINEL, NodeSample
-from gossamer.ops.monitor.steps import Step
+from gossamer.ops.diagnosis.legacy_risk import Risk
+from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.sampling.samples import SENTINEL, NodeSample
 
 CONFIG_SET: Final = re.compile(r"(?<=gossamer\sconfig\sset\s)[^`]+")
 REMINDER: Final = (
@@ -37,10 +37,12 @@ def adapted(text: str, where: str, nodes: Sequence[NodeSample]) -> str:
     return CONFIG_SET.sub(with_option, text)
 
 
-def adapted_risk(risk: Finding, nodes: Sequence[NodeSample]) -> Finding:
+def adapted_risk(risk: Risk, nodes: Sequence[NodeSample]) -> Risk:
     remedy = adapted(risk.remedy, risk.where, nodes)
     return risk if remedy == risk.remedy else replace(risk, remedy=f"{remedy.rstrip('.')}. {REMINDER}.")
 
 
 def adapted_step(step: Step, where: str, nodes: Sequence[NodeSample]) -> Step:
-    return replace(step, command=adapted(step.command, where, nodes))
+    if step.command is None or adapted(str(step.command), where, nodes) == str(step.command):
+        return step
+    return replace(step, action=step.command.with_arguments("--allow-unsaved"))

@@ -18,7 +18,7 @@ from gossamer.ops.common.client import Connection, Refused, Reply, Word, pairs, 
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.waiting import retry_refused
 from gossamer.ops.data.server_info import release_of
-from gossamer.ops.monitor.client_list import client_fields
+from gossamer.ops.sampling.client_list import client_fields
 from gossamer.ops.standby.acl_rules import (
     ROLE,
     SAVED,

@@ -24,7 +24,7 @@ from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import Request, SystemRouter
-from gossamer.ops.monitor.client_list import STANDBY_CLIENT, client_fields
+from gossamer.ops.sampling.client_list import STANDBY_CLIENT, client_fields
 from gossamer.ops.standby.acl_protection import Reading
 from gossamer.ops.standby.full_memory import write_record, write_records
 from gossamer.ops.standby.logins import SET_AT_RUN_TIME, rewrite_warnings

@@ -28,7 +28,7 @@ from gossamer.ops.browse.text import OUT_OF_MEMORY, BrowseError, Document, Needs
 from gossamer.ops.browse.values import string_chunks
 from gossamer.ops.browse.workspace import Workspace
 from gossamer.ops.common.guard import Blocked
-from gossamer.ops.monitor.feed import Feed, StatOptions
+from gossamer.ops.screens.feed import Feed, StatOptions
 from gossamer.web.browse import bulk, changes, channels, console, keys, recovery, transfer, values
 from gossamer.web.browse.parameters import Parameters, Route
 from gossamer.web.monitor import ACTION_PATHS, THEME, MonitorRequest, Page, page_document

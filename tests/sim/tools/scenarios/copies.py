@@ -11,8 +11,8 @@ from gossamer.ops.data import destination
 from gossamer.ops.data.dataset import MARKER
 from gossamer.ops.data.router import WAIT_LIMIT_S, SystemRouter
 from gossamer.ops.data.writer import KeyWriter
-from gossamer.ops.monitor.steps import Step
-from gossamer.ops.monitor.symptoms import availability
+from gossamer.ops.diagnosis.rules import availability
+from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.topology import system_ids
 from sim.simulation import edit
 from sim.tools.faults import Fault, is_request

@@ -1,7 +1,7 @@
 """Incidents that `gossamer doctor` has to end, with one more fault at each step of its plan."""
 
-from gossamer.ops.monitor import joining
-from gossamer.ops.monitor.symptoms import roles
+from gossamer.ops.diagnosis.rules import roles
+from gossamer.ops.sampling import joining
 from sim.simulation import edit
 from sim.tools.histories import Case
 from sim.tools.mutants import Mutant

@@ -11,7 +11,7 @@ from gossamer.ops.cluster.fix import Fixer
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_job import MoveJob
 from gossamer.ops.cluster.slot_mover import Mover
-from gossamer.ops.monitor.symptoms.recovery import Planner
+from gossamer.ops.diagnosis.recovery.planner import Planner
 from gossamer.replication.safe_start import SafeStart
 from gossamer.resp.pipelines import requests_bytes
 from gossamer.server.cluster.node import ClusterNode, SystemClusterBackend

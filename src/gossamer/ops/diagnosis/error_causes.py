@@ -1,0 +1,178 @@
+"""The cause of an error, from its code, the command that fails, the server's settings, and the other servers."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from gossamer.ops.common.amounts import number_of, size_text
+from gossamer.ops.diagnosis.server_view import Server, command_text, duration
+from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.sampling.absent_commands import ABSENT_COMMANDS, OFTEN_RENAMED
+from gossamer.ops.sampling.samples import version_of
+
+BULK_LIMIT: Final = "proto-max-bulk-len"
+BULK_DEFAULT: Final = 512 << 20
+SWITCHES: Final = {"debug": "enable-debug-command", "module|load": "enable-module-command"}
+READ_THE_LOG: Final = "Correct the client; the client's log has the error's text"
+BY_CODE: Final = {
+    "WRONGTYPE": ("A key has another type than the command needs", "Give each use of that key its own name"),
+    "NOGROUP": (
+        "The stream or its consumer group does not exist",
+        "Create the group again with XGROUP CREATE and MKSTREAM, or restart the consumer",
+    ),
+    "STANDBY": ("The server belongs to a read-only standby site", "Point these clients at the active site"),
+    "NOAUTH": ("Clients send commands without logging in", "Give these clients the password"),
+    "NOPERM": ("An ACL user lacks a permission", "Grant the right that ACL LOG names with ACL SETUSER"),
+    "BUSYKEY": ("The key to restore exists already", "Make the client skip such keys"),
+    "EXECABORT": ("A command of the transaction was refused", READ_THE_LOG),
+}
+# For ERR, by the commands that fail while they run.
+BY_COMMAND: Final = {
+    "incr incrby decr decrby hincrby incrbyfloat hincrbyfloat": (
+        "The stored value or the increment is no number of that sort, or the result overflows",
+        "Correct the increment, or the key's value",
+    ),
+    "setex psetex": ("The TTL is not a positive integer", "Make the client round its TTLs up to at least 1"),
+    "set getex expire pexpire expireat pexpireat": ("The TTL is invalid, or an option does not apply", READ_THE_LOG),
+    "exec multi watch": (
+        "MULTI, WATCH and EXEC arrive out of order, as when threads share a connection",
+        "Give each transaction a connection of its own",
+    ),
+    "eval evalsha eval_ro evalsha_ro": ("A script raises an error", READ_THE_LOG),
+    "xadd": ("The entry's ID is invalid, or not above the stream's last one", "Let the server choose IDs, with *"),
+    "xgroup|create": ("The stream does not exist", "Add MKSTREAM to XGROUP CREATE"),
+    "rename renamenx": ("The key to rename does not exist", READ_THE_LOG),
+    "restore": ("The payload is damaged, or from a newer release", "Copy the keys with gossamer restore"),
+    "scan hscan sscan zscan": ("The cursor or an option is invalid", "Make the client pass cursors on as text"),
+    "client|setname": ("The name has a space or a special character", "Change the client's name"),
+    "config|set": (
+        "The value is invalid, or the setting is unknown, immutable or protected (enable-protected-configs)",
+        "Put the setting into the server's file, and stop the client from changing it",
+    ),
+    "config|rewrite": ("The server has no configuration file that it may write", "Make that file writable"),
+    "bgsave bgrewriteaof": ("A snapshot or a rewrite is running already, or the fork fails", READ_THE_LOG),
+    "cluster|slots cluster|shards cluster|nodes": (
+        "A cluster client is connected to a server with cluster-enabled no", "Turn the client's cluster mode off",
+    ),
+}  # fmt: skip
+
+
+class Cause(NamedTuple):
+    text: str  # whole sentences
+    steps: Sequence[Step]
+
+
+def cause_of(server: Server, code: str, command: str) -> Cause:
+    """`command` is the one that has most probably got the error."""
+    if code == "NOSCRIPT":
+        step = Step("Restart the client, so that it loads its scripts, and make it fall back on EVAL")
+        return Cause(f"The script is not cached, and no client loads it. {script_loss(server)}", [step])
+    if code == "ERR" and (cause := limit_of(server, command)):
+        return cause
+    if code == "READONLY" and server.node.info.get("gossamer_write_protection") == "on":
+        code = "STANDBY"
+    text, advice = BY_CODE.get(code, ("", READ_THE_LOG))
+    if code == "ERR":
+        other = (
+            f"An argument or a stored value does not suit the command on {version_of(server.node)}",
+            READ_THE_LOG,
+        )
+        text, advice = next((each for names, each in BY_COMMAND.items() if command in names.split()), other)
+    return Cause((text and f"{text}.") + (other_release(server) if code == "ERR" else ""), [Step(advice)])
+
+
+def limit_of(server: Server, command: str) -> Cause | None:
+    """The setting or the state for which a command gets ERR."""
+    name = command_text(command)
+    if command in SWITCHES and (value := server.settings.get(SWITCHES[command])) in ("no", "local"):
+        return Cause(f"{SWITCHES[command]} is {value}.", [Step(f"Stop the client from sending {name}")])
+    if any(each.command == command for each in server.clients.subscribers):
+        return Cause(
+            f"A client sends {name} on a connection that has subscribed to channels.",
+            [Step("Give the subscriber a connection of its own")],
+        )
+    if server.rejected.get(command, 0) > server.failed.get(command, 0):
+        text = (
+            f"{name} has the wrong number of arguments for {version_of(server.node)}, as with an empty list."
+        )
+        return Cause(text + other_release(server), [Step(READ_THE_LOG)])
+    if command in ("select", "move", "swapdb"):
+        return database_limit(server)
+    if command in ("append", "setrange", "setbit", "bitfield"):
+        text = f"The string would exceed {BULK_LIMIT}, or the offset is invalid."
+        return bulk_limit(server) or Cause(text, [Step("Split the value over several keys")])
+    if command in ("fcall", "fcall_ro") and server.node.number("number_of_functions") == 0:
+        return Cause(
+            "The server has no functions.", [Step("Load the library on every primary with FUNCTION LOAD")]
+        )
+    return None
+
+
+def database_limit(server: Server) -> Cause:
+    name = "cluster-databases" if server.number("cluster_enabled") else "databases"
+    if count := server.settings.number(name):
+        text = (
+            f"The client selects a database that does not exist: {name} is {count}.{server.difference(name)}"
+        )
+        return Cause(text, [Step(f"Give the client a database number below {count}")])
+    text = (
+        "A cluster has only database 0."
+        if server.number("cluster_enabled")
+        else "The database does not exist."
+    )
+    return Cause(text, [Step("Give the client the database number 0")])
+
+
+def bulk_limit(server: Server) -> Cause | None:
+    """None unless the limit is below its default."""
+    if (limit := server.settings.number(BULK_LIMIT) or BULK_DEFAULT) >= BULK_DEFAULT:
+        return None
+    return Cause(
+        f"Values probably exceed {BULK_LIMIT}, which is {size_text(limit)}.{server.difference(BULK_LIMIT)}",
+        server.config_set(BULK_LIMIT, server.larger_value(BULK_LIMIT) or "512mb", f"Raise {BULK_LIMIT}"),
+    )
+
+
+def script_loss(server: Server) -> str:
+    if server.total("script|flush"):
+        return "A client has sent SCRIPT FLUSH."
+    if evicted := server.number("evicted_scripts"):
+        return (
+            f"The server has evicted {number_of(evicted, 'script')}, "
+            "because it keeps only 500 of those that EVAL sends."
+        )
+    count = server.number("number_of_cached_scripts")
+    for peer in server.peers:
+        if (theirs := peer.number("number_of_cached_scripts") or 0) > count:
+            return (
+                f"It has {number_of(count, 'script')}, and {peer.address} has {theirs:.0f}: "
+                "scripts are not replicated."
+            )
+    if server.number("second_repl_offset") > 0:
+        return "It has taken part in a failover or a restart, and scripts are neither replicated nor saved."
+    return (
+        f"It started {duration(max(1, server.number('uptime_in_seconds')))} ago, and scripts are not saved."
+    )
+
+
+def nameless_cause(server: Server, count: int) -> Cause:
+    """For errors that belong to no command. After an error of the protocol, the server closes the connection."""
+    may_be_protocol = server.closed >= count - 1
+    if may_be_protocol and (cause := bulk_limit(server)):
+        return cause
+    text = "They had an unknown command" + (", or broke the protocol." if may_be_protocol else ".")
+    missing = ABSENT_COMMANDS.result(server.node) or []
+    if renamed := [name for name in missing if name in OFTEN_RENAMED]:
+        text += f" rename-command has renamed or disabled {', '.join(renamed)}."
+    else:
+        absent = ", ".join(missing)
+        text += f" The server is {version_of(server.node)}{absent and f', without the modules for {absent}'}."
+    step = Step("Provide the command that the client's log names, or change the client")
+    return Cause(text + other_release(server), [step])
+
+
+def other_release(server: Server) -> str:
+    ours = version_of(server.node)
+    other = next((peer for peer in server.peers if version_of(peer) != ours), None)
+    return f" It runs {ours}, but {other.address} runs {version_of(other)}." if other else ""

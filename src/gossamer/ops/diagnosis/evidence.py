@@ -1,0 +1,43 @@
+"""What `gossamer doctor` learns beyond the samples. For `gossamer stat`, it is empty."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any
+
+from gossamer.ops.admin.group_files import MemberFiles
+from gossamer.ops.admin.replication_login import StaleLogin
+from gossamer.ops.common.reports import Report
+from gossamer.ops.common.targets import Address
+from gossamer.ops.diagnosis.legacy_risk import Risk
+from gossamer.ops.sampling.local_host import HostFacts
+
+
+@dataclass
+class Evidence:
+    """The keys of the dictionaries are the addresses of servers, unless a comment says otherwise."""
+
+    settings: dict[str, Report] = field(default_factory=dict)  # if CONFIG GET is allowed
+    without_config: list[str] = field(default_factory=list)  # servers that refuse CONFIG GET
+    users: dict[str, list[str]] = field(default_factory=dict)  # ACL LIST; empty if it is refused
+    passwordless: list[str] = field(default_factory=list)  # servers that answer without a password
+    written_bytes: dict[str, float] = field(default_factory=dict)  # per second
+    open_slots: dict[str, list[int]] = field(default_factory=dict)  # migrating or importing
+    stale_logins: list[StaleLogin] = field(default_factory=list)
+    unable_to_search: list[Address] = field(default_factory=list)  # other shards refuse their login
+    files: dict[str, MemberFiles] = field(default_factory=dict)  # of a group's members
+    twins: list[Risk] = field(default_factory=list)  # TRANSITIONAL: becomes values for a rule
+
+    paused: list[str] = field(default_factory=list)  # servers that run, but hold all commands back
+    overloads: Any = None  # TRANSITIONAL: the OverloadWatch; becomes values for a rule
+    hosts: dict[str, HostFacts] = field(default_factory=dict)  # of the servers that run on this host
+    connection_holders: dict[str, str] = field(default_factory=dict)  # of such servers at maxclients
+    file_limits: dict[str, tuple[int, int]] = field(default_factory=dict)  # their process ID and ulimit -n
+
+    # By the name of a system: why only its seeds were asked.
+    undiscovered: dict[str, Exception] = field(default_factory=dict)
+    # A server or a system that has not answered in time, and what it was asked for.
+    unanswered: list[tuple[str, str]] = field(default_factory=list)
+
+    sample: Any = None  # TRANSITIONAL: for the legacy risks
+    findings: Any = None  # TRANSITIONAL: for the legacy risks

@@ -1,0 +1,68 @@
+"""Groups alerts that differ only in their servers and numbers, so that 100 servers need no more room than one."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from gossamer.ops.diagnosis.finding import NOTICE, SEVERITIES, Finding
+
+PLACES_SHOWN: Final = 3
+CULPRITS_SHOWN: Final = 2
+
+
+def likeness(finding: Finding) -> tuple[str, str, str]:
+    """What the findings of a group have in common."""
+    return finding.severity, finding.kind, finding.variant
+
+
+def grouped(alerts: Iterable[Finding]) -> list[list[Finding]]:
+    """The order stays that of each group's first alert, which puts causes before their consequences."""
+    groups: dict[tuple[str, str, str], list[Finding]] = {}
+    for alert in alerts:
+        groups.setdefault(likeness(alert), []).append(alert)
+    return list(groups.values())
+
+
+def worst_by_server(findings: Iterable[Finding]) -> dict[str, Finding]:
+    """The most severe finding of each server, by its address. Notices do not count."""
+    worst: dict[str, Finding] = {}
+    for finding in sorted(findings, key=lambda finding: SEVERITIES.index(finding.severity)):
+        if finding.severity != NOTICE:
+            for address in finding.place.servers:
+                worst.setdefault(address, finding)
+    return worst
+
+
+def listed(names: Sequence[str], shown: int = PLACES_SHOWN, separator: str = ", ") -> str:
+    more = f" and {len(names) - shown} more" if len(names) > shown else ""
+    return separator.join(names[:shown]) + more
+
+
+def places(group: Sequence[Finding]) -> str:
+    return listed(list(dict.fromkeys(alert.where for alert in group)))
+
+
+def culprits(group: Sequence[Finding]) -> str:
+    return listed(list(dict.fromkeys(alert.who for alert in group if alert.who)), CULPRITS_SHOWN, "; ")
+
+
+def began(group: Sequence[Finding]) -> float:
+    return min(alert.since for alert in group)
+
+
+def since_text(group: Sequence[Finding], now: float) -> str:
+    first = min(group, key=lambda alert: alert.since)
+    return f"since {clock_text(first.since, now)}" + " or earlier" * first.is_lower_bound
+
+
+def clock_text(at: float, now: float) -> str:
+    """A local time, with its date unless that is today's."""
+    try:
+        moment = time.localtime(at)
+        return time.strftime(
+            "%H:%M:%S" if moment[:3] == time.localtime(now)[:3] else "%Y-%m-%d %H:%M:%S", moment
+        )
+    except (OverflowError, ValueError, OSError):
+        return f"{at:.0f}"

@@ -1,0 +1,109 @@
+"""Says what takes a server's memory: a key, the keys with one prefix, or something that is no data."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from gossamer.ops.common.amounts import number_of, size_text
+from gossamer.ops.diagnosis.rules.key_use import LONG, MANY_PENDING, consume, is_consuming, is_queue, shown
+from gossamer.ops.diagnosis.server_view import Server, duration
+from gossamer.ops.diagnosis.steps import PREVENT, Step
+from gossamer.ops.diagnosis.window import part_of
+from gossamer.ops.sampling.key_survey import Key, survey_of
+
+LARGE_SHARE: Final = 0.25
+LONG_TTL_S: Final = 31 * 86400
+# By the field of INFO: the least bytes for each unit, what it counts, and how to reduce it.
+OVERHEADS: Final = {
+    "mem_clients_normal": (1, "The buffers of clients", "Use fewer connections, and smaller requests and replies"),
+    "mem_replication_backlog": (1, "The writes kept for repl-backlog-size", "Lower repl-backlog-size"),
+    "mem_cluster_links": (1, "The buffers of the cluster bus", "Publish less, or use SPUBLISH"),
+    "used_memory_functions": (1, "Functions", "Load fewer function libraries"),
+    "tracking_total_keys": (60, "The keys in the table of CLIENT TRACKING", "Lower tracking-table-max-keys"),
+    "pubsub_channels": (150, "Subscribed channels", "Make clients unsubscribe from the channels that they have used"),
+}  # fmt: skip
+
+
+class MemoryUser(NamedTuple):
+    size: float
+    text: str
+    steps: tuple[Step, ...] = ()
+    is_cache: bool = False  # many keys, which the policy may evict
+
+
+def largest_user(server: Server) -> MemoryUser | None:
+    """None if nothing that is known takes a large share. The text names all that do."""
+    least = (server.number("used_memory") - server.number("used_memory_startup")) * LARGE_SHARE
+    found = sorted((each for each in users(server) if each.size > max(0, least)), key=lambda each: -each.size)
+    return found[0]._replace(text=" ".join(each.text for each in found)) if found else None
+
+
+def users(server: Server) -> Iterator[MemoryUser]:
+    for field, (unit_bytes, what, advice) in OVERHEADS.items():
+        if taken := server.number(field) * unit_bytes:
+            yield MemoryUser(taken, f"{what} take about {size_text(taken)}.", (Step(advice, phase=PREVENT),))
+    survey = survey_of(server.node)
+    yield from (large_key(server, key) for key in survey.keys[:1])
+    yield from unnamed_strings(server, max((key.size for key in survey.keys), default=0))
+    evicts_all = (server.node.info.get("maxmemory_policy") or "").startswith("allkeys")
+    for prefix in survey.prefixes[:1]:
+        name = shown(prefix.name, prefix.database)
+        text = (
+            f"About {number_of(prefix.keys, 'key')} {name} {'takes' if prefix.keys == 1 else 'take'} "
+            f"{size_text(prefix.size)}"
+        )
+        if evicts_all or prefix.without_ttl * 2 < prefix.keys:
+            if ttl_s := part_of(server.node.fields.get(f"db{prefix.database}", ""), "avg_ttl") // 1000:
+                text += f"; the average TTL in their database is {duration(ttl_s)}"
+            if ttl_s > LONG_TTL_S:
+                text += ", as when milliseconds or a timestamp are given as seconds"
+            yield MemoryUser(prefix.size, f"{text}.", is_cache=True)
+            continue
+        step = Step(
+            f"If the keys {name} are temporary, make the application give them a TTL or remove them",
+            loses="those keys", phase=PREVENT,
+        )  # fmt: skip
+        yield MemoryUser(
+            prefix.size,
+            f"{text}, and {number_of(prefix.without_ttl, 'of them has', 'of them have')} no TTL.",
+            (step,),
+        )
+
+
+def unnamed_strings(server: Server, named_bytes: int) -> Iterator[MemoryUser]:
+    """INFO keysizes counts the strings by powers of two, also those that no survey has reached."""
+    for database in server.node.info.database_counts() or {}:
+        counts = server.node.fields.get(f"db{database}_distrib_strings_sizes", "")
+        for megabytes, count in re.findall(r"(\d+)M=(\d+)", counts):
+            if (least := int(megabytes) << 20) > named_bytes:
+                text = f"Strings of {size_text(least)} to {size_text(2 * least)} in database {database}: {count}."
+                step = Step("Find the largest keys", server.cli("-n", database, "--memkeys"), phase=PREVENT)
+                yield MemoryUser(least * int(count), text, (step,), is_cache=int(count) > 1)
+
+
+def large_key(server: Server, key: Key) -> MemoryUser:
+    name = shown(key.name, key.database)
+    text = f"The {key.type} {name} takes {size_text(key.size)}" + (
+        f", with {number_of(key.length, 'item')}." if key.length else "."
+    )
+    step = Step(f"Make the application limit the size of {name}", loses="what it removes", phase=PREVENT)
+    groups = [each for each in survey_of(server.node).groups if each[:2] == key[:2]]
+    if is_queue(server, key):
+        text += " Its consumers do not keep up." if is_consuming(server) else " No client consumes it."
+        step = consume(name)
+    elif behind := next(
+        (each for each in groups if each.pending >= MANY_PENDING or each.unread >= LONG), None
+    ):
+        text += (
+            f" Its group {shown(behind.name)} has {behind.pending} pending and "
+            f"{number_of(behind.unread, 'unread entry', 'unread entries')}."
+        )
+        step = Step(
+            f"Make the group {shown(behind.name)} process and XACK its entries before {name} is trimmed"
+        )
+    elif key.type == "stream":
+        text += " A stream keeps even acknowledged entries until it is trimmed."
+        step = Step(f"Trim {name} with MAXLEN in each XADD", loses="its oldest entries", phase=PREVENT)
+    return MemoryUser(key.size, text, (step,))

@@ -1,0 +1,157 @@
+"""One plan for each system: its servers, the causes of its alerts, and the numbered steps that remove them.
+
+Must not know what a step does. The rules give the steps for their own faults, and `recovery/planner.py` those that
+concern roles and copies. Invariant: whichever alerts are left out, the steps that save data precede the others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from gossamer.ops.common.advice import PLAIN_PRINTER, CommandPrinter
+from gossamer.ops.common.console import printable
+from gossamer.ops.diagnosis.actions import Action
+from gossamer.ops.diagnosis.causes import Cause, by_cause
+from gossamer.ops.diagnosis.finding import NOTICE, Finding
+from gossamer.ops.diagnosis.steps import KEEP, PREVENT, REPAIR, Step, with_alternatives
+from gossamer.ops.sampling.samples import SENTINEL, NodeSample, Sample
+
+
+@dataclass(frozen=True)
+class ServerFacts:
+    """A row of the plan's table. None stands for what is unknown, or does not apply."""
+
+    address: str
+    role: str
+    shard: int
+    state: str
+    reached_at: str | None
+    round_trip_ms: float | None
+    since: float | None  # its start; if it does not answer, since when that is known
+    keys: int | None
+    offset: int | None
+    replication_id: str | None
+    primary: str | None
+    is_linked: bool | None
+    unlinked_s: float | None
+
+
+@dataclass(frozen=True)
+class PlannedStep:
+    """A step at its position in a plan."""
+
+    number: int  # an alternative has the number of the step that it replaces
+    step: Step
+    command: str  # as it is typed into a shell; empty if the step is done by hand
+    kinds: tuple[str, ...]  # of the findings that ask for it
+
+    @property
+    def heading(self) -> str:
+        """The line above the command."""
+        label = f"{self.number}."
+        if self.step.is_alternative:
+            label = " " * len(label)
+        return f"{label} {self.step.heading()}{':' if self.command else '.'}"
+
+    def document(self) -> dict[str, object]:
+        step = self.step
+        return {
+            "number": self.number,
+            "text": step.instruction(),
+            "command": self.command,
+            "loses": printable(step.loses),
+            "is_alternative": step.is_alternative,
+            "kinds": self.kinds,
+            "action": step.action.document() if isinstance(step.action, Action) else None,
+            "condition": step.condition.document() if step.condition else None,
+        }
+
+
+@dataclass(frozen=True)
+class Plan:
+    """A healthy system has neither causes nor steps."""
+
+    system: str
+    servers: list[ServerFacts]
+    causes: list[Cause]
+    steps: list[PlannedStep]
+
+    def document(self) -> dict[str, object]:
+        def named(alert: Finding) -> dict[str, object]:
+            return {"kind": alert.kind, "where": alert.where}
+
+        return {
+            "system": self.system,
+            "servers": [vars(each) for each in self.servers],
+            "causes": [
+                {**named(each.alert), "consequences": [*map(named, each.consequences)]}
+                for each in self.causes
+            ],
+            "steps": [each.document() for each in self.steps],
+        }
+
+
+def plans_of(
+    sample: Sample, alerts: Sequence[Finding], printer: CommandPrinter = PLAIN_PRINTER
+) -> list[Plan]:
+    """`alerts` are in the order of `causes_first`, which the plans keep. Notices are in no plan."""
+    serious = [alert for alert in alerts if alert.severity != NOTICE]
+    by_system: dict[str, list[Finding]] = {}
+    for alert in serious:
+        by_system.setdefault(alert.place.system, []).append(alert)
+    down_since = {alert.where: alert.since for alert in serious if alert.kind == "down"}
+    reached_at = {address: seed for each in sample.systems for address, seed in each.reached_at.items()}
+    tables: dict[str, dict[str, ServerFacts]] = {system: {} for system in by_system}
+    for node in sample.nodes:
+        facts = facts_of(node, reached_at.get(node.address), down_since.get(node.address))
+        tables.setdefault(node.system, {})[node.address] = facts
+    plans = []
+    for system, table in tables.items():
+        causes = by_cause(by_system[system], sample) if system in by_system else []
+        plans.append(Plan(system, list(table.values()), causes, numbered_steps(causes, printer)))
+    return plans
+
+
+def facts_of(node: NodeSample, reached_at: str | None, down_since: float | None) -> ServerFacts:
+    status, uptime_s = node.status, node.number("uptime_in_seconds")
+    return ServerFacts(
+        address=node.address,
+        role=node.role,
+        shard=node.shard,
+        state=node.state,
+        reached_at=node.address if node.fields else reached_at,
+        round_trip_ms=round(node.answer_ms, 1) if node.fields else None,
+        since=down_since if uptime_s is None else node.at - uptime_s,
+        keys=None if node.role == SENTINEL else node.info.known_key_count(),
+        offset=status.known_offset,
+        replication_id=status.replication_id,
+        primary=str(status.primary) if status.primary else None,
+        is_linked=status.is_linked if status.is_replica else None,
+        unlinked_s=status.unlinked_s if (status.unlinked_s or 0) > 0 else None,
+    )
+
+
+def needed_choices(cause: Cause, finding: Finding) -> list[tuple[Step, ...]]:
+    """The steps of a cause, or of one of its consequences, which needs no repair of its own if the cause has one."""
+    choices = with_alternatives((*finding.precautions, *finding.steps))
+    if finding is cause.alert or not cause.alert.steps:
+        return choices
+    return [choice for choice in choices if choice[0].phase not in (REPAIR, PREVENT, KEEP)]
+
+
+def numbered_steps(causes: Sequence[Cause], printer: CommandPrinter = PLAIN_PRINTER) -> list[PlannedStep]:
+    """Each step of these causes once, in the order of the phases."""
+    askers: dict[tuple[Step, ...], list[Finding]] = {}
+    for cause in causes:
+        for finding in (cause.alert, *cause.consequences):
+            for choice in needed_choices(cause, finding):
+                askers.setdefault(choice, []).append(finding)
+    planned = []
+    for number, choice in enumerate(sorted(askers, key=lambda choice: choice[0].phase), 1):
+        kinds = tuple(dict.fromkeys(str(finding.kind) for finding in askers[choice]))
+        system = askers[choice][0].place.system
+        for index, step in enumerate(choice):
+            command = printer.line(step.command, system) if step.command else ""
+            planned.append(PlannedStep(number, replace(step, is_alternative=index > 0), command, kinds))
+    return planned

@@ -1,0 +1,31 @@
+"""Finds the rules and the kinds that the modules of `rules/` declare, so that no list of them is kept by hand."""
+
+from __future__ import annotations
+
+import pkgutil
+from importlib import import_module
+from typing import Final
+
+from gossamer.ops.diagnosis import rules
+from gossamer.ops.diagnosis.finding import Kind
+from gossamer.ops.diagnosis.rule import Rule
+
+# Earlier releases reported these, so `--ignore` accepts them.
+RETIRED_KINDS: Final = (
+    "aborted-transactions",
+    "sentinel-clients",
+    "short-ttl",
+    "stuck-lock",
+    "wrong-database",
+)
+
+
+def declared_values() -> list[object]:
+    """The global values of all modules of `rules/`. One that several modules import is listed once."""
+    names = [f"{rules.__name__}.{module.name}" for module in pkgutil.iter_modules(rules.__path__)]
+    return list({id(value): value for name in names for value in vars(import_module(name)).values()}.values())
+
+
+DECLARED: Final = declared_values()
+RULES: Final = sorted((each for each in DECLARED if isinstance(each, Rule)), key=lambda rule: rule.rank)
+KINDS: Final = sorted(each for each in DECLARED if isinstance(each, Kind))

@@ -1,0 +1,90 @@
+"""The rule for TLS certificates that expire soon, or have expired."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Iterator
+from typing import Final
+
+from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.commands import (
+    tool_command,
+)
+from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Place
+from gossamer.ops.diagnosis.rule import sample_rule
+from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.diagnosis.window import Window
+from gossamer.ops.sampling.certificates import BEGINS, CERTIFICATES, EXPIRES, expiries
+from gossamer.ops.sampling.samples import NodeSample
+
+KIND: Final = "certificate"
+DAY_S: Final = 86400
+WARNING_S: Final = 14 * DAY_S
+CRITICAL_S: Final = DAY_S
+# Issuers renew a certificate when a third of its lifetime is left. A short-lived one is late only well after that.
+WARNING_SHARE: Final = 1 / 5
+CRITICAL_SHARE: Final = 1 / 20
+
+
+@sample_rule(rank=400)
+def expiring_certificates(window: Window) -> Iterator[Finding]:
+    for node in window.latest.nodes:
+        if alert := (expiring(node) if node.fields else failed_handshake(node)):
+            yield alert
+
+
+def expiring(node: NodeSample) -> Finding | None:
+    """The alert for the certificate that expires first."""
+    if not (known := expiries(node)):
+        return None
+    name, expires = min(known.items(), key=lambda item: item[1])
+    first, last = node.number(BEGINS), node.number(EXPIRES)
+    lifetime_s = math.inf if first is None or last is None else last - first
+    left_s = expires - node.at
+    if left_s > min(WARNING_S, lifetime_s * WARNING_SHARE):
+        return None
+    what, directive = CERTIFICATES[name]
+    is_exact = left_s > 0 or expires == last
+    date = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(expires))
+    if left_s > 0:
+        amount = number_of(left_s / DAY_S, "day") if left_s > 2 * DAY_S else f"{left_s / 3600:.1f} hours"
+        text, why = (
+            f"The {what} expires soon",
+            f"It is valid for {amount}, until {date}. Then new TLS connections fail.",
+        )
+    else:
+        text = f"The {what} has expired"
+        why = (
+            f"It was valid until {date}. " * is_exact
+            + "New TLS connections fail; those that are open continue."
+        )
+    return Finding(
+        CRITICAL if left_s <= min(CRITICAL_S, lifetime_s * CRITICAL_SHARE) else WARNING, KIND, Place.of(node), text, why,
+        since=expires if left_s <= 0 and is_exact else 0.0,
+        steps=renewal(node, directive, *["--insecure"] * (left_s <= 0)),
+    )  # fmt: skip
+
+
+def failed_handshake(node: NodeSample) -> Finding | None:
+    """The alert for a server that cannot be asked, because one side finds the other's certificate expired."""
+    if "certificate has expired" in node.problem:
+        text = "The server's certificate has expired"
+        why = (
+            "Clients that verify it cannot connect. If it is valid itself, its CA's certificate has expired."
+        )
+        steps = renewal(node, "tls-cert-file", "--insecure")
+    elif "alert certificate expired" in node.problem:
+        text = "This tool's client certificate has expired"
+        why, steps = (
+            "The server refuses it, so its state is unknown.",
+            (Step("Renew the file that --cert names"),),
+        )
+    else:
+        return None
+    return Finding(CRITICAL, KIND, Place.of(node), text, why, steps=steps, leads_to=("down",))
+
+
+def renewal(node: NodeSample, directive: str, *options: str) -> tuple[Step, ...]:
+    command = tool_command("config set", node.address, directive, "FILE", *options)
+    return Step("Replace the files on the server's host"), Step("Load them, with your TLS options", command)

@@ -1,0 +1,63 @@
+"""The rule for queues on a server that may evict any key. Queues are recognized by their commands."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from gossamer.ops.common.amounts import number_of
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding
+from gossamer.ops.diagnosis.key_counts import FEW_KEYS, WAITS_FOR_JOBS, evicts_any_key, successes
+from gossamer.ops.diagnosis.past_losses import FALLEN, REPORTED_S
+from gossamer.ops.diagnosis.rule import server_rule
+from gossamer.ops.diagnosis.server_view import NAMED, Server, command_text
+from gossamer.ops.diagnosis.steps import PREVENT, REJOIN, SAVE, Step
+from gossamer.ops.sampling.samples import PRIMARY, NodeSample
+
+KIND: Final = "evicted-queues"
+TAKES: Final = (*WAITS_FOR_JOBS, "lmove", "rpoplpush", "xack", "xgroup|create")
+ADDS: Final = ("lpush", "rpush", "xadd")
+READS_AND_TRIMS: Final = ("lrange", "ltrim", "xrange", "xrevrange")
+FULL_SHARE: Final = 0.8
+
+
+def queue_commands(node: NodeSample) -> list[str]:
+    """Without a worker, a queue is a list or stream that is hardly ever read or trimmed, unlike a cached one."""
+    takes = [name for name in TAKES if successes(node, [name])]
+    if takes or successes(node, ADDS) >= max(FEW_KEYS, 10 * successes(node, READS_AND_TRIMS)):
+        return [*takes, *(name for name in ADDS if successes(node, [name]))][:NAMED]
+    return []
+
+
+@server_rule(rank=290)
+def evicted_queues(server: Server) -> Iterator[Finding]:
+    node = server.node
+    if node.role != PRIMARY or not evicts_any_key(node) or not (commands := queue_commands(node)):
+        return
+    policy, evicted = node.fields["maxmemory_policy"], server.number("evicted_keys")
+    why = f"Clients use {', '.join(map(command_text, commands))}, as job queues do, and {policy} evicts any key."
+    steps = [
+        *server.config_set(
+            "maxmemory-policy", policy.replace("allkeys", "volatile"),
+            "Evict only keys with a TTL; without such keys, a full server then refuses writes", phase=SAVE,
+        ),
+        Step("If it is also a cache, give the cached keys a TTL, or move them to another server", phase=PREVENT),
+    ]  # fmt: skip
+    lately = server.growth("evicted_keys")
+    is_full = server.number("used_memory") >= server.number("maxmemory") * FULL_SHARE
+    if evicted:
+        why += (
+            f" {number_of(evicted, 'key was', 'keys were')} evicted since its start, "
+            f"{lately:.0f} of them {server.span}."
+        )
+        why += " The server does not record which."
+    if evicted and (lately or is_full or server.number("uptime_in_seconds") <= REPORTED_S):
+        steps.append(
+            Step("If jobs are missing, enqueue them again from the application's records", phase=REJOIN)
+        )
+        yield server.finding(
+            WARNING, KIND, "Eviction has probably deleted queued jobs", why, steps, who=server.senders(commands),
+            leads_to=[FALLEN],
+        )  # fmt: skip
+    else:
+        yield server.finding(NOTICE, KIND, "Queued jobs will be evicted when the memory is full", why, steps)

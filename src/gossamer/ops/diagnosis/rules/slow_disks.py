@@ -1,0 +1,30 @@
+"""The rule for members of a group whose fsyncs stay slow. The others report it too, since it may not answer in time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gossamer.ops.diagnosis.finding import WARNING, Finding
+from gossamer.ops.diagnosis.rule import system_rule
+from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.diagnosis.system_view import SystemWindow
+
+
+@system_rule(rank=820)
+def slow_disks(system: SystemWindow) -> Iterator[Finding]:
+    statuses = [node.status.quorum for node in system.servers]
+    slow = {address: sync_us for status in statuses for address, sync_us in status.slow_disks.items()}
+    names = {node.status.quorum.own_address: node.address for node in system.servers}
+    for address, sync_us in slow.items():
+        where = names.get(address, str(address))
+        effect = (
+            "Clients that connect to it wait for these, and all writes do if too few other members are fast"
+        )
+        if any(status.is_leading and status.own_address == address for status in statuses):
+            effect = "It is the primary, so all commands wait for these"
+        step = Step(f"Check the disk of {where} for throttling, errors and other users, or replace it")
+        yield Finding(
+            WARNING, "quorum-slow-disk", system.place(where), "The member's disk is slow",
+            f"Its fsyncs take {sync_us // 1000} ms. {effect}.", steps=(step,),
+            leads_to=("quorum-lag", "slow-answers", "slow-disk", "stalls"),
+        )  # fmt: skip

@@ -1,0 +1,193 @@
+"""One system in the window of samples, and what the rules that compare its servers have in common."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from functools import cached_property
+from typing import Final
+
+from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.commands import (
+    cli_command,
+)
+from gossamer.ops.common.reports import Info
+from gossamer.ops.common.targets import TargetError, parse_address
+from gossamer.ops.diagnosis import groups as alert_groups
+from gossamer.ops.diagnosis.finding import Place
+from gossamer.ops.diagnosis.server_view import Server, of_application
+from gossamer.ops.diagnosis.steps import PREVENT, Step
+from gossamer.ops.diagnosis.window import Window, part_of
+from gossamer.ops.sampling.cluster_views import ClusterView, cluster_view
+from gossamer.ops.sampling.samples import PRIMARY, SENTINEL, NodeSample, SystemSample
+from gossamer.ops.sampling.sentinel_views import SentinelView, sentinel_view
+
+SETTLED_S: Final = 3.0  # a state that has lasted this long is no step of a failover or a restart
+DEMOTION_S: Final = 25.0  # Sentinels demote the old primary up to 20 s after a failover
+NAMED_MAX: Final = 3
+NETWORK_PROBLEM: Final = re.compile(
+    r"(?i)connection refused|actively refused|no answer in time|no connection yet"
+    r"|no route|unreachable|not known|resolution"
+)
+
+
+class SystemWindow:
+    """The latest samples of one system. `servers` and `sentinels` are those that answer."""
+
+    def __init__(self, window: Window, system: SystemSample) -> None:
+        self.window = window
+        self.sample = system
+        self.name, self.kind, self.now = system.name, system.kind, window.latest.at
+        self.nodes = {node.address: node for node in window.latest.nodes if node.system == system.name}
+        self.servers = [node for node in self.nodes.values() if node.fields and node.role != SENTINEL]
+        self.sentinels = [node for node in self.nodes.values() if node.fields and node.role == SENTINEL]
+        self.shards: dict[int, list[NodeSample]] = {}
+        for node in self.nodes.values():
+            if node.role != SENTINEL:
+                self.shards.setdefault(node.shard, []).append(node)
+
+    @cached_property
+    def sentinel_views(self) -> list[SentinelView]:
+        return [view for node in self.sentinels if (view := sentinel_view(node))]
+
+    @cached_property
+    def cluster_views(self) -> dict[str, ClusterView]:
+        return {node.address: view for node in self.servers if (view := cluster_view(node))}
+
+    @cached_property
+    def problems(self) -> dict[str, str]:
+        """Why servers did not answer in the sample before the latest."""
+        return {
+            node.address: node.problem for each in list(self.window.samples)[-2:-1] for node in each.nodes
+        }
+
+    def place(self, *addresses: str) -> Place:
+        """The place of a finding at these servers; without any, the whole system."""
+        return Place(self.name, addresses)
+
+    def answering(self, address: object) -> NodeSample | None:
+        node = self.nodes.get(str(address))
+        return node if node is not None and node.fields else None
+
+    def is_unreachable(self, node: NodeSample) -> bool:
+        """Whether the network, and not the server itself, has kept us from it in the last two samples."""
+        return all(
+            NETWORK_PROBLEM.search(each) for each in (self.problems.get(node.address, ""), node.problem)
+        )
+
+    def primary_of(self, node: NodeSample) -> NodeSample | None:
+        """The primary of a server's shard, if it answers."""
+        shard = self.shards.get(node.shard, ())
+        return next((each for each in shard if each.role == PRIMARY and each.fields), None)
+
+    def upstream_of(self, replica: NodeSample) -> NodeSample | None:
+        """The server that it replicates, if that answers. We may know the primary by another address."""
+        address = str(replica.status.primary)
+        return self.answering(address) if address in self.nodes else self.primary_of(replica)
+
+    def entry_of(self, replica: NodeSample) -> Info | None:
+        """What its primary reports about a replica. Behind NAT, only the port may be the same."""
+        upstream = self.upstream_of(replica)
+        entries = upstream.status.entries.items() if upstream else ()
+        strangers = [
+            entry
+            for address, entry in entries
+            if not self.answering(address) and replica.address.endswith(f":{address.port}")
+        ]
+        exact = [entry for address, entry in entries if str(address) == replica.address]
+        return next(iter(exact + strangers), None)
+
+    # -- time ---------------------------------------------------------------------------------------------
+
+    def recent(self, node: NodeSample) -> list[NodeSample]:
+        """A server's answers of the last SETTLED_S, and at least two if there are that many."""
+        answers = self.window.answers_of(node)
+        return [each for each in answers[:-2] if node.at - each.at <= SETTLED_S] + answers[-2:]
+
+    def lasts(self, node: NodeSample, holds: Callable[[NodeSample], object]) -> bool:
+        """Whether something is true of several answers, and of all recent ones."""
+        answers = self.recent(node)
+        return len(answers) > 1 and all(map(holds, answers))
+
+    def has_begun(self, node: NodeSample, holds: Callable[[NodeSample], object]) -> bool:
+        """Whether a recent answer shows that something was not true yet."""
+        return not all(map(holds, self.recent(node)))
+
+    def has_changed(self, node: NodeSample, *names: str) -> bool:
+        answers = self.window.answers_of(node)
+        return any(each.fields.get(name) != node.fields.get(name) for each in answers for name in names)
+
+    def has_new_role(self, shard: int) -> bool:
+        """Whether a server of the shard has got another role or primary within the window, or is about to."""
+        return any(
+            node.status.is_handing_over or self.has_changed(node, "role", "master_host", "master_port")
+            for node in self.shards.get(shard, ())
+            if node.fields
+        )
+
+    def is_switching(self, shard: int) -> bool:
+        """Whether a failover is running, or has not reached every server and Sentinel yet."""
+        return self.has_new_role(shard) or any(
+            "failover_in_progress" in view.primary.flags
+            or (
+                view.primary.fields.number("config-epoch")
+                and view.primary.seconds("role-reported-time") < DEMOTION_S
+            )
+            for view in self.sentinel_views
+        )
+
+    def calls(self, node: NodeSample, *commands: str, part: str = "calls") -> int:
+        """How much a count in the statistics of these commands has grown within the window."""
+        answers = self.window.answers_of(node)
+        first, last = (
+            sum(part_of(each.fields.get(f"cmdstat_{command}", ""), part) for command in commands)
+            for each in (answers[:1] + answers[-1:] or [node, node])
+        )
+        return max(0, last - first)
+
+    def failures(self, node: NodeSample, *commands: str) -> int:
+        return sum(self.calls(node, *commands, part=part) for part in ("rejected_calls", "failed_calls"))
+
+    def errors(self, node: NodeSample, *codes: str) -> int:
+        if not any(f"errorstat_{code}" in node.fields for code in codes):
+            return 0
+        return sum(count for code, count in self.window.errors(node).items() if code in codes)
+
+    def suffering(self, nodes: Iterable[NodeSample], *codes: str) -> str:
+        """A sentence, after a space, about the errors that clients get; empty if they get none."""
+        count = sum(self.errors(node, *codes) for node in nodes)
+        seconds = max(1.0, self.now - self.window.samples[0].at)
+        return (
+            f" Clients got {number_of(count, ' or '.join(codes) + ' error')} in {seconds:.0f} s."
+            if count
+            else ""
+        )
+
+    def refused_commands(self, node: NodeSample) -> list[str]:
+        return list(of_application(self.window.counted(node, "cmdstat_", "rejected_calls")))
+
+    def senders(self, node: NodeSample, commands: Iterable[str]) -> str:
+        """For `Finding.who`: the commands, with the clients that have just sent them."""
+        return Server(self.window, node).senders(commands)
+
+
+def listed(items: Iterable[object], separator: str = ", ") -> str:
+    """The first few items, and the number of the rest."""
+    return alert_groups.listed(list(dict.fromkeys(map(str, items))), NAMED_MAX, separator)
+
+
+def host_and_port(address: str) -> tuple[str, int]:
+    try:
+        parsed = parse_address(address)
+    except TargetError:
+        return address, 0
+    return parsed.path or parsed.host, 0 if parsed.path else parsed.port
+
+
+def on_each(addresses: Iterable[str], text: str, *words: object) -> tuple[Step, ...]:
+    return tuple(Step(f"{text} on {address}", cli_command(address, *words)) for address in addresses)
+
+
+def in_file(node: NodeSample) -> tuple[Step, ...]:
+    step = Step(f"Make that change in the configuration files of {node.address} too", phase=PREVENT)
+    return (step,) if node.info.get("config_file") else ()

@@ -1,0 +1,1 @@
+"""`gossamer doctor`: collects samples and further evidence once, and prints the findings."""

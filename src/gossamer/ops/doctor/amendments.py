@@ -1,0 +1,100 @@
+"""TRANSITIONAL: edits findings after their rules. Each part moves into the rule that it amends; then this file goes."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import Final
+
+from gossamer.ops.diagnosis.causes import causes_first
+from gossamer.ops.diagnosis.finding import Finding, Kind, Place
+from gossamer.ops.diagnosis.rules.availability import as_pause, with_file_limit, with_holders
+from gossamer.ops.diagnosis.rules.limit_risks import limit_risks, with_user_state
+from gossamer.ops.diagnosis.rules.logged_causes import with_logs
+from gossamer.ops.diagnosis.rules.server_risks import server_risks
+from gossamer.ops.diagnosis.rules.system_risks import system_risks
+from gossamer.ops.diagnosis.steps import PROMOTE, Step
+from gossamer.ops.diagnosis.unsaved_settings import adapted_risk, adapted_step
+from gossamer.ops.diagnosis.window import Window
+from gossamer.ops.sampling.samples import SENTINEL
+
+NO_CONFIG: Final = "this server has refused CONFIG: use another user, its new name, or the provider's console"
+FAILED_START: Final = (
+    "If it exits again, the end of its log says why. For a damaged AOF or snapshot, copy its data directory, and "
+    "then run `gossamer check-aof FILE` or `gossamer check-rdb FILE`"
+)
+
+
+def amended(findings: list[Finding], window: Window) -> list[Finding]:
+    evidence, sample = window.evidence, window.latest
+
+    # availability.py, overload.py, logged_causes.py
+    if evidence.overloads is not None:
+        findings = [evidence.overloads.explained(each, sample) for each in findings]
+    findings = with_logs(findings, sample, evidence.hosts)
+    findings = [with_holders(each, evidence.connection_holders.get(each.where, "")) for each in findings]
+    for address, limit in evidence.file_limits.items():
+        findings = [with_file_limit(each, *limit) if each.where == address else each for each in findings]
+    findings = [
+        as_pause(each) if each.kind in ("down", "slow-answers") and each.where in evidence.paused else each
+        for each in causes_first(findings)
+    ]
+
+    # recovery/
+    findings = [replace(each, steps=tuple(map(with_failed_start, each.steps))) for each in findings]
+
+    # server_view.py
+    findings = [with_config_access(each, window) for each in findings]
+
+    # access.py
+    findings = [with_user_state(each, sample, evidence.users) for each in findings]
+
+    return findings
+
+
+def with_failed_start(step: Step) -> Step:
+    is_restart = step.phase == PROMOTE and re.fullmatch(r"Start \S+", step.text) and not step.loses
+    return replace(step, text=f"{step.text}. {FAILED_START}") if is_restart else step
+
+
+def with_config_access(alert: Finding, window: Window) -> Finding:
+    steps = [adapted_step(each, alert.where, window.latest.nodes) for each in alert.steps]
+    if alert.where in window.evidence.without_config:
+        steps = [
+            replace(step, text=f"{step.text} ({NO_CONFIG})")
+            if "config set" in str(step.command).lower()
+            else step
+            for step in steps
+        ]
+    return replace(alert, steps=tuple(steps))
+
+
+def legacy_risks(window: Window) -> list[Finding]:
+    evidence = window.evidence
+    nodes = [node for node in window.latest.nodes if node.fields and node.role != SENTINEL]
+    discovered = [node for node in nodes if node.system not in evidence.undiscovered]
+    evidence.sample, evidence.findings = window.latest, window.findings
+    risks = [*server_risks(nodes, evidence), *system_risks(discovered, evidence)]
+
+    risks += limit_risks(nodes, window)
+
+    systems = {node.address: node.system for node in window.latest.nodes}
+    found = []
+    for risk in (adapted_risk(each, nodes) for each in risks):
+        servers = tuple(risk.where.split(", "))
+        place = Place(systems.get(servers[0], servers[0]), servers)
+        steps = [Step(risk.remedy.removesuffix("."))]
+        found.append(
+            Finding(
+                risk.severity,
+                Kind(risk.kind, ""),
+                place,
+                risk.text,
+                risk.why,
+                who=risk.who,
+                steps=steps,
+                is_risk=True,
+                variant=re.sub(r"\d[\d,]*|s\b", "", risk.text),
+            )
+        )
+    return found

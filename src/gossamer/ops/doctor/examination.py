@@ -1,0 +1,146 @@
+"""`gossamer doctor`: finds current and future problems, and suggests remedies. Changes nothing.
+
+`collection.py` asks the servers, `ops/diagnosis/` turns the answers into findings, and `output.py` prints them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterable
+from dataclasses import dataclass, replace
+from typing import Final
+
+from gossamer.ops.admin.group_files import report_undeclared
+from gossamer.ops.common.advice import CommandPrinter
+from gossamer.ops.common.discovery import Connect, SeveralPrimaries
+from gossamer.ops.common.session import Session, stop_on
+from gossamer.ops.common.targets import Target
+from gossamer.ops.diagnosis.evaluator import Evaluator
+from gossamer.ops.diagnosis.finding import NOTICE, SEVERITIES, Finding
+from gossamer.ops.diagnosis.plan import plans_of
+from gossamer.ops.diagnosis.rules.availability import refuses_everyone
+from gossamer.ops.doctor.amendments import amended, legacy_risks
+from gossamer.ops.doctor.collection import Collection, collect_evidence
+from gossamer.ops.doctor.gaps import Gap, gaps
+from gossamer.ops.doctor.output import print_gaps, print_incidents, print_risks, summary
+from gossamer.ops.sampling.patience import connect_briefly
+from gossamer.ops.sampling.rows import quorum_text
+from gossamer.ops.sampling.samples import PRIMARY, SENTINEL, Sample
+from gossamer.ops.sampling.standby_view import statuses, summaries
+
+SAMPLE_INTERVAL_S: Final = 2.0  # from the first sample to the last
+UNHEALTHY: Final = 3
+
+
+@dataclass(frozen=True)
+class Examination:
+    """What the doctor has found, as of its last sample."""
+
+    sample: Sample
+    incidents: list[Finding]  # what is wrong now
+    risks: list[Finding]
+    gaps: list[Gap]
+
+    @property
+    def findings(self) -> list[Finding]:
+        """The incidents, and then the risks. A finding that several servers share names them all."""
+        return merged([*self.incidents, *self.risks])
+
+
+def run_doctor(
+    session: Session,
+    targets: list[Target],
+    ignored: Container[str] = (),
+    quiet: bool = False,
+    expects_standby: bool = False,
+) -> int:
+    def tell(text: str) -> None:
+        if session.output.isatty() and not quiet:
+            session.print_error(text)
+
+    with stop_on(SeveralPrimaries):
+        collection = gather(targets, expects_standby=expects_standby, tell=tell)
+    examination, printer = examine(collection, ignored), CommandPrinter(targets)
+    sample, findings = examination.sample, examination.findings
+    plans = plans_of(sample, examination.incidents, printer)
+    session.document["findings"] = [finding_document(finding, printer) for finding in findings]
+    session.document["plans"] = [plan.document() for plan in plans]
+    session.document["unchecked"] = [vars(gap) for gap in examination.gaps]
+    if sites := statuses(sample):
+        session.document["standby"] = sites
+    serious = [finding for finding in findings if finding.severity != NOTICE]
+    notices = [] if quiet else [each for each in examination.incidents if each.severity == NOTICE]
+    print_incidents(session, plans, notices, printer)
+    print_risks(session, [each for each in (serious if quiet else findings) if each.is_risk], printer)
+    if failure := failure_of(collection):
+        raise failure
+    if not quiet:
+        print_gaps(session, examination.gaps)
+        for node in sample.nodes:
+            if node.fields and node.role == PRIMARY and (quorum := quorum_text(node.status.quorum)):
+                session.print_line(f"Quorum of {node.address}: {quorum}")
+        for line in summaries(sample):
+            session.print_line(line)
+        report_undeclared(session, collection.evidence.files)
+        count = len({node.address for node in sample.nodes if node.role != SENTINEL})
+        session.print_line(summary(count, findings))
+    return UNHEALTHY if serious else 0
+
+
+def finding_document(finding: Finding, printer: CommandPrinter) -> dict[str, object]:
+    """A finding for JSON. Unlike an alert of the monitor, it always has a remedy."""
+    document = finding.document(printer)
+    if not finding.steps:
+        is_harmless = finding.severity == NOTICE
+        document["remedy"] = "No action is needed." if is_harmless else "Follow the plan for this system."
+    return document
+
+
+def failure_of(collection: Collection) -> Exception | None:
+    """Why no system could be examined. A server that refuses every client has been examined: that is its problem."""
+    evidence, sample = collection.evidence, collection.samples[-1]
+    is_overloaded = any(node.is_working or (node.fields and node.silent_s) for node in sample.nodes)
+    is_examined = evidence.paused or is_overloaded or any(map(refuses_everyone, sample.nodes))
+    if is_examined or len(evidence.undiscovered) < len(sample.systems):
+        return None
+    return next(iter(evidence.undiscovered.values()), None)
+
+
+def gather(
+    targets: list[Target],
+    connect: Connect = connect_briefly,
+    expects_standby: bool = False,
+    tell: Callable[[str], None] = lambda _: None,
+) -> Collection:
+    return collect_evidence(targets, connect, SAMPLE_INTERVAL_S, expects_standby, tell)
+
+
+def examine(collection: Collection, ignored: Container[str] = ()) -> Examination:
+    """Apply the rules to what was collected, and leave out the findings of the ignored kinds."""
+    evaluator = Evaluator(collection.evidence)
+    for sample in collection.samples:
+        incidents = evaluator.evaluate(sample)
+    evaluator.window.findings = amended(incidents, evaluator.window)  # TRANSITIONAL
+    incidents = list(evaluator.window.findings)  # TRANSITIONAL
+    unchecked = gaps(evaluator.window)
+    risks = legacy_risks(evaluator.window)  # TRANSITIONAL
+    risks = sorted([*risks, *evaluator.risks()], key=lambda each: SEVERITIES.index(each.severity))
+    return Examination(
+        collection.samples[-1],
+        [finding for finding in incidents if finding.kind not in ignored],
+        [finding for finding in risks if finding.kind not in ignored],
+        unchecked,
+    )
+
+
+def merged(findings: Iterable[Finding]) -> list[Finding]:
+    """Join the findings that are equal but for their servers."""
+    joined: dict[object, Finding] = {}
+    for finding in findings:
+        place = finding.place
+        scope = place.system if place.servers else place
+        key = (finding.severity, finding.kind, finding.text, finding.why, finding.who, finding.steps, scope)
+        if earlier := joined.get(key):
+            servers = tuple(dict.fromkeys((*earlier.place.servers, *place.servers)))
+            finding = replace(earlier, place=replace(place, servers=servers))
+        joined[key] = finding
+    return list(joined.values())

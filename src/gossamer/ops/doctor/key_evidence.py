@@ -1,0 +1,59 @@
+"""Surveys the keys of the few primaries on which the doctor has seen a symptom that a key can explain."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from gossamer.ops.common import runtime
+from gossamer.ops.common.channel import TIMED_OUT
+from gossamer.ops.common.client import Refused, Unreachable, text_of
+from gossamer.ops.common.discovery import as_list
+from gossamer.ops.diagnosis.acl_users import may_use_all_keys
+from gossamer.ops.diagnosis.rules.key_use import has_key_symptom
+from gossamer.ops.diagnosis.rules.memory import lacks_memory
+from gossamer.ops.diagnosis.server_view import Server
+from gossamer.ops.diagnosis.window import Window
+from gossamer.ops.sampling.key_survey import KEY_SURVEY, survey_fields
+from gossamer.ops.sampling.monitor import Monitor
+from gossamer.ops.sampling.monitor_link import MonitorLink
+from gossamer.ops.sampling.probes import REFUSAL
+from gossamer.ops.sampling.samples import PRIMARY, NodeSample, Sample
+
+SERVERS: Final = 3
+SURVEY_S: Final = 5.0
+SKIPPED: Final = REFUSAL + KEY_SURVEY.name
+
+
+def add_surveys(monitor: Monitor, first: Sample, last: Sample) -> None:
+    """They come after the last sample, so that no rule takes their requests for those of an application."""
+    window = Window()
+    window.add(first)
+    window.add(last)
+    servers = [Server(window, node) for node in last.nodes if node.fields and node.role == PRIMARY]
+    servers.sort(key=lambda server: -server.number("used_memory"))
+    links = {str(address): link for address, link in monitor.links.items()}
+    nodes = [each.node for each in servers if lacks_memory(each) or has_key_symptom(each)]
+    nodes = [node for node in nodes if node.address in links and node.info.known_key_count()]
+    futures = [monitor.pool.submit(survey, links[node.address], node) for node in nodes[:SERVERS]]
+    done = runtime.wait_for_futures(futures, SURVEY_S)
+    for node, future in zip(nodes, futures, strict=False):
+        node.fields.update(future.result() if future in done else {SKIPPED: TIMED_OUT})
+    for node in nodes[SERVERS:]:
+        node.fields[SKIPPED] = f"only the {SERVERS} largest servers with a symptom are examined"
+
+
+def survey(link: MonitorLink, node: NodeSample) -> dict[str, str]:
+    if not may_read_keys(link):
+        return {SKIPPED: "this user needs ~* +@read +select +acl|list for that"}
+    return survey_fields(link.connect, node)
+
+
+def may_read_keys(link: MonitorLink) -> bool:
+    """A denied request would be logged like that of an application."""
+    if link.access.user in ("", "default"):
+        return True
+    users: list[str] = []
+    with suppress(Refused, Unreachable), link.connect() as connection:  # reported as a missing right
+        users += map(text_of, as_list(connection.call("ACL", "LIST")))
+    return all(may_use_all_keys(users, link.access.user, command) for command in ("scan", "memory|usage"))

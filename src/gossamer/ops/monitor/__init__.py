@@ -1,1 +1,0 @@
-"""`gossamer stat`: sampling, alerts, metrics and the terminal view."""

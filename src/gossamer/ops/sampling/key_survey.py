@@ -1,0 +1,254 @@
+"""A bounded look at one server's keys, so that an alert can name one. Reads names, sizes and TTLs, but no values.
+
+Names have one character for each byte (Latin-1). Must not know when a survey is needed, or what its result means.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from gossamer.ops.common import runtime
+from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, pairs, text_of
+from gossamer.ops.common.discovery import as_list
+from gossamer.ops.sampling.probes import REFUSAL, RESULT, Probe
+from gossamer.ops.sampling.samples import NodeSample
+from gossamer.ops.sampling.slow_groups import prefix_of
+from gossamer.resp.reply_reader import ErrorReply
+
+DATABASES: Final = 4
+SAMPLED: Final = 500  # keys of any type, in each database
+SEARCHED: Final = 100  # further keys for each of SEARCHES
+SCAN_COUNT: Final = 500
+SCANS: Final = 400  # for each search
+SEARCH_S: Final = 0.7  # after this, each search gets only its first SCAN
+LARGE_SEARCH_S: Final = 1.5  # for the keys that the sample has missed
+LARGE_BYTES: Final = 1 << 20
+EXPLAINED_SHARE: Final = 0.6  # of the data's memory
+BATCH_KEYS: Final = 100
+KEPT: Final = 3  # of each sort
+NAME_MAX: Final = 200
+LENGTHS: Final = {"list": "LLEN", "stream": "XLEN", "zset": "ZCARD", "set": "SCARD", "hash": "HLEN"}
+SEARCHES: Final = (*(("TYPE", name) for name in LENGTHS), ("MATCH", "*[lL][oO][cC][kK]*"))
+LOCK: Final = re.compile(r"(?<![a-z])(locks?|mutex)(?![a-z])", re.IGNORECASE)
+# It takes several round trips on a connection of its own, so the monitor's rounds do not send it.
+KEY_SURVEY: Final = Probe("key_survey", "which keys cause a problem", lambda _: [], lambda _: None)
+
+
+class Key(NamedTuple):
+    database: int
+    name: str
+    type: str
+    size: int
+    has_ttl: bool
+    length: int = 0
+    idle_s: int = 0  # also 0 under an LFU policy
+
+
+class Prefix(NamedTuple):
+    """The figures are extrapolated from the sample."""
+
+    database: int
+    name: str
+    keys: int
+    size: int
+    without_ttl: int
+
+
+class Group(NamedTuple):
+    """A stream's consumer group. The last three fields are those of its oldest pending entry."""
+
+    database: int
+    stream: str
+    name: str
+    unread: int
+    pending: int
+    consumer: str = ""
+    idle_s: int = 0
+    deliveries: int = 0
+
+
+class Survey(NamedTuple):
+    """The largest first."""
+
+    keys: Sequence[Key] = ()
+    prefixes: Sequence[Prefix] = ()
+    groups: Sequence[Group] = ()
+    locks: Sequence[Key] = ()  # without a TTL
+
+
+def survey_of(node: NodeSample) -> Survey:
+    """Empty if there is none."""
+    keys, prefixes, groups, locks = KEY_SURVEY.result(node) or Survey()
+    return Survey(
+        [Key(*each) for each in keys], [Prefix(*each) for each in prefixes], [Group(*each) for each in groups],
+        [Key(*each) for each in locks],
+    )  # fmt: skip
+
+
+def survey_fields(connect: Callable[[], Connection], node: NodeSample) -> dict[str, str]:
+    """The result or the failure, as a field of a sample."""
+    try:
+        with connect() as connection:
+            survey = Surveyor(connection).run(
+                node.info.database_counts() or {}, node.number("used_memory_dataset") or 0
+            )
+    except Refused as refused:
+        return {REFUSAL + KEY_SURVEY.name: text_of(refused.error.message)}
+    except Unreachable as error:
+        return {REFUSAL + KEY_SURVEY.name: error.reason}
+    return {RESULT + KEY_SURVEY.name: json.dumps(survey, separators=(",", ":"))}
+
+
+class Surveyor:
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self.deadline = runtime.monotonic() + SEARCH_S
+        self.database = 0
+
+    def run(self, counts: dict[int, int], data_bytes: float = 0) -> Survey:
+        keys: list[Key] = []
+        prefixes: list[Prefix] = []
+        groups: list[Group] = []
+        locks: list[Key] = []
+        missing_bytes = data_bytes * EXPLAINED_SHARE
+        databases = sorted(sorted(counts, key=lambda each: -counts[each])[:DATABASES])
+        for database in databases:
+            self.select(database)
+            names = self.search([()], SAMPLED)
+            found = self.measure(names)
+            prefixes += prefixes_in(found, counts[database])
+            if usual := sorted(key.size for key in found)[:-1]:
+                missing_bytes -= sum(usual) / len(usual) * max(0, counts[database] - len(found))
+            if len(names) >= SAMPLED:
+                found += self.measure(sorted(set(self.search(SEARCHES, SEARCHED)) - set(names)))
+            missing_bytes -= sum(key.size for key in found)
+            found = sorted((key for key in found if len(key.name) <= NAME_MAX), key=lambda key: -key.size)
+            lists, streams = (
+                [key for key in found if key.type == name][:KEPT] for name in ("list", "stream")
+            )
+            keys += map(self.with_length, dict.fromkeys([*found[:KEPT], *lists, *streams]))
+            groups += [group for stream in streams for group in self.groups_of(stream)]
+            locks += [
+                key for key in found if key.type == "string" and not key.has_ttl and LOCK.search(key.name)
+            ]
+        if missing_bytes >= LARGE_BYTES:
+            keys += self.missed_keys(
+                [each for each in databases if counts[each] > SAMPLED], keys, missing_bytes
+            )
+        keys.sort(key=lambda key: -key.size)
+        prefixes.sort(key=lambda prefix: -prefix.size)
+        return Survey(keys, prefixes[:KEPT], groups, locks[:KEPT])
+
+    def select(self, database: int) -> None:
+        if database != self.database:
+            self.connection.call("SELECT", database)
+            self.database = database
+
+    def missed_keys(self, databases: Sequence[int], known: Sequence[Key], missing_bytes: float) -> list[Key]:
+        """Measure all keys, until large ones explain the missing memory or the time is over."""
+        deadline, seen = runtime.monotonic() + LARGE_SEARCH_S, {key[:2] for key in known}
+        found: list[Key] = []
+        for names in self.batches(databases):
+            sizes = self.connection.call_each([("MEMORY", "USAGE", name) for name in names])
+            large = [name for name, size in zip(names, sizes, strict=True) if count_in(size) >= LARGE_BYTES]
+            for key in self.measure(large):
+                if key[:2] not in seen and len(key.name) <= NAME_MAX:
+                    seen.add(key[:2])
+                    found.append(self.with_length(key))
+            if sum(key.size for key in found) >= missing_bytes or runtime.monotonic() > deadline:
+                break
+        return sorted(found, key=lambda key: -key.size)[:KEPT]
+
+    def batches(self, databases: Sequence[int]) -> Iterator[list[bytes]]:
+        for database in databases:
+            self.select(database)
+            cursor = b"0"
+            for _ in range(SCANS):
+                cursor, names = self.connection.scan(cursor, "COUNT", SCAN_COUNT)
+                yield from (names[at : at + BATCH_KEYS] for at in range(0, len(names), BATCH_KEYS))
+                if cursor == b"0":
+                    break
+
+    def search(self, filters: Sequence[tuple[str, ...]], wanted: int) -> list[bytes]:
+        """The filters take turns, so that one without matches leaves time for the others."""
+        cursors = dict.fromkeys(filters, b"0")
+        found: dict[tuple[str, ...], list[bytes]] = {each: [] for each in filters}
+        for _ in range(SCANS):
+            for each in list(cursors):
+                cursors[each], names = self.connection.scan(cursors[each], "COUNT", SCAN_COUNT, *each)
+                found[each] += names
+                if cursors[each] == b"0" or len(found[each]) >= wanted:
+                    del cursors[each]
+            if not cursors or runtime.monotonic() > self.deadline:
+                break
+        return [name for names in found.values() for name in names[:wanted]]
+
+    def measure(self, names: Sequence[bytes]) -> list[Key]:
+        """None of these commands changes a key's rank for eviction. The first key goes alone, as it may be denied."""
+        commands: tuple[tuple[Word, ...], ...] = (("TYPE",), ("MEMORY", "USAGE"), ("PTTL",))
+        replies = [self.connection.call(*command, name) for name in names[:1] for command in commands]
+        for at in range(1, len(names), BATCH_KEYS):
+            batch = names[at : at + BATCH_KEYS]
+            replies += self.connection.call_each([(*command, name) for name in batch for command in commands])
+            if isinstance(last := replies[-1], ErrorReply):
+                raise Refused(self.connection.address, last)
+        return [
+            Key(self.database, name.decode("latin-1"), text_of(kind), size, ttl != -1)
+            for name, kind, size, ttl in zip(names, replies[::3], replies[1::3], replies[2::3], strict=True)
+            if isinstance(size, int)
+        ]
+
+    def with_length(self, key: Key) -> Key:
+        if key.type not in LENGTHS:
+            return key
+        name = key.name.encode("latin-1")
+        idle_s, length = self.connection.call_each([("OBJECT", "IDLETIME", name), (LENGTHS[key.type], name)])
+        return key._replace(length=count_in(length), idle_s=count_in(idle_s))
+
+    def groups_of(self, stream: Key) -> list[Group]:
+        name = stream.name.encode("latin-1")
+        groups = [
+            Group(
+                self.database, stream.name, name_in(each.get("name")), count_in(each.get("lag")),
+                count_in(each.get("pending")),
+            )
+            for each in map(pairs, as_list(self.connection.call("XINFO", "GROUPS", name)))
+        ]  # fmt: skip
+        groups.sort(key=lambda group: -group.pending - group.unread)
+        return [self.with_oldest(group) if group.pending else group for group in groups[:KEPT]]
+
+    def with_oldest(self, group: Group) -> Group:
+        names = (name.encode("latin-1") for name in (group.stream, group.name))
+        match self.connection.call("XPENDING", *names, "-", "+", 1):
+            case [[_, bytes(consumer), int(idle_ms), int(deliveries)]]:
+                return group._replace(
+                    consumer=name_in(consumer), idle_s=idle_ms // 1000, deliveries=deliveries
+                )
+        return group
+
+
+def prefixes_in(sample: Sequence[Key], total: int) -> list[Prefix]:
+    by_prefix: dict[str, list[Key]] = {}
+    for key in sample:
+        by_prefix.setdefault(prefix_of(key.name[:NAME_MAX]), []).append(key)
+    scale, found = total / max(1, len(sample)), []
+    for name, keys in by_prefix.items():
+        if len(keys) > KEPT:
+            sizes = sorted(key.size for key in keys)
+            size = (sum(sizes[:-1]) + sizes[-2]) * scale  # one large key does not stand for others
+            lasting = sum(not key.has_ttl for key in keys)
+            found.append(
+                Prefix(keys[0].database, name, round(len(keys) * scale), round(size), round(lasting * scale))
+            )
+    return found
+
+
+def count_in(reply: Reply) -> int:
+    return reply if isinstance(reply, int) else 0
+
+
+def name_in(reply: Reply) -> str:
+    return reply.decode("latin-1") if isinstance(reply, bytes) else ""

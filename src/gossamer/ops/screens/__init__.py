@@ -1,0 +1,1 @@
+"""`gossamer stat`: rates, charts, the timeline, metrics and the terminal view."""

@@ -1,0 +1,43 @@
+"""Made-up fields of one server, and the alerts that they cause."""
+
+import json
+
+from gossamer.ops.sampling.key_survey import Survey
+from gossamer.ops.screens.readings import Readings
+from support.tools.made_samples import START, node, sample
+
+MB = 1 << 20
+FULL = {"used_memory": 20 * MB, "maxmemory": 10 * MB, "maxmemory_policy": "noeviction"}
+
+
+def reading_of(*states, peer=None):
+    readings = Readings()
+    for number, fields in enumerate(states):
+        peers = [node("b:1", shard=2, **peer)] if peer else []
+        reading = readings.add_sample(sample(2 * number, node(**fields), *peers))
+    return reading
+
+
+def alerts(*states, peer=None):
+    return {alert.kind: alert for alert in reading_of(*states, peer=peer).alerts}
+
+
+def settings(values):
+    return {"probe_all_settings": json.dumps({name: str(value) for name, value in values.items()})}
+
+
+def calls(command, count, usec=0, failed=0):
+    return {f"cmdstat_{command}": f"calls={count},usec={usec},rejected_calls=0,failed_calls={failed}"}
+
+
+def failing(command, code="ERR"):
+    return calls(command, 5, failed=5) | {f"errorstat_{code}": "count=5"}
+
+
+def surveyed(**parts):
+    return {"probe_key_survey": json.dumps(Survey(**parts))}
+
+
+def denied(reason):
+    entry = [reason, "x", "web", True, "auth", "c:9", 4, START - 5, START]
+    return {"probe_acl_log": json.dumps([entry])}
