@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING
-from gossamer.ops.doctor.examination import Evidence, Finding, examine
+from gossamer.ops.diagnosis.evidence import Evidence
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding
+from gossamer.ops.doctor.collection import Collection
+from gossamer.ops.doctor.examination import examine
 from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample, Sample, SystemSample
-from gossamer.ops.screens.readings import Readings
 
 MB = 1 << 20
 SETTINGS = {"save": "3600 1", "appendonly": "no", "bind": "* -::*", "protected-mode": "no"}
@@ -31,15 +32,14 @@ def findings(
     written_bytes: float = 0.0,
     is_open: bool = False,
 ) -> dict[str, Finding]:
-    reading = Readings().add_sample(Sample(1.0, [SystemSample("s", kind)], list(nodes)))
+    sample = Sample(1.0, [SystemSample("s", kind)], list(nodes))
     addresses = [found.address for found in nodes]
     evidence = Evidence(
-        reading,
-        {address: SETTINGS | (settings or {}) for address in addresses},
-        {address: written_bytes for address in addresses},
-        addresses if is_open else [],
+        settings={address: SETTINGS | (settings or {}) for address in addresses},
+        written_bytes={address: written_bytes for address in addresses},
+        passwordless=addresses if is_open else [],
     )
-    return {finding.kind: finding for finding in examine(evidence)}
+    return {finding.kind: finding for finding in examine(Collection([sample], evidence)).findings}
 
 
 def test_a_healthy_system_has_no_findings() -> None:
@@ -112,8 +112,12 @@ def on_nodes(machines: str, members: int = 0) -> dict[str, Finding]:
         for n, each in enumerate(nodes)
         if machines[n] != "?"
     }
-    reading = Readings().add_sample(Sample(1.0, [SystemSample("s", "sentinel")], nodes))
-    return {each.kind: each for each in examine(Evidence(reading, settings)) if "same-host" in each.kind}
+    sample = Sample(1.0, [SystemSample("s", "sentinel")], nodes)
+    return {
+        each.kind: each
+        for each in examine(Collection([sample], Evidence(settings))).findings
+        if "same-host" in each.kind
+    }
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ from contextlib import closing
 import pytest
 
 from gossamer.ops.common.targets import Access, Address, Target, Tls
+from gossamer.ops.diagnosis.rules.certificates import DAY_S
 from gossamer.ops.sampling import certificates
 from gossamer.ops.sampling.monitor import Monitor
 from gossamer.ops.screens.metrics import exposition
@@ -13,7 +14,7 @@ from support.network.certificates import make_certificates, openssl
 from support.servers import ServerProcess, free_port, wait_until
 from support.tools.made_samples import START, down, node, sample
 
-DAY_S = certificates.DAY_S
+DAY_S = DAY_S
 
 
 def alerts_of(server):

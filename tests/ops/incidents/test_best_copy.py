@@ -8,8 +8,8 @@ import re
 
 import pytest
 
+from gossamer.ops.diagnosis.finding import SAVE_FIRST
 from gossamer.ops.diagnosis.plan import plans_of
-from gossamer.ops.diagnosis.steps import SAVE_FIRST
 from gossamer.ops.sampling.cluster_views import ClusterView
 from gossamer.ops.sampling.samples import REPLICA, SENTINEL
 from gossamer.ops.screens.readings import Readings

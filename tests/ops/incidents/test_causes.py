@@ -8,15 +8,14 @@ import time
 import pytest
 
 from gossamer.ops.diagnosis.rules.limit_risks import with_user_state
-from gossamer.ops.diagnosis.rules.logged_causes import with_logs
-from gossamer.ops.doctor.collection import Evidence
-from gossamer.ops.doctor.examination import with_evidence
+from gossamer.ops.doctor.collection import Collection
+from gossamer.ops.doctor.examination import examine
 from gossamer.ops.sampling import local_host
 from gossamer.ops.sampling.key_survey import Prefix
 from gossamer.ops.sampling.local_host import HostFacts, LogLine
 from gossamer.ops.sampling.samples import REPLICA, SENTINEL
 from gossamer.ops.screens.readings import Readings
-from support.tools.made_fields import FULL, alerts, calls, denied, reading_of, settings, surveyed
+from support.tools.made_fields import FULL, alerts, calls, denied, examined, reading_of, settings, surveyed
 from support.tools.made_samples import START, down, node, sample
 
 OVERFLOWS = "client_output_buffer_limit_disconnections"
@@ -26,7 +25,7 @@ CLOSED = "Client id=5 addr=10.0.0.7:9 flags=P omem=200 cmd=subscribe closed for 
 
 def logged(fields, *lines, age_s=1, fault=""):
     facts = HostFacts([LogLine(START - age_s, each) for each in lines], fault)
-    (alert,) = with_logs(reading_of(fields), {"a:1": facts}) or [None]
+    (alert,) = examined(fields, hosts={"a:1": facts}).incidents or [None]
     return alert
 
 
@@ -167,4 +166,4 @@ def test_a_granted_right_is_not_asked_for_again(rules, severity):
 
 def test_the_plan_says_what_to_do_if_a_server_does_not_start():
     reading = Readings().add_sample(sample(0, down()))
-    assert "check-aof" in with_evidence(reading.alerts[0], Evidence(reading)).remedy()
+    assert "check-aof" in examine(Collection([reading.sample])).incidents[0].remedy()

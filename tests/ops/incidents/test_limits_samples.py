@@ -3,7 +3,9 @@
 import pytest
 
 from gossamer.ops.diagnosis.rules.costly_counts import COSTS
-from gossamer.ops.diagnosis.rules.limit_risks import limit_risks, with_user_state
+from gossamer.ops.diagnosis.rules.limit_risks import with_user_state
+from gossamer.ops.doctor.collection import Collection
+from gossamer.ops.doctor.examination import examine
 from gossamer.ops.sampling.key_survey import Group, Key, prefixes_in
 from support.tools.made_fields import FULL, MB, alerts, calls, denied, failing, reading_of, settings, surveyed
 from support.tools.made_samples import START
@@ -127,7 +129,7 @@ def test_an_incident_is_told_from_what_resembles_it(fields, expected):
 )
 def test_a_limit_is_a_risk(fields, kind):
     reading = reading_of(fields)
-    assert [each.kind for each in limit_risks(reading.sample.nodes, reading)] == [kind]
+    assert [each.kind for each in examine(Collection([reading.sample])).risks].count(kind) == 1
 
 
 def test_a_denied_user_is_compared_with_that_of_another_server():

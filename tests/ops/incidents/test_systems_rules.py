@@ -3,10 +3,10 @@
 import json
 
 import pytest
-from gossamer.ops.diagnosis.system_rules import KINDS
 
 from gossamer.ops.common.discovery import System, parse_nodes, shards_of
 from gossamer.ops.common.targets import Address, parse_target
+from gossamer.ops.diagnosis.registry import KINDS
 from gossamer.ops.sampling.followed import Answer, FollowedSystem
 from gossamer.ops.sampling.samples import REPLICA, SENTINEL, Sample
 from gossamer.ops.screens.readings import Readings

@@ -2,6 +2,9 @@
 
 import json
 
+from gossamer.ops.diagnosis.evidence import Evidence
+from gossamer.ops.doctor.collection import Collection
+from gossamer.ops.doctor.examination import examine
 from gossamer.ops.sampling.key_survey import Survey
 from gossamer.ops.screens.readings import Readings
 from support.tools.made_samples import START, node, sample
@@ -16,6 +19,15 @@ def reading_of(*states, peer=None):
         peers = [node("b:1", shard=2, **peer)] if peer else []
         reading = readings.add_sample(sample(2 * number, node(**fields), *peers))
     return reading
+
+
+def examined(*states, peer=None, **evidence):
+    """What the doctor makes of these states of the server a:1, with further evidence."""
+    samples = [
+        sample(2 * number, node(**fields), *([node("b:1", shard=2, **peer)] if peer else []))
+        for number, fields in enumerate(states)
+    ]
+    return examine(Collection(samples, Evidence(**evidence)))
 
 
 def alerts(*states, peer=None):
