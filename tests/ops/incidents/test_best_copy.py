@@ -21,7 +21,7 @@ from support.tools.data_path import at, do
 from support.tools.incidents import examination, in_step
 from support.tools.made_samples import down, node, sample
 from support.tools.manager import run_tool
-from support.tools.plans import Operator
+from support.tools.plans import ProcessOperator
 from support.tools.system_incidents import GOSSAMER, QUICK, REDIS, VALKEY, mainly_on, replicated
 
 KEYS = 500
@@ -64,7 +64,7 @@ def check_keys(*servers):
 def check_one_failover(plans, servers, sentinels=(), by_hand=None):
     [plan] = plans
     assert len(plan["causes"]) == 1 and [each.split()[1] for each in commands_of(plans)] == ["failover"], plan
-    Operator([*servers, *sentinels], by_hand).follow(plans)
+    ProcessOperator([*servers, *sentinels], by_hand).follow(plans)
     check_keys(*servers)
 
 
@@ -102,8 +102,8 @@ def test_a_replica_that_lost_its_link_earlier_does_not_replace_better_files(stac
     fill(primary)
     do(primary, "SAVE")
     kill(primary, replica)
-    operator = Operator([primary, replica])
-    operator.has_newer_files = True
+    operator = ProcessOperator([primary, replica])
+    operator.true_conditions.add("newer-files")
     operator.follow(plans_at_once(at(replica)))
     check_keys(primary, replica)
 
@@ -182,7 +182,7 @@ def test_a_repaired_login_does_not_empty_the_replica(stack, product, has_disk):
     findings, plans = [], []
     wait_until(has_finding)
     assert [step["number"] for step in plans[0]["steps"] if step["command"].endswith(" SAVE")] == [1], plans
-    Operator([primary, replica], values={"PASSWORD": "new"}).follow(plans)
+    ProcessOperator([primary, replica], values={"PASSWORD": "new"}).follow(plans)
     check_keys(primary, replica)
     assert all(each["remedy"].startswith((SAVE_FIRST, "Save the data")) for each in findings), findings
 
@@ -197,7 +197,7 @@ def test_a_replica_that_awaits_an_older_snapshot_is_detached(stack, product):
     primary.start()
     primary.wait_for_info(connected_slaves=1)
     ends_delay = {"a replica of": lambda: do(primary, "CONFIG SET repl-diskless-sync-delay 0")}
-    Operator([primary, replica], ends_delay).follow(plans_at_once(at(primary)))
+    ProcessOperator([primary, replica], ends_delay).follow(plans_at_once(at(primary)))
     check_keys(primary, replica)
 
 
@@ -211,7 +211,7 @@ def test_a_replica_that_its_guard_has_kept_is_not_overwritten(stack, product, gu
     primary.arguments += ["--safe-start-guard", guards_primary]
     primary.start()
     wait_until(lambda: "master_sync_refused" in replica.info() or "outdated" in primary.info().values())
-    Operator([primary, replica]).follow(plans_at_once(at(replica)))
+    ProcessOperator([primary, replica]).follow(plans_at_once(at(replica)))
     check_keys(primary, replica)
 
 

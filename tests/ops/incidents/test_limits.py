@@ -16,7 +16,7 @@ from support.network.certificates import make_certificates
 from support.servers import free_port, wait_until
 from support.tools.incidents import check_incident, in_step
 from support.tools.manager import run_tool
-from support.tools.plans import Operator
+from support.tools.plans import ProcessOperator
 from support.tools.scenes import MB, REDIS, VALKEY, Catalogue, Scene
 from support.wire import WireClient
 
@@ -363,7 +363,7 @@ def test_keys_are_read_only_for_a_symptom_and_with_the_right():
         assert b"cmdstat_scan" not in scene.do("INFO", "commandstats") and not scene.do("ACL", "LOG")
         scene.do("ACL", "SETUSER", "ops", "~*")
         assert "string report" in findings(scene)["memory"]["why"]
-        Operator().follow(document["plans"])
+        ProcessOperator().follow(document["plans"])
         assert not scene.gets("OOM", "SET", "order", 1)
 
 
@@ -377,7 +377,7 @@ def test_the_monitor_names_the_key_and_restores_a_lowered_limit():
         readings.add_sample(monitor.poll())
         scene.set(maxmemory="2mb")
         wait_until(lambda: "string report" in str(readings.add_sample(monitor.poll()).alerts))
-        Operator().follow([plan.document() for plan in readings.add_sample(monitor.poll()).plans])
+        ProcessOperator().follow([plan.document() for plan in readings.add_sample(monitor.poll()).plans])
         assert scene.number("maxmemory") == 300 * MB and b"cmdstat_scan:calls=1," in scene.do(
             "INFO", "commandstats"
         )

@@ -8,7 +8,7 @@ from support.servers import ServerProcess, wait_until
 from support.tools.data_path import at, data, do
 from support.tools.incidents import in_step
 from support.tools.manager import run_tool
-from support.tools.plans import Operator
+from support.tools.plans import ProcessOperator
 
 PEERS = ("redis-server-6.2", "redis-server-8.8", "valkey-server-9")
 pytestmark = [
@@ -30,7 +30,9 @@ def steps_for(kind, server):
 
 def follow(steps, server):
     """The conditional steps concern the application."""
-    Operator([server]).follow([{"steps": [step for step in steps if not step["text"].startswith("If ")]}])
+    ProcessOperator([server]).follow(
+        [{"steps": [step for step in steps if not step["text"].startswith("If ")]}]
+    )
 
 
 @pytest.mark.sample(3)

@@ -13,7 +13,7 @@ from support.systems.clusters import ClusterOfProcesses
 from support.timeouts import PATIENT_MS
 from support.tools.data_path import at, do
 from support.tools.incidents import Incident, check_healthy, check_incident, diagnose, examination, repeating
-from support.tools.plans import Operator
+from support.tools.plans import ProcessOperator
 from support.tools.system_incidents import (
     NO_RETRIES,
     QUICK,
@@ -232,7 +232,7 @@ def test_the_primaries_that_run_are_no_majority(stack, product):
     wait_until(is_hurt)
     _, (found, *_), plans = examination([at(cluster.nodes[2])])
     assert found["kind"] == "failover-blocked" and "only 1 of 3" in found["why"], found
-    Operator(cluster.nodes).follow(plans)
+    ProcessOperator(cluster.nodes).follow(plans)
     assert cluster.nodes[3].value("DBSIZE") == 1
     wait_until(lambda: not is_hurt())
 

@@ -11,7 +11,7 @@ from support.systems.sentinels import DOWN_AFTER_MS, NAME, SentinelGroup
 from support.timeouts import PATIENT_MS
 from support.tools.data_path import at, do
 from support.tools.incidents import Incident, check_healthy, check_incident, diagnose, examination
-from support.tools.plans import Operator
+from support.tools.plans import ProcessOperator
 from support.tools.system_incidents import (
     NO_RETRIES,
     QUICK,
@@ -209,7 +209,7 @@ def test_a_replica_refuses_its_promotion(stack, product, arguments, named):
     wait_until(lambda: "errorstat_EXECABORT" in group.servers[1].info())
     _, (found, *_), plans = examination(target(group))
     assert found["kind"] == "sentinel-commands" and named in found["why"], found
-    Operator(values={"COMMAND": "CONFIG", "NEW-NAME": "HIDDEN"}).follow(plans)
+    ProcessOperator(values={"COMMAND": "CONFIG", "NEW-NAME": "HIDDEN"}).follow(plans)
     assert group.servers[1].value("ACL", "DRYRUN", "default", "SLAVEOF", "NO", "ONE") == b"OK"
 
 

@@ -9,7 +9,7 @@ from unittest import mock
 
 from support.servers import wait_until
 from support.tools.manager import run_tool
-from support.tools.plans import Operator
+from support.tools.plans import ProcessOperator
 
 
 @dataclass
@@ -21,7 +21,8 @@ class Incident:
     kind: str  # of the first finding
     names: Sequence[str] = ()  # what that finding must name: the command, key, user, client or setting
     values: dict[str, str] = field(default_factory=dict)  # for what the operator fills in, such as PASSWORD
-    # For each step that is no command: some of its words, and what the operator does. One step can be a pair.
+    # For each step that is no command: the name of its task, action or condition, and what the operator does.
+    # One step can be a pair.
     by_hand: dict[str, Callable[[], object]] | tuple[str, Callable[[], object]] | None = None
     servers: Sequence[object] = ()  # those that the plan may start, stop or copy
     keys: int | None = None  # how many must remain, if not all that the best copies had
@@ -87,7 +88,7 @@ def check_incident(incident, running=repeating):
     assert status == 3 and findings[0]["kind"] == incident.kind, findings
     text = " ".join(findings[0][part] for part in ("where", "text", "why", "who"))
     assert all(name in text for name in incident.names) and findings[0]["since"], findings[0]
-    Operator(incident.servers, incident.by_hand, incident.values).follow(plans)
+    ProcessOperator(incident.servers, incident.by_hand, incident.values).follow(plans)
     wait_until(lambda: not incident.is_hurt())
     with running(incident.is_hurt):
         _, findings, after = examination(incident.arguments)

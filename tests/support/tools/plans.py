@@ -1,9 +1,7 @@
-"""Follows a plan of `gossamer doctor` as an operator does. A step that it cannot perform fails the test."""
+"""Follows a plan of `gossamer doctor` on real processes. A step that it cannot perform fails the test."""
 
 import contextlib
 import io
-import re
-import shlex
 import shutil
 import tempfile
 from pathlib import Path
@@ -12,9 +10,9 @@ from unittest import mock
 from gossamer.cli.main import main
 from support.servers import wait_until
 from support.systems.sentinels import read_from
+from support.tools.operator import Operator, shell_words
 
 DEFAULT_SAVES = ["--save", "3600 1 300 100 60 10000"]
-PORT = r"[\d.]+:(\d+)"
 
 
 class Ways:
@@ -53,80 +51,102 @@ def reports(server, text):
     return is_running(server) and text in read_from(server, "INFO").raw
 
 
-class Operator:
-    """`by_hand` maps words of a step to what the operator does then. `values` replace words such as PASSWORD."""
+class ProcessOperator(Operator):
+    """Follows plans on real processes.
+
+    `by_hand` says what the operator does at a step, by the name of its task, action or condition. That replaces an
+    action, and precedes a command. `values` has the shell's variables, and replaces words such as SIZE.
+    """
 
     def __init__(self, servers=(), by_hand=None, values=None):
-        self.servers = {str(server.port): server for server in servers}
+        self.servers = {server.port: server for server in servers}
         self.by_hand = dict([by_hand] if isinstance(by_hand, tuple) else by_hand or {})
         self.values = dict(values or {})
-        self.has_newer_files = False  # a dead primary has outlived the link of its replica
-        self.done = []
+        self.true_conditions = set()  # of those that do not hold unless a test says so
 
     def follow(self, plans):
         steps = [step for plan in plans for step in chosen_steps(plan)]
         assert steps, plans
         with tempfile.TemporaryDirectory() as self.directory:
-            for step in steps:
-                if not (files := re.match(f"If {PORT} still wrote data .* after {PORT} lost", step["text"])):
-                    self.perform(step)
-                elif self.has_newer_files:
-                    primary, replica = (self.servers[port] for port in files.groups())
-                    assert replica.value("SAVE") == b"OK"
-                    self.copy_snapshot(replica, "saved.rdb")
-                    primary.start()
-                    return
-                self.done.append(step)
+            all(map(self.perform, steps))
 
     def perform(self, step):
-        actions = [action for words, action in self.by_hand.items() if words in step["text"]]
-        for action in actions:
-            action()
-        if step["command"]:
-            self.type(step["command"])
-        elif not actions:
-            self.perform_regular(step["text"])
+        action, condition = step["action"] or {}, step["condition"] or {}
+        names = (action.get("task"), action.get("name"), condition.get("name"))
+        own = [self.by_hand[name] for name in names if name in self.by_hand][:1]
+        own = own or [work for words, work in self.by_hand.items() if words in step["text"]]  # TRANSITIONAL
+        for work in own:
+            work()
+        return super().perform(step) if step["command"] or not own else True
 
     def type(self, command):
-        program, *words = (self.values.get(word, word) for word in shlex.split(command))
-        assert program == "gossamer", command
+        words = shell_words(command, self.values)
         status, output = run_typed(words)
         # The step says that the keys which the primary has are reported, and stay as they are.
         has_kept_keys = words[0] == "restore" and "--keys" in words and b"in conflict" in output
         assert status == 0 or has_kept_keys, (command, output)
+        return True
 
-    def perform_regular(self, text):
-        if re.match(f"If {PORT} has a running replica that has not answered", text) and self.servers:
-            assert all(each.answers() for each in self.servers.values() if is_running(each))
-            return None
-        for pattern, action in {
-            f"Stop {PORT}": self.stop,
-            f"Start {PORT}(?: as a replica of {PORT})?": self.start,
-            f"Copy the data directory of {PORT}": self.copy_directory,
-            rf"Copy the RDB file of {PORT} to (\S+\.rdb)": self.copy_snapshot,
-            f"Wait until {PORT} is replaced": self.wait_until_replaced,
-            f"Wait until {PORT} is in sync": lambda server: server.wait_for_info(master_link_status="up"),
-        }.items():
-            if (found := re.match(pattern, text)) and found[1] in self.servers:
-                return action(self.servers[found[1]], *found.groups()[1:])
-        raise AssertionError(f"The test cannot perform this step: {text}")
+    def server_at(self, address):
+        port = int(address.rpartition(":")[2])
+        assert port in self.servers, f"the test has not given the operator the server {address}"
+        return self.servers[port]
 
-    def stop(self, server):
-        if is_running(server):
+    # -- conditions -----------------------------------------------------------------------------------------
+
+    def holds_newer_files(self, *_):
+        return "newer-files" in self.true_conditions
+
+    def holds_start_fails(self, *_):
+        return "start-fails" in self.true_conditions
+
+    def holds_has_backup(self, *_):
+        return "has-backup" in self.true_conditions
+
+    def holds_unseen_replica(self, *_):
+        assert self.servers and all(each.answers() for each in self.servers.values() if is_running(each))
+        return False
+
+    # -- actions --------------------------------------------------------------------------------------------
+
+    def task(self, task, server):
+        raise AssertionError(f"the test does not say how to do the task {task}")
+
+    def add_replicas(self, server):
+        raise AssertionError(f"the test does not say how to add replicas to {server}")
+
+    def run_doctor(self):
+        return False
+
+    def stop(self, servers):
+        for server in filter(is_running, map(self.server_at, servers)):
             server.crash()
 
-    def start(self, server, primary_port):
-        if primary_port:
-            server.arguments += ["--replicaof", "127.0.0.1", primary_port]
-        if not is_running(server):
-            server.start()
+    def start(self, servers, replica_of, is_empty):
+        assert not is_empty, "only the simulator's operator replaces data directories"
+        for server in map(self.server_at, servers):
+            if replica_of:
+                server.arguments += ["--replicaof", *replica_of.rsplit(":", 1)]
+            if not is_running(server):
+                server.start()
 
     def copy_directory(self, server):
-        shutil.copytree(server.directory, Path(self.directory, str(server.port)))
+        source = self.server_at(server)
+        shutil.copytree(source.directory, tempfile.mkdtemp(dir=self.directory), dirs_exist_ok=True)
 
-    def copy_snapshot(self, server, name):
-        self.values[name] = str(shutil.copy(server.directory / "dump.rdb", Path(self.directory, name)))
+    def copy_snapshot(self, server, file):
+        snapshot = self.server_at(server).directory / "dump.rdb"
+        self.values[file] = str(shutil.copy(snapshot, Path(self.directory, file)))
 
-    def wait_until_replaced(self, old):
-        following = b"master_port:%d\r\n" % old.port
+    def edit_configuration(self, server, directive, value):
+        if directive:
+            self.server_at(server).arguments += [f"--{directive}", self.values.get(value, value)]
+        else:
+            assert self.server_at(server).value("CONFIG", "REWRITE") == b"OK"
+
+    def await_failover(self, server):
+        following = b"master_port:%d\r\n" % self.server_at(server).port
         wait_until(lambda: not any(reports(each, following) for each in self.servers.values()))
+
+    def await_sync(self, server):
+        self.server_at(server).wait_for_info(master_link_status="up")
