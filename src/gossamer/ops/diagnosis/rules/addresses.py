@@ -8,13 +8,21 @@ from typing import Final
 from gossamer.base.peers import is_name
 from gossamer.ops.common.commands import cli_command
 from gossamer.ops.common.discovery import OTHER_SERVER
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Place
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.replica_links import unreachable
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import PREVENT, SAVE, VERIFY, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, host_and_port, listed
 from gossamer.ops.sampling.samples import DEAD, MISADDRESSED, PRIMARY, UNKNOWN, NodeSample
+
+ANNOUNCED: Final = Kind(
+    "announced",
+    "The cluster, the Sentinels or a replica name an address that does not answer, although its server "
+    "runs. Or an unrelated server answers at the address of a member.",
+    replaces=("down",),
+)
+
 
 CONSEQUENCES: Final = ("cluster-down", "redirects")
 AGAIN: Final = "the doctor again with the present addresses of all nodes, for the CLUSTER MEET of each"

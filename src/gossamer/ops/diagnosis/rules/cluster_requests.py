@@ -8,12 +8,21 @@ from typing import Final
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import tool_command
 from gossamer.ops.diagnosis.best_copy import may_have_keys
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Place
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.clusters import earlier_views, is_moving_slots
 from gossamer.ops.diagnosis.steps import PREVENT, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, listed
 from gossamer.ops.sampling.samples import NodeSample
+
+OPEN_SLOTS: Final = Kind(
+    "open-slots", "A slot migration was interrupted: the slot is still open, but no key is moving."
+)
+RESHARDING: Final = Kind("resharding", "Slots are being moved.")
+REDIRECTS: Final = Kind("redirects", "A node keeps answering `MOVED`, although no slot has moved.")
+CROSSSLOT: Final = Kind("crossslot", "Commands fail with `CROSSSLOT`.")
+HOT_SHARD: Final = Kind("hot-shard", "One primary runs far more commands than the others.")
+
 
 REDIRECTS_MIN: Final = 10
 REDIRECTS_MIN_SHARE: Final = 0.01

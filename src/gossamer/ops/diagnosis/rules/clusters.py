@@ -9,7 +9,7 @@ from typing import Final
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import cli_command, tool_command
 from gossamer.ops.common.discovery import SLOTS
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Place
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.recovery.role_steps import saving
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.departed_nodes import alone_with_keys, has_left, lost_identity, lost_owners
@@ -22,6 +22,17 @@ from gossamer.ops.sampling.samples import MISADDRESSED, PRIMARY, SLOW, NodeSampl
 from gossamer.ops.topology.successor import (
     NO_FAILOVER,
 )
+
+FAILOVER_BLOCKED: Final = Kind(
+    "failover-blocked", "A primary is down, and its Sentinels or its cluster do not replace it."
+)
+CLUSTER_DOWN: Final = Kind("cluster-down", "Nodes refuse commands with `CLUSTERDOWN`.")
+CLUSTER_BUS: Final = Kind("cluster-bus", "A node answers clients, but not the pings of other nodes.")
+GHOST_NODES: Final = Kind(
+    "ghost-nodes",
+    "The cluster still lists nodes that have no address, for example because empty nodes have replaced them.",
+)
+
 
 SILENT_BUS_S: Final = 4.0
 STALLED_MS: Final = 2000  # a node that answers us this late is late on the bus too

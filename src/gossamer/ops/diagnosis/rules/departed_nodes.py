@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import (
@@ -10,13 +11,20 @@ from gossamer.ops.common.commands import (
     tool_command,
 )
 from gossamer.ops.diagnosis.best_copy import may_have_keys
-from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Place
+from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.recovery.role_steps import saving
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.steps import REJOIN, SAVE, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, host_and_port, listed, on_each
 from gossamer.ops.sampling.cluster_views import cluster_view
 from gossamer.ops.sampling.samples import NodeSample
+
+UNCOVERED_SLOTS: Final = Kind("slots", "Some slots have no owner, or their owner has lost its `nodes.conf`.")
+CLUSTER_VIEWS: Final = Kind(
+    "cluster-views",
+    "A node does not know another, a listed node was reset or has joined another cluster, or the nodes "
+    "disagree about the owner of a slot.",
+)
 
 
 def has_left(node: NodeSample) -> bool:

@@ -14,7 +14,7 @@ from gossamer.ops.common.commands import (
 )
 from gossamer.ops.common.group_links import BrokenLink, broken_links, survives_failure
 from gossamer.ops.diagnosis.best_copy import may_have_keys
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Place
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.recovery import quorum_conflicts
 from gossamer.ops.diagnosis.recovery.quorum_steps import Membership, address_of
 from gossamer.ops.diagnosis.recovery.role_steps import awaiting, copying_files, relinking, saving
@@ -24,6 +24,27 @@ from gossamer.ops.diagnosis.steps import REJOIN, SAVE, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, in_file, listed
 from gossamer.ops.sampling.cluster_views import cluster_view
 from gossamer.ops.sampling.samples import NodeSample
+
+QUORUM_LOST: Final = Kind("quorum-lost", "The primary has lost its majority, and refuses reads and writes.")
+QUORUM_AT_RISK: Final = Kind("quorum-at-risk", "One more failure would stop writes.")
+QUORUM_ABSENT: Final = Kind("quorum-absent", "A member of a quorum is missing.")
+QUORUM_LAG: Final = Kind("quorum-lag", "Writes wait long to be committed.")
+QUORUM_PENDING: Final = Kind(
+    "quorum-pending", "The quorum has not formed yet, so a failover can still lose writes."
+)
+QUORUM_CONFLICT: Final = Kind(
+    "quorum-conflict", "The primary conflicts with the quorum that its replicas belong to."
+)
+QUORUM_REFUSED: Final = Kind("quorum-refused", "A replica cannot take part in its primary's quorum.")
+QUORUM_ISOLATED: Final = Kind(
+    "quorum-isolated",
+    "A member is cut off from its [group](groups.md), or cannot forward its clients to the primary.",
+)
+GROUP_UNREACHABLE: Final = Kind(
+    "group-unreachable",
+    "A member of a group cannot open a new connection to another that is running, so an election may fail.",
+)
+
 
 COMMIT_LAG_MS: Final = 1000
 NOT_FORWARDED: Final = "clients cannot be forwarded"

@@ -12,7 +12,7 @@ from gossamer.ops.common.discovery import HELLO_CHANNEL
 from gossamer.ops.diagnosis.best_copy import (
     successor_among,
 )
-from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Place
+from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.recovery.role_steps import (
     bringing_back,
     possibly_running,
@@ -40,6 +40,26 @@ from gossamer.ops.sampling.sentinel_views import (
     sentinel_view,
 )
 from gossamer.ops.topology.successor import NO_PRIORITY
+
+TILT: Final = Kind("tilt", "A Sentinel is in TILT mode.")
+SENTINEL_NAME: Final = Kind("sentinel-name", "A Sentinel does not know the primary's name.")
+SENTINEL_PRIMARY: Final = Kind(
+    "sentinel-primary", "Sentinels name a replica or a dead server, or disagree about the primary."
+)
+SENTINEL_DOWN: Final = Kind(
+    "sentinel-down", "Sentinels flag the primary as down, although it answers this tool."
+)
+SENTINEL_LOGIN: Final = Kind("sentinel-login", "Sentinels cannot log in to the servers, or to each other.")
+SENTINEL_COMMANDS: Final = Kind(
+    "sentinel-commands",
+    "The servers deny or have renamed a command that Sentinels need. If only a promotion needs the "
+    "command, this shows only after a failover has tried it.",
+)
+NO_SENTINEL_QUORUM: Final = Kind(
+    "no-quorum", "Too few Sentinels are reachable to agree on a failover, or they share one ID."
+)
+NO_CANDIDATE: Final = Kind("no-candidate", "The Sentinels could promote none of the replicas.")
+
 
 FAILOVER_S: Final = 10.0  # Sentinels that agree need a second or two
 LINK_DOWN_PERIODS: Final = 10  # of down-after-milliseconds: after that, a replica is too stale to be promoted
