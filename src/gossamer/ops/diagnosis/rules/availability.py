@@ -10,7 +10,7 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.commands import cli_command, file_command
 from gossamer.ops.common.console import printable
-from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Place
+from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.rules.clients import DEFAULT_MAXCLIENTS, PROTECTED_STEPS, raising_file_limit
 from gossamer.ops.diagnosis.rules.latency import advice, costliest, culprit
@@ -22,7 +22,16 @@ from gossamer.ops.sampling.client_list import clients_of
 from gossamer.ops.sampling.local_host import RESERVED_FILES
 from gossamer.ops.sampling.samples import PRIMARY, SLOW, UNKNOWN, NodeSample, Sample
 
-KINDS: Final = ("busy-script", "protected-mode", "loading", "paused", "slow-answers")
+DOWN: Final = Kind("down", "A server accepts no connection, or does not answer.")
+LOGIN: Final = Kind("login", "A server refuses the monitor's login, or the TLS handshake fails.")
+SLOW_ANSWERS: Final = Kind("slow-answers", "A server accepts connections, but takes seconds to answer.")
+BUSY_SCRIPT: Final = Kind("busy-script", "A script or a function blocks the server.")
+LOADING: Final = Kind("loading", "The server is loading its data.")
+PAUSED: Final = Kind(
+    "paused",
+    "`CLIENT PAUSE` holds commands back. In `stat`, a pause of all commands looks like a server that is `down`.",
+)
+
 FULL: Final = "max number of clients"
 PROTECTED: Final = "DENIED "
 PAUSE_SAMPLES: Final = 3  # a planned failover pauses the clients for a moment
@@ -64,7 +73,7 @@ def refusal_alert(node: NodeSample) -> Finding | None:
                 AFTER_STOP,
             ]
         return Finding(
-            CRITICAL, "busy-script", Place.of(node), "A script blocks the server", f"Every command gets: {problem}",
+            CRITICAL, BUSY_SCRIPT, Place.of(node), "A script blocks the server", f"Every command gets: {problem}",
             who={"SCRIPT": "EVAL, EVALSHA", "FUNCTION": "FCALL"}.get(kill, ""), steps=tuple(steps), explains=("BUSY",),
         )  # fmt: skip
     if FULL in problem:
@@ -78,12 +87,12 @@ def refusal_alert(node: NodeSample) -> Finding | None:
         )  # fmt: skip
     if problem.startswith("NOPERM "):
         return Finding(
-            CRITICAL, "login", Place.of(node), "The server refuses INFO to this user", f"{problem}. Its state is unknown.",
+            CRITICAL, LOGIN, Place.of(node), "The server refuses INFO to this user", f"{problem}. Its state is unknown.",
             steps=(Step("Log in as the user that this prints", file_command("acl", "doctor")),),
         )  # fmt: skip
     if problem.startswith("TLS: ") and "expired" not in problem:  # `certificates.py` reports those
         return Finding(
-            CRITICAL, "login", Place.of(node), "The TLS handshake fails",
+            CRITICAL, LOGIN, Place.of(node), "The TLS handshake fails",
             f"{problem}. The server is running; its state is unknown.",
             steps=(Step("Check --cacert, --cert and --sni, or the server's certificate if they have worked before"),),
         )  # fmt: skip
@@ -139,7 +148,7 @@ def has_timed_out(node: NodeSample) -> bool:
 def as_pause(down: Finding) -> Finding:
     """The alert for a server that seemed to be down, but has turned out to be paused."""
     return Finding(
-        CRITICAL, "paused", down.place, "All commands are paused",
+        CRITICAL, PAUSED, down.place, "All commands are paused",
         "The server runs, and refuses a malformed request, but holds valid ones back, as after CLIENT PAUSE.",
         down.since, is_lower_bound=True, explains=down.explains,
         steps=(
@@ -184,7 +193,7 @@ def with_cause_of_hang(alert: Finding, node: NodeSample, window: Window) -> Find
         steps = [replace(step, phase=SAVE) for step in (cutting_off(node), CHECK_PROCESS)]
         return replace(alert, why=why, who=who, steps=tuple(steps))
     return replace(
-        alert, kind="slow-answers", text="The server runs, but answers late", why=why, who=who, steps=tuple(steps)
+        alert, kind=SLOW_ANSWERS, text="The server runs, but answers late", why=why, who=who, steps=tuple(steps)
     )  # fmt: skip
 
 
@@ -198,7 +207,7 @@ def loading(server: Server) -> Iterator[Finding]:
     progress = f" It has read {done:.0f} %, and expects {left_s:.0f} s more." if done and left_s else ""
     began = server.number("loading_start_time")
     yield server.finding(
-        CRITICAL if node.role == PRIMARY else WARNING, "loading", "The server is loading its data",
+        CRITICAL if node.role == PRIMARY else WARNING, LOADING, "The server is loading its data",
         f"Until it is done, commands fail with LOADING.{progress}",
         [
             Step("Wait, because a restart would begin again"),
@@ -242,7 +251,7 @@ def paused(server: Server) -> Iterator[Finding]:
             return
         why = "Clients wait in commands that do not block by themselves, and the server has received CLIENT PAUSE."
     yield server.finding(
-        CRITICAL if "paused_reason" in info and waiting else WARNING, "paused", "Writes are paused", why,
+        CRITICAL if "paused_reason" in info and waiting else WARNING, PAUSED, "Writes are paused", why,
         [ending_pause(server)],
         who="; ".join(f"{command_text(each.command)} from {each.label} waits" for each in waiting),
         since=server.clients.at - waiting[0].idle_s if waiting else 0, is_lower_bound=True,

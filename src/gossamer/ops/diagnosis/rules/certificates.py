@@ -11,14 +11,16 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import (
     tool_command,
 )
-from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Place
+from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import sample_rule
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.certificates import BEGINS, CERTIFICATES, EXPIRES, expiries
 from gossamer.ops.sampling.samples import NodeSample
 
-KIND: Final = "certificate"
+CERTIFICATE: Final = Kind(
+    "certificate", "A TLS certificate expires soon, or has expired.", replaces=("down",)
+)
 DAY_S: Final = 86400
 WARNING_S: Final = 14 * DAY_S
 CRITICAL_S: Final = DAY_S
@@ -60,7 +62,7 @@ def expiring(node: NodeSample) -> Finding | None:
             + "New TLS connections fail; those that are open continue."
         )
     return Finding(
-        CRITICAL if left_s <= min(CRITICAL_S, lifetime_s * CRITICAL_SHARE) else WARNING, KIND, Place.of(node), text, why,
+        CRITICAL if left_s <= min(CRITICAL_S, lifetime_s * CRITICAL_SHARE) else WARNING, CERTIFICATE, Place.of(node), text, why,
         since=expires if left_s <= 0 and is_exact else 0.0,
         steps=renewal(node, directive, *["--insecure"] * (left_s <= 0)),
     )  # fmt: skip
@@ -82,7 +84,7 @@ def failed_handshake(node: NodeSample) -> Finding | None:
         )
     else:
         return None
-    return Finding(CRITICAL, KIND, Place.of(node), text, why, steps=steps, leads_to=("down",))
+    return Finding(CRITICAL, CERTIFICATE, Place.of(node), text, why, steps=steps, leads_to=("down",))
 
 
 def renewal(node: NodeSample, directive: str, *options: str) -> tuple[Step, ...]:

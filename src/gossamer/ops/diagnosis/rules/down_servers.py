@@ -7,9 +7,9 @@ from typing import Final
 
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.common.discovery import OTHER_SERVER
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Place
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import sample_rule
-from gossamer.ops.diagnosis.rules.availability import refusal_alert, with_cause_of_hang
+from gossamer.ops.diagnosis.rules.availability import DOWN, LOGIN, refusal_alert, with_cause_of_hang
 from gossamer.ops.diagnosis.rules.replica_links import unreachable
 from gossamer.ops.diagnosis.rules.roles import with_outage
 from gossamer.ops.diagnosis.steps import Step
@@ -17,6 +17,7 @@ from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.followed import NOT_CONNECTED
 from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample, Sample
 
+FAILOVER: Final = Kind("failover", "A replica became the primary. This notice stays visible for ten minutes.")
 REMEMBER_S: Final = 600.0  # how long a failover is shown
 
 
@@ -57,28 +58,26 @@ class RoleHistory:
                     "in addition to those that its clients use"
                 )
             return Finding(
-                CRITICAL, "login", Place.of(node), "The server refuses the monitor's login",
+                CRITICAL, LOGIN, Place.of(node), "The server refuses the monitor's login",
                 f"{node.problem.partition(': ')[2].rstrip('.')}. The server is running; its state is unknown.",
                 steps=(Step(remedy),),
             )  # fmt: skip
         if kind == "cluster" and node.role == PRIMARY and not node.slots:
             return Finding(
-                WARNING, "down", Place.of(node), "This server does not answer", f"{node.problem}. It serves no slots."
+                WARNING, DOWN, Place.of(node), "This server does not answer", f"{node.problem}. It serves no slots."
             )  # fmt: skip
         if not kind and len(self.window.latest.systems) > 1:
             why = f"{node.problem}. No other server names it, so its role is unknown."
-            return Finding(CRITICAL, "down", Place.of(node), "This server does not answer", why)
+            return Finding(CRITICAL, DOWN, Place.of(node), "This server does not answer", why)
         primary = self.primaries.get((node.system, node.shard))
         if node.role == PRIMARY and (
             primary in (None, node.address) or self.roles.get(primary or "") == REPLICA
         ):
             return Finding(
-                CRITICAL, "down", Place.of(node), "The primary does not answer",
+                CRITICAL, DOWN, Place.of(node), "The primary does not answer",
                 f"{node.problem}. No replica has taken its place: writes to its keys fail.",
             )  # fmt: skip
-        return Finding(
-            WARNING, "down", Place.of(node), f"This {node.role} does not answer", f"{node.problem}."
-        )
+        return Finding(WARNING, DOWN, Place.of(node), f"This {node.role} does not answer", f"{node.problem}.")
 
     def notice_failovers(self, sample: Sample) -> None:
         for node in sample.nodes:
@@ -93,7 +92,7 @@ class RoleHistory:
                 if former not in (None, node.address) and self.roles.get(node.address) == REPLICA:
                     text = "Became the primary by a failover"
                     why = f"It took the place of {former} in shard {node.shard}."
-                    self.events.append(Finding(NOTICE, "failover", Place.of(node), text, why, sample.at))
+                    self.events.append(Finding(NOTICE, FAILOVER, Place.of(node), text, why, sample.at))
                 if former is None or REPLICA in (self.roles.get(node.address), self.roles.get(former)):
                     self.primaries[shard] = node.address
             self.roles[node.address] = node.role

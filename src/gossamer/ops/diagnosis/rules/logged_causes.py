@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.console import printable
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rules.clients import IN_THE_LOG, OUTPUT_LIMIT
 from gossamer.ops.diagnosis.rules.limit_risks import earlier_refusals, tls_demands
 from gossamer.ops.diagnosis.server_view import RECENT_S, SEE_THE_LOG, Server, duration
@@ -18,6 +18,7 @@ from gossamer.ops.sampling.client_list import client_fields
 from gossamer.ops.sampling.local_host import HostFacts, LogLine
 from gossamer.ops.sampling.samples import Sample
 
+TLS_HANDSHAKES: Final = Kind("tls-handshakes", "Connections of clients end during the TLS handshake.")
 FRESH_S: Final = 60
 ONGOING_S: Final = 10
 REPEATED: Final = 3
