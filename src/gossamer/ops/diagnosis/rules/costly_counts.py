@@ -6,12 +6,17 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.server_view import Server, command_text
 from gossamer.ops.diagnosis.steps import Step
 
-KINDS: Final = ("command-cost",)
+COMMAND_COST: Final = Kind(
+    "command-cost",
+    "A normally cheap command is slow, because of very many subscribers, watched keys or connections, or "
+    "a raised limit such as `hash-max-listpack-entries`.",
+)
+
 REPEATED: Final = 3
 NOTICEABLE_US: Final = 40  # a call, on average; these commands usually take 1 to 5
 SLOW_US: Final = 250
@@ -99,7 +104,7 @@ def costly_counts(server: Server) -> Iterator[Finding]:
         else:
             steps = (Step(cost.repair),)
         yield server.finding(
-            WARNING if is_harmful else NOTICE, "command-cost",
+            WARNING if is_harmful else NOTICE, COMMAND_COST,
             f"{command_text(command)} is slow, because {cost.name} is {count:.0f}",
             f"{cost.reason}. {number_of(calls, 'call')} took {mean_us / 1000:.2f} ms each {server.span}.", steps,
             who=server.senders([command]),

@@ -6,10 +6,17 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from gossamer.ops.admin.group_files import MemberFiles
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Kind
 from gossamer.ops.diagnosis.legacy_risk import Risk
 
-FILE_KINDS: Final = ("files-differ", "files-unreadable")
+FILES_DIFFER: Final = Kind(
+    "files-differ",
+    "A group's users or shared settings [differ from a member's "
+    "files](groups.md#compare-the-group-with-its-files). For settings alone, this is a notice.",
+)
+FILES_UNREADABLE: Final = Kind(
+    "files-unreadable", "A member's configuration file or ACL file is missing, or has an error."
+)
 
 
 def file_findings(members: Mapping[str, MemberFiles]) -> Iterator[Risk]:

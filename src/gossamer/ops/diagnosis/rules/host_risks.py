@@ -6,13 +6,22 @@ A pod announces its Kubernetes node. For any other server, the host in its addre
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
 
 from gossamer.ops.cluster.host_loss import ELECTION_REMEDY, NODE_NAME, Place, election_risks, place_in, risks
 from gossamer.ops.common.reports import NO_SETTINGS, Report
 from gossamer.ops.common.targets import parse_address
-from gossamer.ops.diagnosis.finding import WARNING
+from gossamer.ops.diagnosis.finding import WARNING, Kind
 from gossamer.ops.diagnosis.legacy_risk import Risk
 from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample
+
+SAME_HOST: Final = Kind("same-host", "A primary and all its replicas are on one machine.")
+QUORUM_SAME_HOST: Final = Kind(
+    "quorum-same-host", "One machine has so many members that the others are not a majority."
+)
+PRIMARIES_SAME_HOST: Final = Kind(
+    "primaries-same-host", "One machine has so many primaries that the others could not elect replacements."
+)
 
 
 def place_of(node: NodeSample, settings: Mapping[str, Report]) -> Place:

@@ -12,7 +12,8 @@ from typing import Final
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.commands import cli_command
 from gossamer.ops.common.key_encoding import key_text
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding
+from gossamer.ops.diagnosis.changed_settings import became, is_raised
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.rules import stalls as stall_rules
 from gossamer.ops.diagnosis.server_view import (
@@ -27,7 +28,16 @@ from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.waits import BUSY_SHARE, QUEUE_S, QUEUED_MS, STALL_US, Waits, examines
 from gossamer.ops.sampling.slow_log import LARGE_REPLIES, REPLICATION, SlowCommand, slow_commands
 
-KINDS: Final = ("slow-commands", "large-replies", "cpu", *stall_rules.KINDS)
+SLOW_COMMANDS: Final = Kind(
+    "slow-commands", "Slow commands stall the server repeatedly, or take a large share of its time."
+)
+LARGE_REPLIES: Final = Kind("large-replies", "The server sends much data in very large replies.")
+CPU: Final = Kind(
+    "cpu",
+    "The main thread uses nearly a whole core, or is never idle under a CPU limit.",
+    caused_by={"hz": is_raised, "maxmemory-samples": is_raised, "loglevel": became("debug")},
+)
+
 LONG_STALL_US: Final = 1_000_000
 SLOW_SHARE: Final = 0.1  # of the server's time
 COSTLY_SHARE: Final = 0.25
@@ -182,7 +192,7 @@ def slow_alert(
         primary = cli_command(str(server.node.status.primary), "SLOWLOG", "GET", 10)
         steps = [Step("Find the client on the primary, whose writes this replica repeats", primary)]
     return server.finding(
-        severity, "slow-commands", "Commands were slow" if severity == NOTICE else "Slow commands delay all clients",
+        severity, SLOW_COMMANDS, "Commands were slow" if severity == NOTICE else "Slow commands delay all clients",
         f"{why}. The slow log has {command} {number_of(len(entries), 'time')}, with up to {duration(longest_s)}.",
         steps, who=culprit(entries), since=server.our_time(entries[-1].at), is_lower_bound=True,
         explains=["BUSY"] if severity != NOTICE else [], leads_to=CONSEQUENCES,
@@ -213,7 +223,7 @@ def costly_command(server: Server, waits: Waits) -> Finding | None:
             is_repeated = (calls >= REPEATED and is_spread) or (name == "exec" and time_us >= LONG_STALL_US)
         if is_repeated and waits.is_costly(name, COSTLY_SHARE) and not waits.is_starved:
             return server.finding(
-                load_severity(waits, command), "slow-commands", "Slow commands delay all clients",
+                load_severity(waits, command), SLOW_COMMANDS, "Slow commands delay all clients",
                 f"{number_of(calls, 'call')} of {command} took {duration(time_us / 1e6)} "
                 f"{server.span}.{waits.sentence}",
                 advice(server, command), who=server.senders([name]), leads_to=CONSEQUENCES,
@@ -240,7 +250,7 @@ def large_replies(server: Server, waits: Waits) -> Iterator[Finding]:
         reply_bytes = sent / calls if calls >= REPEATED else 0
     if reply_bytes >= LARGE_REPLY_BYTES and name not in ("dump", "publish"):
         yield server.finding(
-            WARNING, "large-replies", "Large replies load the server and the network",
+            WARNING, LARGE_REPLIES, "Large replies load the server and the network",
             f"It sends {size_text(server.rate(sent))} a second, in replies of about {size_text(reply_bytes)}."
             + ("" if logged else f" {server.cli('--bigkeys')} finds the largest keys."),
             [Step("Split or compress the values, read them in parts, or cache them in the client")],
@@ -285,6 +295,6 @@ def cpu(server: Server) -> Iterator[Finding]:
         why += " It is never idle, so it does not get all the CPU time that it needs."
         steps.append(replace(stall_rules.MORE_CPU, is_alternative=True))
     yield server.finding(
-        WARNING if is_felt or (is_overloaded and added * 10 < calls) else NOTICE, "cpu",
+        WARNING if is_felt or (is_overloaded and added * 10 < calls) else NOTICE, CPU,
         "The server's main thread is saturated", why + waits.sentence, steps, who=server.senders(commands),
     )  # fmt: skip

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of, size_text
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding
+from gossamer.ops.diagnosis.changed_settings import is_lowered
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.memory_users import largest_user
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.rules.placement import ATTACKED, SECURE, imbalance
@@ -22,7 +23,26 @@ from gossamer.ops.sampling.memory_limits import (
 )
 from gossamer.ops.sampling.samples import REPLICA
 
-KINDS: Final = ("memory", "persistence", "script-cache", "swapping", "fragmentation")
+MEMORY: Final = Kind(
+    "memory",
+    "Memory is nearly full, or commands get `OOM`. For a cache that evicts keys and still has hits, this "
+    "is normally a notice.",
+    caused_by={"maxmemory": is_lowered},
+)
+PERSISTENCE: Final = Kind(
+    "persistence", "The last snapshot, AOF write or AOF rewrite failed. Commands may get `MISCONF`."
+)
+SCRIPT_CACHE: Final = Kind(
+    "script-cache", "Cached scripts take much memory, or clients keep sending new ones."
+)
+SWAPPING: Final = Kind(
+    "swapping",
+    "Much less memory is resident than allocated, or the server takes nearly all of its host's memory.",
+)
+FRAGMENTATION: Final = Kind(
+    "fragmentation", "Redis or Valkey holds much more memory than its data needs. This is a notice."
+)
+
 MB: Final = 1 << 20
 ROOM: Final = 1.5  # of the proposed limit, relative to the present one
 CROWDED_SHARE: Final = 0.6
@@ -102,7 +122,7 @@ def memory(server: Server) -> Iterator[Finding]:
         why += " The refused clients need not be those that have filled the memory."
     exceeded_ms = server.number("current_eviction_exceeded_time") if severity == CRITICAL else 0
     yield server.finding(
-        severity, "memory", text, why, steps, explains=["OOM"], since=exceeded_ms and node.at - exceeded_ms / 1000,
+        severity, MEMORY, text, why, steps, explains=["OOM"], since=exceeded_ms and node.at - exceeded_ms / 1000,
         who=server.senders(of_application(server.rejected or server.failed)) if refused else "",
     )  # fmt: skip
 
@@ -126,7 +146,7 @@ def script_cache(server: Server) -> Iterator[Finding]:
     if not (is_large or (count >= MANY_SCRIPTS and new >= NEW_SCRIPTS)):
         return
     yield server.finding(
-        WARNING, "script-cache", "Scripts fill the memory" if is_large else "Clients send ever new scripts",
+        WARNING, SCRIPT_CACHE, "Scripts fill the memory" if is_large else "Clients send ever new scripts",
         f"{number_of(count, 'cached script takes', 'cached scripts take')} {size_text(used)}; "
         f"{number_of(new, 'was', 'were')} added {server.span}. Probably values are written into the scripts' text.",
         [
@@ -146,14 +166,14 @@ def resident_memory(server: Server) -> Iterator[Finding]:
     touched = used - max(0, server.number("mem_replication_backlog") - server.number("repl_backlog_histlen"))
     if touched >= LARGE_BYTES and 0 < resident < touched * SWAPPED_SHARE:
         yield server.finding(
-            WARNING, "swapping", "Part of the data is probably in swap", f"{figures}.",
+            WARNING, SWAPPING, "Part of the data is probably in swap", f"{figures}.",
             [Step("If VmSwap in the process's status file confirms it, free or add memory on the host")],
             leads_to=["slow-commands", "stalls"],
         )  # fmt: skip
     elif fills_host(server):
         user = largest_user(server)
         yield server.finding(
-            WARNING, "swapping", "The host is running out of memory",
+            WARNING, SWAPPING, "The host is running out of memory",
             f"{figures}; the host has {size_text(host)}." + (f" {user.text}" if user else ""),
             [Step("Add memory to the host, or move keys to other servers"), *(user.steps if user else ())],
             leads_to=["slow-commands", "stalls", "persistence"],
@@ -162,7 +182,7 @@ def resident_memory(server: Server) -> Iterator[Finding]:
     is_comparable = used and "gossamer_version" not in server.node.info
     if is_comparable and resident >= max(used * FRAGMENTED_RATIO, used + LARGE_BYTES):
         yield server.finding(
-            NOTICE, "fragmentation", "The process holds much more memory than its data needs", f"{figures}.",
+            NOTICE, FRAGMENTATION, "The process holds much more memory than its data needs", f"{figures}.",
             server.config_set("activedefrag", "yes", "If the host needs that memory, defragment it")
             if "jemalloc" in (server.node.info.get("mem_allocator") or "")
             else [Step("If the host needs that memory, move to a build with jemalloc, which has activedefrag")],
@@ -192,7 +212,7 @@ def persistence(server: Server) -> Iterator[Finding]:
         if command:
             steps.append(Step("Write the file again", server.cli(command)))
         yield server.finding(
-            severity, "persistence", f"The last {what} failed",
+            severity, PERSISTENCE, f"The last {what} failed",
             f"{why} {cause}".rstrip(), steps,
             who=server.senders(of_application(server.rejected)) if refused else "", explains=["MISCONF"],
         )  # fmt: skip

@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
 
 from gossamer.base.peers import restricts_hellos
 from gossamer.ops.common.reports import NO_SETTINGS, Report
 from gossamer.ops.diagnosis.acl_users import restricted_users
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Kind
 from gossamer.ops.diagnosis.legacy_risk import Risk
 from gossamer.ops.sampling.samples import SENTINEL, NodeSample
+
+POWERFUL_USER: Final = Kind(
+    "powerful-user",
+    "A restricted ACL user can make others [send their passwords](acl.md#replicas-sentinels-and-backups) "
+    "to an address of its choice.",
+)
 
 
 def powerful_users(

@@ -11,14 +11,34 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.reports import NO_SETTINGS, Report
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Kind
 from gossamer.ops.diagnosis.legacy_risk import Risk
 from gossamer.ops.sampling.samples import PRIMARY, NodeSample
 
-QUORUM_KINDS: Final = (
-    "quorum-off", "quorum-unsaved", "quorum-promotable", "quorum-eviction", "quorum-even", "quorum-same-host",
-    "quorum-twin", "quorum-damaged", "group-differs", "group-refused",
-)  # fmt: skip
+QUORUM_OFF: Final = Kind(
+    "quorum-off", "A server lacks `durability quorum`, although others of its shard have it."
+)
+QUORUM_UNSAVED: Final = Kind(
+    "quorum-unsaved", "`durability quorum` is not in the configuration file, so a restart would turn it off."
+)
+QUORUM_PROMOTABLE: Final = Kind(
+    "quorum-promotable", "A replica that is not a member could be promoted, and may lack acknowledged writes."
+)
+QUORUM_EVICTION: Final = Kind("quorum-eviction", "The `maxmemory-policy` can evict acknowledged writes.")
+QUORUM_EVEN: Final = Kind(
+    "quorum-even", "The number of members is even, which tolerates no more failures than one member fewer."
+)
+QUORUM_TWIN: Final = Kind("quorum-twin", "A server runs on a copy of a member's data directory.")
+QUORUM_DAMAGED: Final = Kind("quorum-damaged", "A member found its files damaged, and has set them aside.")
+GROUP_DIFFERS: Final = Kind(
+    "group-differs",
+    "The members of a group differ in `group-members`, `group-name`, or their shared users and settings.",
+)
+GROUP_REFUSED: Final = Kind(
+    "group-refused",
+    "A server keeps connecting as a member of a group, but [does not answer at a member's "
+    "address](groups.md#access-and-tls). It may run on a copy of a member's disk.",
+)
 
 
 def quorum_findings(nodes: Sequence[NodeSample], settings: Mapping[str, Report]) -> Iterator[Risk]:

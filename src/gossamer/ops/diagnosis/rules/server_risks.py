@@ -13,10 +13,37 @@ from gossamer.ops.common.commands import (
 from gossamer.ops.common.reports import NO_SETTINGS
 from gossamer.ops.common.targets import parse_address
 from gossamer.ops.diagnosis.evidence import Evidence
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Kind
 from gossamer.ops.diagnosis.legacy_risk import Risk
 from gossamer.ops.diagnosis.recovery.role_steps import is_in_cluster
 from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample
+
+NO_MAXMEMORY: Final = Kind("no-maxmemory", "`maxmemory` is not set.")
+PERSISTENCE_OFF: Final = Kind(
+    "persistence-off",
+    "Both snapshots and the AOF are off. This is critical for a primary whose empty restart would also "
+    "empty its replicas.",
+)
+NO_PASSWORD: Final = Kind(
+    "no-password", "The server needs no password. This is critical if other hosts can connect."
+)
+UNUSABLE_INDEX: Final = Kind(
+    "unusable-index",
+    "A search index is [kept in the files, but cannot be "
+    "queried](modules.md#data-that-the-server-cannot-read).",
+)
+NO_CONFIG: Final = Kind(
+    "no-config", "`CONFIG GET` or `ACL LIST` is not allowed. The finding names the checks that were skipped."
+)
+UNREPORTED: Final = Kind(
+    "unreported",
+    "The server leaves out figures or settings, as managed services do. The finding names the checks that"
+    " were skipped.",
+)
+SLOW_FORK: Final = Kind("slow-fork", "The last fork stalled the server for a long time.")
+NO_ROOM_TO_FORK: Final = Kind(
+    "no-room-to-fork", "The host may run out of memory while a server saves in a forked child."
+)
 
 SLOW_FORK_US: Final = 500_000
 # The fields of INFO that each check needs.

@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
-from gossamer.ops.diagnosis.finding import WARNING, Finding
+from gossamer.ops.diagnosis.finding import WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.system_view import SystemWindow
+
+QUORUM_SLOW_DISK: Final = Kind(
+    "quorum-slow-disk", "The fsyncs of a group's member [stay slow](groups.md#which-member-leads)."
+)
 
 
 @system_rule(rank=820)
@@ -24,7 +29,7 @@ def slow_disks(system: SystemWindow) -> Iterator[Finding]:
             effect = "It is the primary, so all commands wait for these"
         step = Step(f"Check the disk of {where} for throttling, errors and other users, or replace it")
         yield Finding(
-            WARNING, "quorum-slow-disk", system.place(where), "The member's disk is slow",
+            WARNING, QUORUM_SLOW_DISK, system.place(where), "The member's disk is slow",
             f"Its fsyncs take {sync_us // 1000} ms. {effect}.", steps=(step,),
             leads_to=("quorum-lag", "slow-answers", "slow-disk", "stalls"),
         )  # fmt: skip

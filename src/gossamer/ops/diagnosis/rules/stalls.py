@@ -6,14 +6,28 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of, size_text
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding
+from gossamer.ops.diagnosis.changed_settings import became, is_raised
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.server_view import NAMED, RECENT_S, Server, duration
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.waits import EXPLAINING_SHARE, STALL_US, Waits
 from gossamer.ops.sampling.latency_events import LatencyEvent, latency_events
 from gossamer.ops.sampling.round_trips import NOTICEABLE_MS
 
-KINDS: Final = ("starved", "slow-network", "slow-disk", "mass-expiry", "stalls")
+STARVED: Final = Kind(
+    "starved", "Requests wait although the server computes little, as under a container's CPU limit."
+)
+SLOW_NETWORK: Final = Kind("slow-network", "Every round trip from the tool to an idle server is slow.")
+SLOW_DISK: Final = Kind("slow-disk", "Clients wait for the AOF.", caused_by={"appendfsync": became("always")})
+MASS_EXPIRY: Final = Kind(
+    "mass-expiry",
+    "Removing expired keys takes a large share of the server's time.",
+    caused_by={"active-expire-effort": is_raised},
+)
+STALLS: Final = Kind(
+    "stalls", "Work outside commands, such as forks, eviction or defragmentation, delays the clients."
+)
+
 REPEATED: Final = 3
 WAITING_SHARE: Final = 0.5
 OWN_DELAY_SHARE: Final = 0.1  # of the server's delays
@@ -47,16 +61,16 @@ def of_host(server: Server, waits: Waits) -> Iterator[Finding]:
         if is_shared:
             why += " This tool was short of CPU time too, so measure again from another host."
         yield server.finding(
-            NOTICE if is_shared else WARNING, "starved", "The server does not get enough CPU time", why, [MORE_CPU],
+            NOTICE if is_shared else WARNING, STARVED, "The server does not get enough CPU time", why, [MORE_CPU],
             leads_to=["cpu", "stalls", "slow-answers", "lag", "stalled", "quorum-lag", "tilt"],
         )  # fmt: skip
     elif len(entries) >= REPEATED:
-        yield server.finding(NOTICE, "starved", "The host interrupts the server", logged.strip(), [MORE_CPU])
+        yield server.finding(NOTICE, STARVED, "The host interrupts the server", logged.strip(), [MORE_CPU])
     elif waits.series and not waits.wait_ms and server.rate(max(waits.cpu_s, waits.loop_s)) < WAITING_SHARE:
         least_ms = min(min(each.fastest_ms, *each.waits_ms) for each in waits.series)
         if least_ms >= NOTICEABLE_MS:
             yield server.finding(
-                NOTICE, "slow-network", "The network to the server is slow",
+                NOTICE, SLOW_NETWORK, "The network to the server is slow",
                 f"The server has time to spare, but no round trip from here took less than {least_ms:.0f} ms.",
                 [Step("If the clients take the same route, move them closer, or pipeline their commands")],
             )  # fmt: skip
@@ -83,7 +97,7 @@ def outside_commands(server: Server, waits: Waits) -> Iterator[Finding]:
         expired = server.growth("expired_keys")
         are_large = expiry_s * 1000 >= expired > 0
         yield server.finding(
-            WARNING, "mass-expiry", "Large keys expire" if are_large else "Many keys expire at once",
+            WARNING, MASS_EXPIRY, "Large keys expire" if are_large else "Many keys expire at once",
             f"Removing {number_of(expired, 'key')} took {duration(expiry_s)} {server.span}.{waits.sentence}",
             steps_for(server, "expire-del" if are_large else "expire-cycle"), leads_to=["cpu", "stalls"],
         )  # fmt: skip
@@ -95,7 +109,7 @@ def outside_commands(server: Server, waits: Waits) -> Iterator[Finding]:
         yield min(found, key=lambda alert: alert.severity == NOTICE)
     elif waits.blocked_share >= WAITING_SHARE and not (waits.is_starved or waits.waits_for_disk):
         yield server.finding(
-            NOTICE, "stalls", "The server waits although it has work",
+            NOTICE, STALLS, "The server waits although it has work",
             f"Outside commands, it was neither idle nor computing for {waits.blocked_share:.0%} of the time.",
             [FASTER_DISK if server.growth("aof_current_size") else MORE_CPU],
         )  # fmt: skip
@@ -121,7 +135,7 @@ def slow_disk(server: Server, waits: Waits, events: Sequence[LatencyEvent]) -> I
             is_alternative=True,
         )  # fmt: skip
     yield server.finding(
-        severity, "slow-disk", "Clients wait for the disk", why + waits.sentence, steps,
+        severity, SLOW_DISK, "Clients wait for the disk", why + waits.sentence, steps,
         leads_to=["cpu", "slow-answers"],
     )  # fmt: skip
 
@@ -133,7 +147,7 @@ def defragmentation(server: Server, waits: Waits) -> Finding | None:
     ):
         return None
     return server.finding(
-        WARNING if percent > DEFRAG_PERCENT or waits.wait_ms else NOTICE, "stalls",
+        WARNING if percent > DEFRAG_PERCENT or waits.wait_ms else NOTICE, STALLS,
         "Active defragmentation delays the clients",
         f"activedefrag takes up to {percent:.0f}% of its time, as active-defrag-cycle-max allows.{waits.sentence}",
         steps_for(server, "active-defrag-cycle"), leads_to=["cpu", "starved"],
@@ -147,7 +161,7 @@ def eviction(server: Server, waits: Waits) -> Finding | None:
     if not (evicted and is_felt) or server.rate(over_s) < WAITING_SHARE:
         return None
     return server.finding(
-        WARNING if waits.wait_ms else NOTICE, "stalls", "Eviction delays the clients",
+        WARNING if waits.wait_ms else NOTICE, STALLS, "Eviction delays the clients",
         f"It has evicted {number_of(evicted, 'key')} {server.span}, and was above its maxmemory of "
         f"{size_text(server.number('maxmemory'))} for {duration(over_s)}.{waits.sentence}",
         steps_for(server, "eviction-cycle"), leads_to=["cpu", "starved"],
@@ -174,7 +188,7 @@ def forks(server: Server) -> Finding | None:
     if not requested and (points := server.settings.get("save")):
         why += f' The setting save is "{points}".'
     return server.finding(
-        WARNING if is_frequent and (fork_us >= STALL_US or count > 1) else NOTICE, "stalls",
+        WARNING if is_frequent and (fork_us >= STALL_US or count > 1) else NOTICE, STALLS,
         "The server stalls whenever it forks", why, [FEWER_FORKS], who=server.senders(requested),
     )  # fmt: skip
 
@@ -190,7 +204,7 @@ def recorded_stall(
     # A cycle that frees a large key is as long as that key's own event.
     worst = max(now or events, key=lambda each: (each.name.endswith("-del"), each.duration_ms))
     return server.finding(
-        WARNING if now else NOTICE, "stalls", "The server has stalled outside commands", events_text(now or events),
+        WARNING if now else NOTICE, STALLS, "The server has stalled outside commands", events_text(now or events),
         steps_for(server, worst.name), since=server.our_time(worst.at), is_lower_bound=True,
         leads_to=["starved", "slow-answers"],
     )  # fmt: skip

@@ -16,7 +16,7 @@ from gossamer.ops.common.commands import (
 from gossamer.ops.data import mixed_releases
 from gossamer.ops.diagnosis.best_copy import RESTART_RISK
 from gossamer.ops.diagnosis.evidence import Evidence
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Kind
 from gossamer.ops.diagnosis.legacy_risk import Risk
 from gossamer.ops.diagnosis.rules.group_file_risks import file_findings
 from gossamer.ops.diagnosis.rules.host_risks import crowded_primaries, shared_hosts
@@ -25,6 +25,32 @@ from gossamer.ops.diagnosis.rules.quorum_risks import quorum_findings
 from gossamer.ops.diagnosis.rules.server_risks import at_least, system_address
 from gossamer.ops.sampling.rows import total
 from gossamer.ops.sampling.samples import ANSWERED, DEAD, PRIMARY, REPLICA, SENTINEL, NodeSample, version_of
+
+SHORT_BACKLOG: Final = Kind(
+    "short-backlog",
+    "At the current rate of writes, the replication backlog does not outlast a short absence of a replica.",
+)
+NO_REPLICA: Final = Kind("no-replica", "A primary has no replica.")
+ENCODINGS: Final = Kind(
+    "encodings", "A primary can send [values that crash its replica](persistence.md#values-of-16378-bytes)."
+)
+NO_SENTINEL: Final = Kind("no-sentinel", "A primary has replicas, but no automatic failover.")
+FEW_SENTINELS: Final = Kind("few-sentinels", "There are fewer than three Sentinels.")
+CLOCK_SKEW: Final = Kind(
+    "clock-skew",
+    "Two servers' clocks differ, or clients use absolute times on a server whose clock is far from the "
+    "tool's.",
+)
+USERS_DIFFER: Final = Kind("users-differ", "The servers have different ACL users.")
+NO_FAILOVER: Final = Kind(
+    "no-failover",
+    "The cluster has only [one or two shards](cluster.md#one-or-two-shards), and its nodes do not share a"
+    " `cluster-voters` list.",
+)
+VERSIONS: Final = Kind("versions", "The servers run different versions.")
+CONFIG_DIFFERS: Final = Kind(
+    "config-differs", "The servers are configured differently. `gossamer config diff` shows how."
+)
 
 BACKLOG_MIN_S: Final = 60.0  # enough for a replica that restarts, or a network switch that reboots
 BACKLOG_MAX_SHARE: Final = 0.25  # of maxmemory
