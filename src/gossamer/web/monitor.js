@@ -672,10 +672,7 @@ const asTable = (title) => (entries) => [table(title, Object.keys(entries[0]), e
 
 by("examine").addEventListener("click", () =>
   load("doctor", "doctor", (findings) =>
-    findings.map(({ severity, finding, where, who, fix }) => {
-      const [text, ...why] = finding.split(". ");
-      return findingCard().show({ severity, text, where, why: why.join(". "), who, remedy: fix }, true);
-    }),
+    findings.map(({ fix, ...finding }) => findingCard().show({ ...finding, remedy: fix }, true)),
   ),
 );
 const act = (path, body, note) =>

@@ -28,6 +28,7 @@ import signal
 import sys
 import threading
 import time
+from collections.abc import Iterable
 from contextlib import closing
 from dataclasses import asdict
 from http import HTTPStatus
@@ -91,17 +92,21 @@ def alert_document(alert: Finding, printer: CommandPrinter) -> dict[str, Any]:
 def reading_document(reading: Reading) -> dict[str, Any]:
     """A reading for JSON, without the raw fields."""
     positions = {id(alert): index for index, alert in enumerate(reading.alerts)}
+
+    def positions_of(alerts: Iterable[Finding]) -> list[int]:
+        return [positions[id(alert)] for alert in alerts]
+
     return {
         "at": reading.sample.at,
         "systems": [asdict(system) for system in reading.sample.systems],
         "rows": [vars(row) for row in reading.rows],
         "columns": reading.columns,
         "alerts": [alert_document(alert, reading.printer) for alert in reading.alerts],
-        "alert_groups": [[positions[id(alert)] for alert in group] for group in grouped(reading.alerts)],
+        "alert_groups": [positions_of(group) for group in grouped(reading.alerts)],
         "causes": [
             {
-                "alerts": [positions[id(alert)] for alert in group],
-                "consequences": [[positions[id(alert)] for alert in same] for same in grouped(consequences)],
+                "alerts": positions_of(group),
+                "consequences": [positions_of(same) for same in grouped(consequences)],
             }
             for group, consequences in alike(reading.causes)
         ],
@@ -218,7 +223,7 @@ class MonitorRequest(PageRequest):
             tool = node_actions.slow_log if url.path == "/slowlog" else node_actions.clients
             self.act(lambda monitor: tool(monitor, node))
         elif url.path == "/doctor":
-            self.act(node_actions.advice)
+            self.act(node_actions.doctor_findings)
         elif url.path == "/backups" and page.options.backups:
             self.act(lambda _: node_actions.backups(page.options.backups))
         else:
@@ -320,12 +325,16 @@ class MonitorRequest(PageRequest):
         self.answer_json(
             [
                 {
-                    "at": each.at, "kind": each.kind, "severity": each.severity, "text": each.text,
-                    "places": each.places[:PLACES_SENT], "place_count": len(each.places),
+                    "at": each.at,
+                    "kind": each.kind,
+                    "severity": each.severity,
+                    "text": each.text,
+                    "places": each.places[:PLACES_SENT],
+                    "place_count": len(each.places),
                 }
                 for each in events
             ]
-        )  # fmt: skip
+        )
 
     def send_slow_groups(self) -> None:
         feed = self.feed()

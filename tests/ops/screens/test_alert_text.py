@@ -10,7 +10,8 @@ from dataclasses import replace
 
 import pytest
 
-from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding
+from gossamer.ops.common.commands import file_command
+from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.sampling.recording import Recorder
 from gossamer.ops.sampling.setting_changes import Change
@@ -29,10 +30,9 @@ def reading_with(*alerts, address="a:1"):
     return Reading(sample(0, node(address)), [], {}, list(alerts), [])
 
 
-def alert(kind, severity=WARNING, where="a:1"):
-    return Finding(
-        severity, kind, where, kind, "Why. " * 60, START, steps=(Step(f"End {kind}", f"`{COMMAND} {kind}`"),)
-    )
+def alert(kind, severity=WARNING, servers=("a:1",)):
+    step = Step(f"End {kind}", file_command(*shlex.split(COMMAND)[1:], kind))
+    return Finding(severity, Kind(kind, ""), Place("s", servers), kind, "Why. " * 60, START, steps=[step])
 
 
 @pytest.mark.parametrize("height", [5, 12, 16, 60])
@@ -50,7 +50,7 @@ def test_a_wrapped_command_can_be_pasted():
 
 
 def test_an_alert_of_the_system_does_not_mark_the_seed_that_it_is_named_after():
-    reading = reading_with(alert("cluster-down", CRITICAL, "s"), alert("cpu", where="s"), address="s")
+    reading = reading_with(alert("cluster-down", CRITICAL, ()), alert("cpu", servers=("s",)), address="s")
     document = json.loads(json.dumps(reading_document(reading)))
     assert document["worst_alerts"] == {"s": 1} and len(document["plans"][0]["steps"]) == 2
 
@@ -58,7 +58,7 @@ def test_an_alert_of_the_system_does_not_mark_the_seed_that_it_is_named_after():
 def test_the_consequences_are_shown_with_their_cause():
     cause = replace(alert("down", CRITICAL), leads_to=("cluster-down",))
     seed = replace(node("s"), shard=2)
-    alerts = [cause, alert("cluster-down", CRITICAL, "s")]
+    alerts = [cause, alert("cluster-down", CRITICAL, ())]
     reading = Reading(sample(0, node("a:1"), seed), [], {}, alerts, [])
     assert reading_document(reading)["causes"] == [{"alerts": [0], "consequences": [[1]]}]
     text = "\n".join(line.text for line in alert_text.summary(reading, 78, 24))

@@ -71,7 +71,9 @@ def test_servers_that_have_left_are_forgotten():
     readings = Readings()
     for i in range(5):
         readings.add_sample(sample(i, node(f"a:{i}")))
-    assert [*readings.before] == [*readings.slowest] == [*readings.alert_evaluator.roles] == ["a:4"]
+    assert [*readings.before] == [*readings.slowest] == ["a:4"]
+    remembered = str([vars(each) for each in readings.evaluator.window.memories.values()])
+    assert "a:4" in remembered and "a:2" not in remembered
 
 
 def test_bars_tell_unknown_from_zero_and_keep_a_spike():

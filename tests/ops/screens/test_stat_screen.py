@@ -12,6 +12,7 @@ import pytest
 
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.screens.feed import Feed, StatOptions
+from gossamer.ops.screens.stat_screen import TextScreen
 from support.servers import ServerProcess, wait_until
 
 pytest.importorskip("textual", reason="textual is not installed")
@@ -136,7 +137,7 @@ def test_the_top_commands_and_the_findings_open_as_tables():
         await until(lambda: bool(app.reading.commands))
         server.call("FLUSHALL")
         await until(lambda: any(event.kind == "flush" for event in app.feed.timeline.events()))
-        views = {"t": "info", "d": "Memory has no limit", "e": "FLUSHALL", "g": "evictions/s", "w": "INFO"}
+        views = {"t": "info", "e": "FLUSHALL", "g": "evictions/s", "w": "INFO"}
         views["question_mark"] = "Fail over"
         for key, text in views.items():
             await pilot.press(key)
@@ -144,6 +145,12 @@ def test_the_top_commands_and_the_findings_open_as_tables():
             assert text in str(app.screen.table)
             await pilot.press("escape")
             await until(lambda: not isinstance(app.screen, TableScreen))
+        await pilot.resize_terminal(80, 24)
+        await pilot.press("d")
+        await until(lambda: isinstance(app.screen, TextScreen))
+        shown = app.screen.text.plain
+        assert "Memory has no limit" in shown and "config set" in " ".join(shown.split())
+        assert max(map(len, shown.splitlines())) <= 80 - TextScreen.MARGIN
 
     with ServerProcess("gossamer", ["--slowlog-log-slower-than", "0"]) as server:
         use(options_for(server), scenario)

@@ -6,7 +6,8 @@ from itertools import pairwise
 
 import pytest
 
-from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding
+from gossamer.ops.diagnosis.actions import Task
+from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.sampling.probes import Question
 from gossamer.ops.sampling.recording import Recorder
@@ -33,16 +34,16 @@ def with_alerts(second, *alerts):
 
 
 def full(number):
-    where = f"s:{number}"
+    where = Place("s", (f"s:{number}",))
     return Finding(
         CRITICAL,
-        "oom",
+        Kind("oom", ""),
         where,
         f"{number} writes fail",
         "It is full.",
         START,
         "SET cart:*",
-        steps=(Step("Make room", "`free it`"),),
+        steps=(Step("Make room", Task("make-room")),),
     )
 
 
@@ -124,7 +125,7 @@ def test_alerts_do_not_displace_changes_and_both_are_bounded():
 
 @pytest.fixture
 def crowded():
-    late = Finding(WARNING, "lag", "s:1", "It is late", "By far.", START)
+    late = Finding(WARNING, Kind("lag", ""), Place("s", ("s:1",)), "It is late", "By far.", START)
     return with_alerts(0, *map(full, range(100)), late, late)
 
 

@@ -1,9 +1,10 @@
-"""Relates alerts to their systems, and causes to their consequences."""
+"""Relates causes to their consequences, by the kinds that each finding says it leads to."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from gossamer.ops.diagnosis.finding import NOTICE, SEVERITIES, Finding
 from gossamer.ops.diagnosis.groups import likeness
@@ -12,60 +13,70 @@ from gossamer.ops.sampling.samples import Sample
 
 @dataclass(frozen=True)
 class Cause:
-    alert: Finding
+    finding: Finding
     consequences: list[Finding] = field(default_factory=list)
 
 
 def alike(causes: Iterable[Cause]) -> list[tuple[list[Finding], list[Finding]]]:
-    """The causes that differ only in their servers and numbers, with all their consequences."""
+    """Group the causes that differ only in their servers and numbers. Each group comes with all its consequences."""
     groups: dict[object, tuple[list[Finding], list[Finding]]] = {}
     for cause in causes:
-        alerts, consequences = groups.setdefault(likeness(cause.alert), ([], []))
-        alerts.append(cause.alert)
+        findings, consequences = groups.setdefault(likeness(cause.finding), ([], []))
+        findings.append(cause.finding)
         consequences += cause.consequences
     return list(groups.values())
 
 
-def causes_first(alerts: Sequence[Finding]) -> list[Finding]:
-    """The most severe first, but a cause before its consequences."""
-    ranked = sorted(alerts, key=lambda alert: SEVERITIES.index(alert.severity))
-    systems = [alert.place.system for alert in ranked]
-    causes: dict[tuple[str, str], list[int]] = {}
-    for index, alert in enumerate(ranked):
-        for kind in alert.leads_to if alert.severity != NOTICE else ():
-            causes.setdefault((systems[index], kind), []).append(index)
-    ordered, seen = [], set()
+def causes_first(findings: Sequence[Finding]) -> list[Finding]:
+    """Sort findings by their severity, but put a cause before its consequences."""
+    ranked = sorted(findings, key=lambda finding: SEVERITIES.index(finding.severity))
+    causes: dict[tuple[str, str], list[int]] = {}  # their positions, by the system and kind of a consequence
+    for index, finding in enumerate(ranked):
+        if finding.severity != NOTICE:
+            for kind in finding.leads_to:
+                causes.setdefault((finding.place.system, kind), []).append(index)
+    ordered: list[Finding] = []
+    seen: set[int] = set()
 
-    def place(index: int) -> None:
+    def add_after_its_causes(index: int) -> None:
         if index not in seen:
             seen.add(index)
-            for cause in causes.pop((systems[index], ranked[index].kind), ()):
-                place(cause)
+            for cause in causes.pop((ranked[index].place.system, ranked[index].kind), ()):
+                add_after_its_causes(cause)
             ordered.append(ranked[index])
 
     for index in range(len(ranked)):
-        place(index)
+        add_after_its_causes(index)
     return ordered
 
 
-def by_cause(alerts: Sequence[Finding], sample: Sample) -> list[Cause]:
-    """Group the alerts of one system, which are in the order of `causes_first`.
+class Explanation(NamedTuple):
+    """A finding that can explain others."""
 
-    The fault of one server explains no alert of a server in another shard.
-    """
+    finding: Finding
+    shard: int  # 0 if it concerns the whole system
+    cause: Cause  # the first cause of its chain
+
+
+def by_cause(findings: Sequence[Finding], sample: Sample) -> list[Cause]:
+    """Group the findings of one system, which are in the order of `causes_first`, under their first causes."""
     shards = {node.address: node.shard for node in sample.nodes}
     causes: list[Cause] = []
-    # By the kind of a consequence: a place, its shard, and its first cause.
-    explaining: dict[str, list[tuple[str, int, Cause]]] = {}
-    for alert in alerts:
-        shard = shards.get(alert.place.server, 0)
-        known = sorted(explaining.get(alert.kind, ()), key=lambda each: each[0] != alert.where)
-        cause = next((each for _, other, each in known if not shard or other in (0, shard)), None)
+    explanations: dict[str, list[Explanation]] = {}  # by the kind of a consequence
+    for finding in findings:
+        shard = shards.get(finding.place.server, 0)
+        cause = explaining_cause(finding, shard, explanations.get(finding.kind, []))
         if cause is None:
-            cause = Cause(alert)
+            cause = Cause(finding)
             causes.append(cause)
         else:
-            cause.consequences.append(alert)
-        for kind in alert.leads_to:
-            explaining.setdefault(kind, []).append((alert.where, shard, cause))
+            cause.consequences.append(finding)
+        for kind in finding.leads_to:
+            explanations.setdefault(kind, []).append(Explanation(finding, shard, cause))
     return causes
+
+
+def explaining_cause(finding: Finding, shard: int, candidates: Sequence[Explanation]) -> Cause | None:
+    """Choose a finding's cause, if possible at its own place. A server's fault explains nothing in other shards."""
+    nearest_first = sorted(candidates, key=lambda each: each.finding.place != finding.place)
+    return next((each.cause for each in nearest_first if not shard or each.shard in (0, shard)), None)

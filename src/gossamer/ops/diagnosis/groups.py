@@ -1,4 +1,4 @@
-"""Groups alerts that differ only in their servers and numbers, so that 100 servers need no more room than one."""
+"""Groups findings that differ only in their servers and numbers, so that 100 servers need no more room than one."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ def likeness(finding: Finding) -> tuple[str, str, str]:
     return finding.severity, finding.kind, finding.variant
 
 
-def grouped(alerts: Iterable[Finding]) -> list[list[Finding]]:
-    """The order stays that of each group's first alert, which puts causes before their consequences."""
+def grouped(findings: Iterable[Finding]) -> list[list[Finding]]:
+    """Group the findings that are alike. The groups keep the order of their first findings, so causes stay first."""
     groups: dict[tuple[str, str, str], list[Finding]] = {}
-    for alert in alerts:
-        groups.setdefault(likeness(alert), []).append(alert)
+    for finding in findings:
+        groups.setdefault(likeness(finding), []).append(finding)
     return list(groups.values())
 
 
@@ -36,25 +36,27 @@ def worst_by_server(findings: Iterable[Finding]) -> dict[str, Finding]:
 
 
 def listed(names: Sequence[str], shown: int = PLACES_SHOWN, separator: str = ", ") -> str:
+    """Join the first few names, and count the rest."""
     more = f" and {len(names) - shown} more" if len(names) > shown else ""
     return separator.join(names[:shown]) + more
 
 
 def places(group: Sequence[Finding]) -> str:
-    return listed(list(dict.fromkeys(alert.where for alert in group)))
+    return listed(list(dict.fromkeys(finding.where for finding in group)))
 
 
 def culprits(group: Sequence[Finding]) -> str:
-    return listed(list(dict.fromkeys(alert.who for alert in group if alert.who)), CULPRITS_SHOWN, "; ")
+    return listed(list(dict.fromkeys(finding.who for finding in group if finding.who)), CULPRITS_SHOWN, "; ")
 
 
 def began(group: Sequence[Finding]) -> float:
-    return min(alert.since for alert in group)
+    return min(finding.since for finding in group)
 
 
 def since_text(group: Sequence[Finding], now: float) -> str:
-    first = min(group, key=lambda alert: alert.since)
-    return f"since {clock_text(first.since, now)}" + " or earlier" * first.is_lower_bound
+    first = min(group, key=lambda finding: finding.since)
+    text = f"since {clock_text(first.since, now)}"
+    return f"{text} or earlier" if first.is_lower_bound else text
 
 
 def clock_text(at: float, now: float) -> str:

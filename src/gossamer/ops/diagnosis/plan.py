@@ -1,7 +1,7 @@
-"""One plan for each system: its servers, the causes of its alerts, and the numbered steps that remove them.
+"""One plan for each system: its servers, the causes of its findings, and the numbered steps that remove them.
 
 Must not know what a step does. The rules give the steps for their own faults, and `recovery/planner.py` those that
-concern roles and copies. Invariant: whichever alerts are left out, the steps that save data precede the others.
+concern roles and copies. Invariant: whichever findings are left out, the steps that save data precede the others.
 """
 
 from __future__ import annotations
@@ -78,14 +78,14 @@ class Plan:
     steps: list[PlannedStep]
 
     def document(self) -> dict[str, object]:
-        def named(alert: Finding) -> dict[str, object]:
-            return {"kind": alert.kind, "where": alert.where}
+        def named(finding: Finding) -> dict[str, object]:
+            return {"kind": finding.kind, "where": finding.where}
 
         return {
             "system": self.system,
             "servers": [vars(each) for each in self.servers],
             "causes": [
-                {**named(each.alert), "consequences": [*map(named, each.consequences)]}
+                {**named(each.finding), "consequences": [*map(named, each.consequences)]}
                 for each in self.causes
             ],
             "steps": [each.document() for each in self.steps],
@@ -93,14 +93,14 @@ class Plan:
 
 
 def plans_of(
-    sample: Sample, alerts: Sequence[Finding], printer: CommandPrinter = PLAIN_PRINTER
+    sample: Sample, findings: Sequence[Finding], printer: CommandPrinter = PLAIN_PRINTER
 ) -> list[Plan]:
-    """`alerts` are in the order of `causes_first`, which the plans keep. Notices are in no plan."""
-    serious = [alert for alert in alerts if alert.severity != NOTICE]
+    """Make a plan for each system, from findings in the order of `causes_first`. Notices are in no plan."""
+    serious = [finding for finding in findings if finding.severity != NOTICE]
     by_system: dict[str, list[Finding]] = {}
-    for alert in serious:
-        by_system.setdefault(alert.place.system, []).append(alert)
-    down_since = {alert.where: alert.since for alert in serious if alert.kind == "down"}
+    for finding in serious:
+        by_system.setdefault(finding.place.system, []).append(finding)
+    down_since = {finding.place.server: finding.since for finding in serious if finding.kind == "down"}
     reached_at = {address: seed for each in sample.systems for address, seed in each.reached_at.items()}
     tables: dict[str, dict[str, ServerFacts]] = {system: {} for system in by_system}
     for node in sample.nodes:
@@ -135,7 +135,7 @@ def facts_of(node: NodeSample, reached_at: str | None, down_since: float | None)
 def needed_choices(cause: Cause, finding: Finding) -> list[tuple[Step, ...]]:
     """The steps of a cause, or of one of its consequences, which needs no repair of its own if the cause has one."""
     choices = with_alternatives((*finding.precautions, *finding.steps))
-    if finding is cause.alert or not cause.alert.steps:
+    if finding is cause.finding or not cause.finding.steps:
         return choices
     return [choice for choice in choices if choice[0].phase not in (REPAIR, PREVENT, KEEP)]
 
@@ -144,7 +144,7 @@ def numbered_steps(causes: Sequence[Cause], printer: CommandPrinter = PLAIN_PRIN
     """Each step of these causes once, in the order of the phases."""
     askers: dict[tuple[Step, ...], list[Finding]] = {}
     for cause in causes:
-        for finding in (cause.alert, *cause.consequences):
+        for finding in (cause.finding, *cause.consequences):
             for choice in needed_choices(cause, finding):
                 askers.setdefault(choice, []).append(finding)
     planned = []

@@ -51,17 +51,20 @@ class Window:
             node.address: known[node.address] for node in sample.nodes if node.address in known
         }
         self.settings.add(sample)
-        while len(self.samples) > 2 and not 0 <= sample.at - self.samples[0].at <= WINDOW_S:
-            for node in self.samples.popleft().nodes:
-                if (answers := self.answers.get(node.address)) and answers[0] is node:
-                    del answers[0]
-        self.answers = {address: answers for address, answers in self.answers.items() if answers}
+        self.drop_old_samples()
         self.changes, self.uniform = {}, {}
         for node in (node for node in sample.nodes if node.fields):
             answers = self.answers.setdefault(node.address, [])
             if answers and node.info.has_restarted_since(answers[-1].info):
                 answers.clear()
             answers.append(node)
+
+    def drop_old_samples(self) -> None:
+        while len(self.samples) > 2 and not 0 <= self.latest.at - self.samples[0].at <= WINDOW_S:
+            for node in self.samples.popleft().nodes:
+                if (answers := self.answers.get(node.address)) and answers[0] is node:
+                    del answers[0]
+        self.answers = {address: answers for address, answers in self.answers.items() if answers}
 
     def answers_of(self, node: NodeSample) -> list[NodeSample]:
         """The answers of the server's current process, the oldest first."""

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -15,13 +15,20 @@ from gossamer.ops.common.discovery import Connect, SeveralPrimaries
 from gossamer.ops.common.session import Session, stop_on
 from gossamer.ops.common.targets import Target
 from gossamer.ops.diagnosis.evaluator import Evaluator
-from gossamer.ops.diagnosis.finding import NOTICE, SEVERITIES, Finding
-from gossamer.ops.diagnosis.plan import plans_of
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, SEVERITIES, Finding
+from gossamer.ops.diagnosis.plan import Plan, plans_of
 from gossamer.ops.diagnosis.rules.availability import refuses_everyone
 from gossamer.ops.doctor.amendments import amended, legacy_risks
 from gossamer.ops.doctor.collection import Collection, collect_evidence
 from gossamer.ops.doctor.gaps import Gap, gaps
-from gossamer.ops.doctor.output import print_gaps, print_incidents, print_risks, summary
+from gossamer.ops.doctor.output import (
+    gap_lines,
+    incident_lines,
+    postponed_lines,
+    reminder_lines,
+    risk_lines,
+    summary_line,
+)
 from gossamer.ops.sampling.patience import connect_briefly
 from gossamer.ops.sampling.rows import quorum_text
 from gossamer.ops.sampling.samples import PRIMARY, SENTINEL, Sample
@@ -45,6 +52,13 @@ class Examination:
         """The incidents, and then the risks. A finding that several servers share names them all."""
         return merged([*self.incidents, *self.risks])
 
+    def without_notices(self) -> Examination:
+        return replace(
+            self,
+            incidents=[each for each in self.incidents if each.severity != NOTICE],
+            risks=[each for each in self.risks if each.severity != NOTICE],
+        )
+
 
 def run_doctor(
     session: Session,
@@ -60,30 +74,59 @@ def run_doctor(
     with stop_on(SeveralPrimaries):
         collection = gather(targets, expects_standby=expects_standby, tell=tell)
     examination, printer = examine(collection, ignored), CommandPrinter(targets)
-    sample, findings = examination.sample, examination.findings
-    plans = plans_of(sample, examination.incidents, printer)
-    session.document["findings"] = [finding_document(finding, printer) for finding in findings]
-    session.document["plans"] = [plan.document() for plan in plans]
-    session.document["unchecked"] = [vars(gap) for gap in examination.gaps]
-    if sites := statuses(sample):
-        session.document["standby"] = sites
-    serious = [finding for finding in findings if finding.severity != NOTICE]
-    notices = [] if quiet else [each for each in examination.incidents if each.severity == NOTICE]
-    print_incidents(session, plans, notices, printer)
-    print_risks(session, [each for each in (serious if quiet else findings) if each.is_risk], printer)
-    if failure := failure_of(collection):
+    plans = plans_of(examination.sample, examination.incidents, printer)
+    session.document.update(document_of(examination, plans, printer))
+    failure = failure_of(collection)
+    is_brief = quiet or failure is not None
+    lines = report_lines(examination.without_notices() if quiet else examination, plans, printer, is_brief)
+    for line in lines:
+        session.print_line(line)
+    if not is_brief:
+        report_undeclared(session, collection.evidence.files)
+    for line in reminder_lines(lines, plans):
+        session.print_line(line)
+    if failure is not None:
         raise failure
     if not quiet:
-        print_gaps(session, examination.gaps)
-        for node in sample.nodes:
-            if node.fields and node.role == PRIMARY and (quorum := quorum_text(node.status.quorum)):
-                session.print_line(f"Quorum of {node.address}: {quorum}")
-        for line in summaries(sample):
-            session.print_line(line)
-        report_undeclared(session, collection.evidence.files)
-        count = len({node.address for node in sample.nodes if node.role != SENTINEL})
-        session.print_line(summary(count, findings))
-    return UNHEALTHY if serious else 0
+        servers = {node.address for node in examination.sample.nodes if node.role != SENTINEL}
+        session.print_line(summary_line(len(servers), examination.findings))
+    return UNHEALTHY if examination.without_notices().findings else 0
+
+
+def report_lines(
+    examination: Examination, plans: Sequence[Plan], printer: CommandPrinter, is_brief: bool
+) -> list[str]:
+    """The findings and the plans; unless `is_brief`, also what was not checked, and the state of quorums and sites."""
+    notices = [each for each in examination.incidents if each.severity == NOTICE]
+    risks, unchecked = merged(examination.risks), [] if is_brief else examination.gaps
+    lines = incident_lines(plans, notices, printer)
+    if any(each.severity == CRITICAL for each in examination.incidents):
+        lines += postponed_lines(risks, unchecked)
+    else:
+        lines += [*risk_lines(risks, printer), *gap_lines(unchecked)]
+    if not is_brief:
+        lines += [*quorum_lines(examination.sample), *summaries(examination.sample)]
+    return lines
+
+
+def quorum_lines(sample: Sample) -> Iterator[str]:
+    for node in sample.nodes:
+        if node.fields and node.role == PRIMARY and (quorum := quorum_text(node.status.quorum)):
+            yield f"Quorum of {node.address}: {quorum}"
+
+
+def document_of(
+    examination: Examination, plans: Sequence[Plan], printer: CommandPrinter
+) -> dict[str, object]:
+    """What `--json` prints."""
+    document: dict[str, object] = {
+        "findings": [finding_document(finding, printer) for finding in examination.findings],
+        "plans": [plan.document() for plan in plans],
+        "unchecked": [vars(gap) for gap in examination.gaps],
+    }
+    if sites := statuses(examination.sample):
+        document["standby"] = sites
+    return document
 
 
 def finding_document(finding: Finding, printer: CommandPrinter) -> dict[str, object]:

@@ -1,123 +1,84 @@
-"""How `gossamer doctor` prints its findings and plans."""
+"""Lays out what `gossamer doctor` has found as lines for people.
+
+Invariant: during a failure, its cause and the first step of the plan are on the screen when the command ends, even in a
+terminal of 80 by 24.
+"""
 
 from __future__ import annotations
 
-import re
+import math
 import time
 from collections import Counter
-from collections.abc import Sequence
-from dataclasses import replace
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.advice import CommandPrinter
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.common.session import Session
+from gossamer.ops.common.commands import Command
+from gossamer.ops.common.console import display_width
 from gossamer.ops.diagnosis.causes import Cause, alike
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, SEVERITIES, Finding
 from gossamer.ops.diagnosis.groups import culprits, grouped, places
-from gossamer.ops.diagnosis.plan import Plan, PlannedStep, ServerFacts, numbered_steps
+from gossamer.ops.diagnosis.plan import Plan, PlannedStep, numbered_steps
 from gossamer.ops.diagnosis.server_view import duration
 from gossamer.ops.doctor.gaps import Gap
-from gossamer.ops.sampling.samples import ANSWERED
+from gossamer.ops.doctor.server_table import server_lines
 
 ALIKE_SHOWN: Final = 3
 PLACES_SHOWN: Final = 3
-ROWS_SHOWN: Final = 12  # of a table, and of steps that differ only in their servers
+ALIKE_STEPS_SHOWN: Final = 12
+SCREEN_COLUMNS: Final = 80
+SCREEN_ROWS: Final = 19  # of 24; the last line, an error with its hint and the shell's prompt may follow
 
 
-def print_incidents(
-    session: Session, plans: Sequence[Plan], notices: Sequence[Finding], printer: CommandPrinter
-) -> None:
+def incident_lines(plans: Sequence[Plan], notices: Sequence[Finding], printer: CommandPrinter) -> list[str]:
+    """What is wrong now: the causes, the notices, and then the servers and the plan of each system in trouble."""
     troubled = [plan for plan in plans if plan.causes]
-    if troubled or notices:
-        session.print_line("Now:")
+    lines = ["Now:"] if troubled or notices else []
     for plan in troubled:
-        print_causes(session, plan.causes)
+        lines += cause_lines(plan.causes)
     for group in grouped(notices):
-        print_causes(session, [Cause(alert) for alert in group])
-        print_steps(session, numbered_steps([Cause(alert) for alert in group[:ALIKE_SHOWN]], printer), "    ")
+        causes = [Cause(notice) for notice in group]
+        lines += cause_lines(causes)
+        lines += step_lines(numbered_steps(causes[:ALIKE_SHOWN], printer), "    ")
     for plan in troubled:
-        print_servers(session, plan)
-        if plan.steps:
-            session.print_line(f"Plan for {plan.system}:")
-            if plan.steps[-1].number > 1:
-                session.print_line("  If a step fails, do not go on: run the doctor again.")
-            print_steps(session, plan.steps, "  ")
+        lines += [*server_lines(plan), *plan_lines(plan)]
+    return lines
 
 
-def print_causes(session: Session, causes: Sequence[Cause]) -> None:
+def cause_lines(causes: Sequence[Cause]) -> Iterator[str]:
     for group, consequences in alike(causes):
-        shown = 1 if len(group) > ALIKE_SHOWN else len(group)
-        for alert in group[:shown]:
-            effects = (each for each in consequences if each.where == alert.where)
-            worst = min((each.severity for each in (alert, *effects)), key=SEVERITIES.index)
-            print_finding(session, replace(alert, severity=worst))
-        print_rest(session, [alert.where for alert in group[shown:]])
+        shown = first_of(group)
+        for finding in shown:
+            effects = [each for each in consequences if each.place == finding.place]
+            yield from finding_lines(finding, worst_severity([finding, *effects]))
+        yield from rest_lines(group[len(shown) :])
         for same in grouped(consequences):
-            who = f" ({named})" if (named := culprits(same)) else ""
-            session.print_line(f"    Also: {same[0].text} [{same[0].kind}]: {places(same)}{who}")
+            line = f"    Also: {same[0].text} [{same[0].kind}]: {places(same)}"
+            yield f"{line} ({culprits(same)})" if culprits(same) else line
 
 
-def print_finding(session: Session, finding: Finding) -> None:
-    session.print_line(f"{finding.severity}: {finding.text} [{finding.kind}]")
-    session.print_line(f"    {finding.where}" + (f", {since_text(finding)}" if finding.since else ""))
-    session.print_line(f"    {finding.why}")
-    if finding.who:
-        session.print_line(f"    Who: {finding.who}")
+def worst_severity(findings: Sequence[Finding]) -> str:
+    return min((finding.severity for finding in findings), key=SEVERITIES.index)
 
 
-def print_rest(session: Session, rest: Sequence[str]) -> None:
+def first_of(group: Sequence[Finding]) -> Sequence[Finding]:
+    """The findings of a group that are printed in full: all of a small group, and one of a large one."""
+    return group if len(group) <= ALIKE_SHOWN else group[:1]
+
+
+def rest_lines(rest: Sequence[Finding]) -> Iterator[str]:
     if rest:
-        session.print_line(f"    {len(rest)} more like this (--json has the details): {', '.join(rest)}")
+        yield f"    {len(rest)} more like this (--json has the details): {', '.join(each.where for each in rest)}"
 
 
-def print_servers(session: Session, plan: Plan) -> None:
-    """Of a large system, the shards in trouble."""
-    if not plan.servers:
-        return
-    servers = plan.servers
-    if len(servers) > ROWS_SHOWN:
-        named = {cause.alert.where for cause in plan.causes}
-        shards = {each.shard for each in servers if each.address in named or each.state != ANSWERED}
-        servers = sorted(servers, key=lambda each: each.shard not in shards)[:ROWS_SHOWN]
-    rows = [("server", "role", "answer", "for", "keys", "history:offset"), *map(cells_of, servers)]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    session.print_line(f"Servers of {plan.system}:")
-    for row in rows:
-        session.print_line("  " + "  ".join(map(str.ljust, row, widths)).rstrip())
-    if hidden := len(plan.servers) - len(servers):
-        session.print_line(f"  {hidden} more (--json has them)")
-
-
-def cells_of(server: ServerFacts) -> tuple[str, ...]:
-    answer = server.state if server.round_trip_ms is None else f"{server.round_trip_ms:.0f} ms"
-    if server.reached_at not in (None, server.address):
-        answer = f"at {server.reached_at}"
-    unlinked = f" for {duration(server.unlinked_s)}" if server.unlinked_s else ""
-    has_history = server.replication_id and server.offset is not None
-    return (
-        server.address,
-        f"{server.role}, no link{unlinked}" if server.is_linked is False else server.role,
-        answer,
-        duration(max(1, int(runtime.unix_time() - server.since))) if server.since else "-",
-        "-" if server.keys is None else str(server.keys),
-        f"{server.replication_id:.6}:{server.offset}" if has_history else "-",
-    )
-
-
-def print_steps(session: Session, steps: Sequence[PlannedStep], indent: str) -> None:
-    """A long plan ends early. To leave steps out in its middle would make the later ones unsafe."""
-    counts: Counter[str] = Counter()
-    for step in steps:
-        pattern = re.sub(r"\S*\d\S*", "", step.step.text)
-        counts[pattern] += 1
-        if counts[pattern] > ROWS_SHOWN:
-            session.print_line(f"{indent}--json has the steps {step.number} to {steps[-1].number}.")
-            return
-        session.print_line(indent + step.heading)
-        if step.command:
-            session.print_line(f"{indent}     {step.command}")
+def finding_lines(finding: Finding, severity: str) -> Iterator[str]:
+    yield f"{severity}: {finding.text} [{finding.kind}]"
+    yield f"    {finding.where}, {since_text(finding)}" if finding.since else f"    {finding.where}"
+    yield f"    {finding.why}"
+    if finding.who:
+        yield f"    Who: {finding.who}"
 
 
 def since_text(finding: Finding) -> str:
@@ -127,33 +88,91 @@ def since_text(finding: Finding) -> str:
     return f"{'at least since' if finding.is_lower_bound else 'since'} {moment} ({ago})"
 
 
-def print_gaps(session: Session, gaps: Sequence[Gap]) -> None:
+def plan_lines(plan: Plan) -> Iterator[str]:
+    if plan.steps:
+        yield f"Plan for {plan.system}:"
+        if plan.steps[-1].number > 1:
+            yield "  If a step fails, do not go on: run the doctor again."
+        yield from step_lines(plan.steps, "  ")
+
+
+def step_lines(steps: Sequence[PlannedStep], indent: str) -> Iterator[str]:
+    """The numbered steps. A plan for very many servers ends early: a gap in its middle would make the rest unsafe."""
+    counts: Counter[object] = Counter()
+    for planned in steps:
+        counts[sort_of(planned)] += 1
+        if counts[sort_of(planned)] > ALIKE_STEPS_SHOWN:
+            yield f"{indent}--json has the steps {planned.number} to {steps[-1].number}."
+            return
+        yield indent + planned.heading
+        if planned.command:
+            yield f"{indent}     {planned.command}"
+
+
+def sort_of(planned: PlannedStep) -> object:
+    """What the steps have in common that differ only in their servers."""
+    action = planned.step.action
+    if isinstance(action, Command):
+        return planned.step.phase, action.subcommand, action.arguments[:1]
+    return planned.step.phase, type(action), planned.kinds
+
+
+def risk_lines(risks: Sequence[Finding], printer: CommandPrinter) -> Iterator[str]:
+    if risks:
+        yield "Risks (follow the plan first):" if any(risk.precautions for risk in risks) else "Risks:"
+    for group in grouped(risks):
+        shown = first_of(group)
+        for risk in shown:
+            yield from finding_lines(risk, risk.severity)
+            yield f"    -> {risk.own_remedy(printer)}"
+        yield from rest_lines(group[len(shown) :])
+
+
+def gap_lines(gaps: Sequence[Gap]) -> Iterator[str]:
     for gap in gaps:
         servers = dict.fromkeys(gap.where.split(", "))
         where = ", ".join(servers) if len(servers) <= PLACES_SHOWN else number_of(len(servers), "server")
-        session.print_line(f"Not checked on {where}: {gap.what} ({gap.why.rstrip('. ')}).")
+        yield f"Not checked on {where}: {gap.what} ({gap.why.rstrip('. ')})."
 
 
-def print_risks(session: Session, findings: Sequence[Finding], printer: CommandPrinter) -> None:
-    """Of many findings that differ only in their servers and numbers, print the first and the places of the rest."""
-    if findings:
-        is_endangered = any(each.precautions for each in findings)
-        session.print_line("Risks (follow the plan first):" if is_endangered else "Risks:")
-    for group in grouped(findings):
-        shown = 1 if len(group) > ALIKE_SHOWN else len(group)
-        for finding in group[:shown]:
-            print_finding(session, finding)
-            session.print_line(f"    -> {finding.own_remedy(printer)}")
-        print_rest(session, [finding.where for finding in group[shown:]])
+def postponed_lines(risks: Sequence[Finding], gaps: Sequence[Gap]) -> Iterator[str]:
+    """The risks and the gaps in one line each, for the time of a critical failure."""
+    if risks:
+        kinds = dict.fromkeys(f"[{risk.kind}]" for risk in risks)
+        yield f"Risks (follow the plan first; --json has the details): {' '.join(kinds)}"
+    if gaps:
+        yield f"Not checked: {number_of(len(gaps), 'item')}, which --json lists."
 
 
-def summary(servers: int, findings: Sequence[Finding]) -> str:
-    """A failure is happening now. A risk can cause one later."""
+def reminder_lines(printed: Sequence[str], plans: Sequence[Plan]) -> list[str]:
+    """Repeat the first cause and its first step, if the printed lines push them off a small screen."""
+    plan = next((plan for plan in plans if plan.causes), None)
+    if plan is None or screen_rows(printed) <= SCREEN_ROWS:
+        return []
+    cause = plan.causes[0].finding
+    title = [f"Start here: {cause.text}, on {places([cause])}."]
+    evidence = [f"    {cause.why}", *([f"    Who: {cause.who}"] if cause.who else [])]
+    step = list(step_lines(plan.steps[:1], "  "))
+    if len(plan.steps) > 1:
+        step.append(f"  The plan for {plan.system} above has the rest.")
+    while evidence and screen_rows([*title, *evidence, *step]) > SCREEN_ROWS:
+        evidence.pop()
+    return [*title, *evidence, *step]
+
+
+def screen_rows(lines: Sequence[str]) -> int:
+    return sum(max(1, math.ceil(display_width(line) / SCREEN_COLUMNS)) for line in lines)
+
+
+def summary_line(servers: int, findings: Sequence[Finding]) -> str:
+    """The last line. A failure is happening now, and a risk can cause one later."""
     serious = [each for each in findings if each.severity != NOTICE]
     risks = [each for each in serious if each.is_risk]
     failures = len(serious) - len(risks)
     critical = sum(each.severity == CRITICAL for each in risks)
-    mark = "[ERR]" if failures or critical else "[WARNING]" if risks else "[OK]"
+    mark = "[WARNING]" if risks else "[OK]"
+    if failures or critical:
+        mark = "[ERR]"
     counts = [
         number_of(failures, "failure"),
         number_of(len(risks), "risk") + (f" ({critical} critical)" if critical else ""),

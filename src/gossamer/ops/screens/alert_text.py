@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import textwrap
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple
 
@@ -126,3 +126,14 @@ def short_headline(group: Sequence[Finding], width: int) -> Line:
         text if len(text) <= width else textwrap.shorten(text, max(20, width), placeholder=" ..."),
         group[0].severity,
     )
+
+
+def doctor_lines(findings: Sequence[Mapping[str, str]], width: int) -> list[Line]:
+    """The findings of `node_actions.doctor_findings`, each in full."""
+    lines: list[Line] = []
+    for finding in findings:
+        lines += wrapped(f"{finding['severity']}: {finding['text']}", width, 2, finding["severity"])
+        for label in ("where", "why", "who", "fix"):
+            if finding[label]:
+                lines += wrapped(f"  {label:6}{finding[label]}", width, 8)
+    return lines or [Line("The doctor has found nothing.")]

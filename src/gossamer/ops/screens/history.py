@@ -42,26 +42,38 @@ def values_of(row: Row) -> list[Number]:
 
 
 def totals_of(reading: Reading) -> list[Number]:
-    """Over the servers that hold data and answer. One that has just started is left out of the rates."""
+    """The values of SERIES over the servers that hold data and answer."""
     rows = [row for row in reading.rows if row.state != "down" and row.role != SENTINEL]
-    with_rates = [row for row in rows if row.commands is not None]
-    values = {
-        name: total(
-            getattr(row, name) for row in (rows if name in ("memory_bytes", "clients") else with_rates)
-        )
-        for name in SUMMED
+    values = {name: sum_of(rows, name) for name in SUMMED} | {
+        name: greatest_of(rows, name) for name in GREATEST
     }
-    for name in GREATEST:
-        values[name] = max((each for row in rows if (each := getattr(row, name)) is not None), default=None)
+    values["latency_us"] = mean_latency_us(rows)
+    values["hit_percent"] = reading.columns["hit%/s"]
+    # Without all shards, the sum would look like a loss of keys.
+    values["keys"] = reading.columns["keys"] if rows and has_all_shards(rows, reading) else None
+    return [values[name] for name in SERIES]
+
+
+def sum_of(rows: Sequence[Row], name: str) -> Number:
+    """Add up one series. A server that has just started has no rates yet, and is left out of those."""
+    is_rate = name not in ("memory_bytes", "clients")
+    return total(getattr(row, name) for row in rows if not is_rate or row.commands is not None)
+
+
+def greatest_of(rows: Sequence[Row], name: str) -> Number:
+    return max((value for row in rows if (value := getattr(row, name)) is not None), default=None)
+
+
+def mean_latency_us(rows: Sequence[Row]) -> Number:
     calls = sum(row.timed_calls for row in rows)
     time_us = sum(row.timed_calls * (row.latency_us or 0.0) for row in rows)
-    values |= {"latency_us": time_us / calls if calls else None, "hit_percent": reading.columns["hit%/s"]}
-    # Without all shards, the sum would look like a loss of keys.
-    silent = {(row.system, row.shard) for row in reading.rows if row.slots} - {
-        (row.system, row.shard) for row in rows
-    }
-    values["keys"] = reading.columns["keys"] if rows and not silent else None
-    return [values[name] for name in SERIES]
+    return time_us / calls if calls else None
+
+
+def has_all_shards(rows: Sequence[Row], reading: Reading) -> bool:
+    """Whether every shard that has slots is among these rows."""
+    answering = {(row.system, row.shard) for row in rows}
+    return all((row.system, row.shard) in answering for row in reading.rows if row.slots)
 
 
 class History:

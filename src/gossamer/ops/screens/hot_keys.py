@@ -157,6 +157,13 @@ def foreign_note(results: dict[str, Reply]) -> str:
     )
 
 
+def hottest(keys: list[HotKey]) -> list[HotKey]:
+    """The first keys by CPU time, and by traffic: a key that fills the network may take little CPU time."""
+    by_network = sorted(keys, key=lambda key: -(key.network_bytes or 0))[: SHOWN // 4]
+    by_time = sorted(keys, key=lambda key: (-(key.time_us or 0), -(key.requests or 0)))
+    return [key for rank, key in enumerate(by_time) if rank < SHOWN or key in by_network]
+
+
 def measure(monitor: Monitor, sample: Sample) -> HotKeys:
     """Track all servers that hold data at the same time. Takes DURATION_S, if any of them can be tracked."""
     servers = [Tracking(monitor, node.address) for node in sample.nodes if node.role != SENTINEL]
@@ -171,12 +178,8 @@ def measure(monitor: Monitor, sample: Sample) -> HotKeys:
     for server in servers:
         if server.note:
             notes.setdefault(server.note, []).append(server.address)
-    keys = [key for server in servers for key in server.keys()]
-    # A key that fills the network may take little CPU time.
-    by_network = sorted(keys, key=lambda key: -(key.network_bytes or 0))[: SHOWN // 4]
-    by_time = sorted(keys, key=lambda key: (-(key.time_us or 0), -(key.requests or 0)))
     return HotKeys(
-        [key for rank, key in enumerate(by_time) if rank < SHOWN or key in by_network],
+        hottest([key for server in servers for key in server.keys()]),
         [printable(f"{listed(addresses)}: {note}") for note, addresses in notes.items()],
         sum(bool(server.results or server.counted) for server in servers),
     )

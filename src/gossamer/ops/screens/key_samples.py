@@ -63,6 +63,13 @@ class KeySampler:
         for walk in self.walks.values():
             walk.close()
 
+    def watch_heat(self, primary: NodeSample) -> None:
+        """Sample a primary's most used keys if its policy counts uses; otherwise, read its busiest slots."""
+        if (primary.info.get("maxmemory_policy") or "").endswith(("lfu", "weighted")):
+            self.wanted["heat", primary.address] = primary
+        elif primary.slots and self.steps % SLOTS_EVERY == 0 and self.slots.get(primary.address) != []:
+            self.slots[primary.address] = self.hot_slots(primary.address)
+
     def step(self, nodes: list[NodeSample]) -> None:
         """Examine one second's quota of keys."""
         self.wanted = {}
@@ -71,12 +78,8 @@ class KeySampler:
             measured = next((node for node in members if node.role == REPLICA), members[0])
             self.wanted["size", measured.address] = measured
             for node in members:
-                policy = node.info.get("maxmemory_policy") or ""
-                if node.role == PRIMARY and policy.endswith(("lfu", "weighted")):
-                    self.wanted["heat", node.address] = node
-                elif node.role == PRIMARY and node.slots and self.steps % SLOTS_EVERY == 0:
-                    if self.slots.get(node.address) != []:
-                        self.slots[node.address] = self.hot_slots(node.address)
+                if node.role == PRIMARY:
+                    self.watch_heat(node)
         self.steps += 1
         for name in self.walks.keys() - self.wanted.keys():
             self.walks.pop(name).close()
@@ -160,10 +163,13 @@ class KeySampler:
         slots = sorted(slots, key=lambda row: -row.number)[:SLOTS_SHOWN]
         hottest = list(self.numbers["heat"].values())
         self.findings = KeyFindings(
-            list(self.numbers["size"].values()), hottest or slots, "uses" if hottest else "microseconds",
-            self.findings.looked_at, self.findings.note,
+            list(self.numbers["size"].values()),
+            hottest or slots,
+            "uses" if hottest else "microseconds",
+            self.findings.looked_at,
+            self.findings.note,
             self.heat_note(),
-        )  # fmt: skip
+        )
 
     def heat_note(self) -> str:
         policies = [

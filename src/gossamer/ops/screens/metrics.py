@@ -180,9 +180,12 @@ def exposition(reading: Reading) -> str:
     metrics.add("monitor_up", {}, 1)
     for node, row in zip(reading.sample.nodes, reading.rows, strict=True):
         labels = {
-            "instance": node.address, "node": node.address, "system": node.system, "shard": str(node.shard),
+            "instance": node.address,
+            "node": node.address,
+            "system": node.system,
+            "shard": str(node.shard),
             "role": node.role,
-        }  # fmt: skip
+        }
         metrics.add("up", labels, 1 if node.fields else 0)
         if node.fields:
             add_fields(metrics, node, labels)
@@ -230,40 +233,50 @@ def add_fields(metrics: Exposition, node: NodeSample, labels: Labels) -> None:
         name = GAUGES.get(field) or COUNTERS.get(field)
         if name is not None:
             metrics.add(name, labels, WORDS[text] if text in WORDS else number_of(text))
-        elif field.startswith("db") and field[2:].isdigit():
-            parts = subfields(text)
-            database = {**labels, "db": field}
-            metrics.add("db_keys", database, number_of(parts.get("keys")))
-            metrics.add("db_keys_expiring", database, number_of(parts.get("expires")))
-            metrics.add("db_avg_ttl_seconds", database, number_of(parts.get("avg_ttl")), 1000)
+        elif is_numbered(field, "db"):
+            add_database(metrics, subfields(text), {**labels, "db": field})
         elif field.startswith("cmdstat_"):
-            parts = subfields(text)
-            command = {**labels, "cmd": field[len("cmdstat_") :]}
-            metrics.add("commands_total", command, number_of(parts.get("calls")))
-            metrics.add("commands_duration_seconds_total", command, number_of(parts.get("usec")), 1e6)
-            metrics.add("commands_rejected_calls_total", command, number_of(parts.get("rejected_calls")))
-            metrics.add("commands_failed_calls_total", command, number_of(parts.get("failed_calls")))
+            add_command(metrics, subfields(text), {**labels, "cmd": field.removeprefix("cmdstat_")})
         elif field.startswith("latency_percentiles_usec_"):
-            command = {**labels, "cmd": field.removeprefix("latency_percentiles_usec_")}
-            for percentile, time_us in subfields(text).items():
-                metrics.add(
-                    "latency_percentiles_usec",
-                    {**command, "quantile": percentile.removeprefix("p")},
-                    number_of(time_us),
-                )
+            command = field.removeprefix("latency_percentiles_usec_")
+            add_percentiles(metrics, subfields(text), {**labels, "cmd": command})
         elif field.startswith("errorstat_"):
-            error = {**labels, "err": field[len("errorstat_") :]}
+            error = {**labels, "err": field.removeprefix("errorstat_")}
             metrics.add("errors_total", error, number_of(subfields(text).get("count")))
-        elif node.role == PRIMARY and field.startswith("slave") and field[5:].isdigit():
-            parts = subfields(text)
-            replica = {
-                **labels, "slave_ip": parts.get("ip", ""), "slave_port": parts.get("port", ""),
-                "slave_state": parts.get("state", ""),
-            }  # fmt: skip
-            metrics.add("connected_slave_offset_bytes", replica, number_of(parts.get("offset")))
-            metrics.add("connected_slave_lag_seconds", replica, number_of(parts.get("lag")))
-        elif node.role == SENTINEL and field.startswith("master") and field[6:].isdigit():
+        elif node.role == PRIMARY and is_numbered(field, "slave"):
+            add_replica(metrics, subfields(text), labels)
+        elif node.role == SENTINEL and is_numbered(field, "master"):
             add_watched(metrics, subfields(text), labels)
+
+
+def add_database(metrics: Exposition, parts: dict[str, str], labels: Labels) -> None:
+    metrics.add("db_keys", labels, number_of(parts.get("keys")))
+    metrics.add("db_keys_expiring", labels, number_of(parts.get("expires")))
+    metrics.add("db_avg_ttl_seconds", labels, number_of(parts.get("avg_ttl")), 1000)
+
+
+def add_command(metrics: Exposition, parts: dict[str, str], labels: Labels) -> None:
+    metrics.add("commands_total", labels, number_of(parts.get("calls")))
+    metrics.add("commands_duration_seconds_total", labels, number_of(parts.get("usec")), 1e6)
+    metrics.add("commands_rejected_calls_total", labels, number_of(parts.get("rejected_calls")))
+    metrics.add("commands_failed_calls_total", labels, number_of(parts.get("failed_calls")))
+
+
+def add_percentiles(metrics: Exposition, parts: dict[str, str], labels: Labels) -> None:
+    for percentile, time_us in parts.items():
+        quantile = {**labels, "quantile": percentile.removeprefix("p")}
+        metrics.add("latency_percentiles_usec", quantile, number_of(time_us))
+
+
+def add_replica(metrics: Exposition, parts: dict[str, str], labels: Labels) -> None:
+    replica = {**labels, **{f"slave_{name}": parts.get(name, "") for name in ("ip", "port", "state")}}
+    metrics.add("connected_slave_offset_bytes", replica, number_of(parts.get("offset")))
+    metrics.add("connected_slave_lag_seconds", replica, number_of(parts.get("lag")))
+
+
+def is_numbered(field: str, prefix: str) -> bool:
+    """Whether a field of INFO is one such as `db0`."""
+    return field.startswith(prefix) and field[len(prefix) :].isdigit()
 
 
 def add_watched(metrics: Exposition, parts: Labels, labels: Labels) -> None:

@@ -104,7 +104,7 @@ def fail_over(monitor: Monitor, sample: Sample, address: str) -> str:
     return ("Dry run: " if is_dry_run() else "") + output.getvalue().strip()
 
 
-def advice(monitor: Monitor) -> Table:
+def doctor_findings(monitor: Monitor) -> Table:
     """The findings of `gossamer doctor`."""
     targets = [system.target for system in monitor.systems]
     try:
@@ -114,6 +114,8 @@ def advice(monitor: Monitor) -> Table:
     return [
         {
             "finding": printable(f"{each.text}. {each.why}"),
+            "text": each.text,
+            "why": each.why,
             "severity": each.severity,
             "where": printable(each.where),
             "who": printable(each.who),

@@ -82,7 +82,7 @@ class Reading:
     @property
     def causes(self) -> list[Cause]:
         """Those of all plans, and the notices, in the order of the alerts."""
-        planned = {id(cause.alert): cause for plan in self.plans for cause in plan.causes}
+        planned = {id(cause.finding): cause for plan in self.plans for cause in plan.causes}
         shown = (alert for alert in self.alerts if id(alert) in planned or alert.severity == NOTICE)
         return [planned.get(id(alert)) or Cause(alert) for alert in shown]
 
@@ -240,15 +240,17 @@ class Readings:
             columns[label] = None if seconds is None else round(seconds * 100)
         columns["keys"] = total(map(keys_of, holders(nodes)))
         columns["hit%/s"] = percent(columns["hit/s"], columns["mis/s"])
+        columns |= self.optional_columns(nodes)
+        columns["frag"] = fragmentation_of(nodes)
+        return columns
+
+    def optional_columns(self, nodes: list[NodeSample]) -> dict[str, Number]:
+        """The columns that exist only while a server has something to report in them."""
+        columns: dict[str, Number] = {}
         if reporting := [node for node in nodes if EVICTED_MISSES in node.fields]:
             columns[EVICTED_MISS_COLUMN] = self.evicted_miss_percent(reporting)
         if disk_bytes := total(node.number(BACKLOG_DISK) or 0 for node in nodes):
             columns[BACKLOG_DISK_COLUMN] = disk_bytes
-        sizes = [(node.number("mem_fragmentation_ratio"), node.number("used_memory")) for node in nodes]
-        weighted = total(None if ratio is None or used is None else ratio * used for ratio, used in sizes)
-        columns["frag"] = (
-            round(weighted / used, 2) if (used := columns["mem"]) and weighted is not None else None
-        )
         return columns
 
     def row(self, node: NodeSample, sample: Sample) -> Row:
@@ -287,6 +289,14 @@ class Readings:
             lag_s = node.number("master_last_io_seconds_ago")
             row.lag_s = None if lag_s is None else max(0.0, lag_s)
         return row
+
+
+def fragmentation_of(nodes: list[NodeSample]) -> Number:
+    """The mean of the servers' fragmentation ratios, weighted by their memory."""
+    sizes = [(node.number("mem_fragmentation_ratio"), node.number("used_memory")) for node in nodes]
+    weighted = total(None if ratio is None or used is None else ratio * used for ratio, used in sizes)
+    used_bytes = total(used for _, used in sizes)
+    return round(weighted / used_bytes, 2) if used_bytes and weighted is not None else None
 
 
 def harmless_errors(node: NodeSample) -> float:

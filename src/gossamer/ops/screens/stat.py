@@ -51,9 +51,22 @@ STEPS_SHOWN: Final = 20
 WIDTH: Final = 6
 PLAIN_WIDTH: Final = 9  # of a count with all its digits
 COLOURS: Final = {
-    "time": "1", "us": "33;1", "sy": "33", "cl": "36;1", "bcl": "36", "mem": "32", "rss": "32", "keys": "1",
-    "cmd/s": "34;1", "exp/s": "31", "evt/s": "31;1", "hit%/s": "35;1", "hit/s": "35", "mis/s": "35", "aofcs": "36",
-}  # fmt: skip
+    "time": "1",
+    "us": "33;1",
+    "sy": "33",
+    "cl": "36;1",
+    "bcl": "36",
+    "mem": "32",
+    "rss": "32",
+    "keys": "1",
+    "cmd/s": "34;1",
+    "exp/s": "31",
+    "evt/s": "31;1",
+    "hit%/s": "35;1",
+    "hit/s": "35",
+    "mis/s": "35",
+    "aofcs": "36",
+}
 SEVERITY_COLOURS: Final = {"critical": "31;1", "warning": "33;1", "notice": "36", "ok": "32"}
 
 
@@ -202,7 +215,7 @@ class LinePrinter:
                     f"{shard_label:9}",
                     row.version or row.problem,
                     row.slots,
-                    row.quorum and f"(quorum: {row.quorum})",
+                    f"(quorum: {row.quorum})" if row.quorum else "",
                 ]
                 self.print_line(" ".join(words).rstrip())
         for line in summaries(reading.sample):
@@ -237,12 +250,12 @@ class LinePrinter:
 
     def show_alerts(self, reading: Reading) -> None:
         """Print the alerts that are new, or have another severity."""
-        now = {(alert.kind, alert.where, alert.severity) for alert in reading.alerts}
+        now = {(str(alert.kind), alert.where, alert.severity) for alert in reading.alerts}
         new = [each for each in reading.alerts if (each.kind, each.where, each.severity) not in self.alerts]
         self.alerts = now
         for group in grouped(new):
             first = group[0]
-            example = f"On {first.where}: " * (len(group) > 1)
+            example = f"On {first.where}: " if len(group) > 1 else ""
             self.print_line(
                 f"{clock_text(began(group), reading.sample.at)} {first.severity}: {places(group)}: "
                 f"{first.text}. {example}{first.why}",

@@ -160,22 +160,22 @@ class ChartsScreen(TableScreen):
         self.fill()
 
 
-class AlertsScreen(ModalScreen[None]):
-    """The plans, and every alert in full."""
+class TextScreen(ModalScreen[None]):
+    """A long text that scrolls, such as all alerts with their plans."""
 
     BINDINGS: ClassVar[list[BindingType]] = [Binding("escape,q", "dismiss", "Close")]
     CSS = """
-    AlertsScreen > VerticalScroll { height: 1fr; padding: 0 1; background: $surface; }
+    TextScreen > VerticalScroll { height: 1fr; padding: 0 1; background: $surface; }
     """
+    MARGIN: ClassVar[int] = 4  # the columns of the padding and the scroll bar
 
-    def __init__(self, reading: Reading) -> None:
+    def __init__(self, text: Text) -> None:
         super().__init__()
-        self.reading = reading
+        self.text = text
 
     def compose(self) -> ComposeResult:
-        text = text_of(alert_text.everything(self.reading, self.app.size.width - 4))
         with VerticalScroll():
-            yield Static(text + Text(self.reading.unchecked) or Text("There are no alerts."))
+            yield Static(self.text)
         yield Footer()
 
 
@@ -466,7 +466,8 @@ class StatScreen(App[None]):
 
     def action_alerts(self) -> None:
         if self.reading is not None:
-            self.push_screen(AlertsScreen(self.reading))
+            text = text_of(alert_text.everything(self.reading, self.size.width - TextScreen.MARGIN))
+            self.push_screen(TextScreen(text + Text(self.reading.unchecked) or Text("There are no alerts.")))
 
     def action_events(self) -> None:
         with self.feed.news:
@@ -514,13 +515,23 @@ class StatScreen(App[None]):
 
     def action_doctor(self) -> None:
         self.notify("Examining the servers...", timeout=2)
-        self.ask_server("doctor", lambda monitor, _: node_actions.advice(monitor))
+        self.ask_server(
+            "doctor", lambda monitor, _: node_actions.doctor_findings(monitor), self.doctor_screen
+        )
+
+    def doctor_screen(self, _title: str, findings: node_actions.Table) -> TextScreen:
+        return TextScreen(text_of(alert_text.doctor_lines(findings, self.size.width - TextScreen.MARGIN)))
 
     def action_clients(self) -> None:
         self.ask_server("clients", node_actions.clients)
 
     @work(thread=True)
-    def ask_server(self, title: str, tool: Callable[[Monitor, str], node_actions.Table]) -> None:
+    def ask_server(
+        self,
+        title: str,
+        tool: Callable[[Monitor, str], node_actions.Table],
+        screen_of: Callable[[str, node_actions.Table], ModalScreen[None]] = TableScreen,
+    ) -> None:
         address, monitor = self.chosen(), self.feed.monitor
         if monitor is None:
             self.call_from_thread(self.notify, "Not available in a replay.")
@@ -530,7 +541,7 @@ class StatScreen(App[None]):
         except node_actions.ActionError as error:
             self.call_from_thread(self.show_error, error)
             return
-        self.call_from_thread(self.push_screen, TableScreen(f"{address}: {title}", table))
+        self.call_from_thread(self.push_screen, screen_of(f"{address}: {title}", table))
 
     def action_fail_over(self) -> None:
         address, monitor, reading = self.chosen(), self.feed.monitor, self.reading

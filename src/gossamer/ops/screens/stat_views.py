@@ -111,13 +111,19 @@ def event_table(events: Sequence[Event], now: float) -> Table:
 def slow_table(groups: Sequence[SlowGroup], now: float) -> Table:
     return [
         {
-            "command": each.command, "keys": each.prefix, "count": short(each.count),
-            "total": duration(each.total_us), "slowest": duration(each.slowest_us),
-            "last": clock_text(each.last_at, now), "servers": str(len(each.servers)),
-            "slowest key": each.key, "its client": each.client, "its server": each.server,
+            "command": each.command,
+            "keys": each.prefix,
+            "count": short(each.count),
+            "total": duration(each.total_us),
+            "slowest": duration(each.slowest_us),
+            "last": clock_text(each.last_at, now),
+            "servers": str(len(each.servers)),
+            "slowest key": each.key,
+            "its client": each.client,
+            "its server": each.server,
         }
         for each in groups
-    ]  # fmt: skip
+    ]
 
 
 def hot_key_table(found: HotKeys) -> Table:

@@ -7,7 +7,7 @@ Alerts and changes have separate limits: an alert that comes and goes cannot dis
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Final
@@ -16,7 +16,7 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.console import printable
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding
 from gossamer.ops.diagnosis.groups import likeness
-from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample, version_of
+from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample, Sample, version_of
 from gossamer.ops.sampling.setting_changes import SettingChanges
 from gossamer.ops.screens.readings import Reading
 
@@ -85,6 +85,10 @@ class Timeline:
                     yield event(kind, severity, text, node.address)
         for at, address, text in self.settings.add(sample):
             yield replace(event("setting", NOTICE, text, address), at=at)
+        self.remember_primaries(sample, before)
+
+    def remember_primaries(self, sample: Sample, before: Mapping[str, NodeSample | None]) -> None:
+        """Note each shard's primary. A second one counts only if it or the first has changed its role."""
         shards = {(node.system, node.shard) for node in sample.nodes}
         self.primaries = {shard: address for shard, address in self.primaries.items() if shard in shards}
         for node in sample.nodes:
@@ -116,7 +120,9 @@ class Timeline:
             yield (
                 "failover",
                 WARNING,
-                "Became the primary" + f" in place of {former}" * (former != node.address),
+                "Became the primary"
+                if former == node.address
+                else f"Became the primary in place of {former}",
             )
         elif (last.role, node.role) == (PRIMARY, REPLICA):
             yield "failover", NOTICE, "Became a replica"
@@ -126,7 +132,7 @@ class Timeline:
         for alert in reading.alerts:
             if alert.severity == NOTICE:
                 continue
-            key = (alert.kind, alert.where, alert.severity)
+            key = (str(alert.kind), alert.where, alert.severity)
             if key not in self.alerts:
                 yield Event(
                     now, BEGAN, alert.severity, printable(alert.text), (alert.where,), likeness(alert)
