@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.diagnosis.finding import Kind
 from gossamer.ops.diagnosis.key_counts import (
     FEW_KEYS,
     WRITES,
@@ -26,9 +27,13 @@ from gossamer.ops.sampling.client_list import FLUSHES
 from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample
 from gossamer.ops.sampling.slow_log import slow_commands
 
-FLUSHED: Final = "flushed"
-EMPTIED: Final = "came-back-empty"
-FALLEN: Final = "keys-fell"
+FLUSHED: Final = Kind("flushed", "A client has run `FLUSHALL` or `FLUSHDB`.")
+EMPTIED: Final = Kind("came-back-empty", "A restart or a failover has left a shard with far fewer keys.")
+FALLEN: Final = Kind(
+    "keys-fell",
+    "A database has suddenly lost many of its keys. Expiry, resharding and finished jobs do not count.",
+)
+
 WAS_FLUSHED: Final = "A client has deleted all keys"
 CAME_BACK_EMPTY: Final = "The primary has come back without its keys"
 REPORTED_S: Final = 3600  # for this long, keys that stay missing are an incident
@@ -39,7 +44,7 @@ WRITE_MIN_BYTES: Final = 20  # in the replication stream
 
 @dataclass
 class Loss:
-    kind: str
+    kind: Kind
     text: str
     why: str
     at: float = 0.0  # 0 if it is unknown

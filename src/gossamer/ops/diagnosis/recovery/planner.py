@@ -32,26 +32,26 @@ from gossamer.ops.diagnosis.best_copy import (
 )
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding
 from gossamer.ops.diagnosis.key_counts import has_moved_slots
+from gossamer.ops.diagnosis.outages import missed_since, unlinked_since
 from gossamer.ops.diagnosis.recovery.quorum_steps import Membership
 from gossamer.ops.diagnosis.recovery.role_steps import (
-    awaiting,
-    copying_files,
+    await_sync_step,
+    copy_files_step,
     is_in_cluster,
-    overwriting,
+    overwrite_step,
     possibly_running,
-    relinking,
-    resetting_sentinels,
-    restoring,
-    saving,
-    starting,
-    starting_newest,
-    stopping,
-    through_sentinels,
+    relink_steps,
+    restore_step,
+    save_steps,
+    sentinel_failover_command,
+    sentinel_reset_steps,
+    start_newest_steps,
+    start_step,
+    stop_step,
     unshared_writes,
 )
 from gossamer.ops.diagnosis.rules.departed_nodes import giving_up
-from gossamer.ops.diagnosis.rules.replica_links import unlinked_since
-from gossamer.ops.diagnosis.rules.roles import missed_since, takes_writes
+from gossamer.ops.diagnosis.rules.roles import takes_writes
 from gossamer.ops.diagnosis.steps import PROMOTE, REJOIN, SAVE, Step
 from gossamer.ops.diagnosis.system_view import listed
 from gossamer.ops.sampling.samples import DEAD, NO_LISTENER, PRIMARY, SENTINEL, UNKNOWN, NodeSample, Sample
@@ -178,7 +178,7 @@ class Planner:
         if (quorum := Membership(primary, self.sample)).lacks_majority():
             steps = quorum.regaining_majority()
         elif members := list(filter(is_member, replicas)):
-            steps = [starting(primary, phase=PROMOTE)]
+            steps = [start_step(primary, phase=PROMOTE)]
             if not (is_automatic or members[0].status.quorum.is_self_electing):
                 best = successor_among(members).best
                 command = self.failover(best, replicas)
@@ -211,7 +211,7 @@ class Planner:
         )
         steps = [Step(text, phase=PROMOTE)]
         if possibly_running([primary]):  # it may run, with or without its data
-            steps = [*saving(best), stopping(primary)]
+            steps = [*save_steps(best), stop_step(primary)]
         if self.kind == "replication" and was_never_linked(best):
             text = f"If the primary runs at another address, save {best.address} and correct its replicaof instead"
             steps.insert(0, Step(text, phase=PROMOTE))
@@ -229,10 +229,10 @@ class Planner:
             "skip the other steps: send that replica SAVE, copy its RDB file, and then start the primary"
         )
         steps.append(Step(text, loses="the writes that only that RDB file has", phase=PROMOTE))
-        steps += [*self.promotion(primary, replicas), copying_files(primary)]
-        start = starting(primary, None if self.kind == "cluster" else best)
+        steps += [*self.promotion(primary, replicas), copy_files_step(primary)]
+        start = start_step(primary, None if self.kind == "cluster" else best)
         steps.append(replace(start, text=f"{start.text}, but only once {best.address} is the primary"))
-        if self.kind == "sentinel" and not through_sentinels(best, self.views):
+        if self.kind == "sentinel" and not sentinel_failover_command(best, self.views):
             steps.append(Step("Run the doctor again, to tell the Sentinels of the new primary", phase=REJOIN))
         elif any(each.status.history_ids & best.status.history_ids for each in rivals):
             steps.append(
@@ -243,7 +243,7 @@ class Planner:
     def restarting(self, primary: NodeSample, empty_replicas: Sequence[NodeSample]) -> list[Step]:
         """No server that answers has the primary's keys."""
         # A failover to an empty replica would later overwrite these files.
-        steps = [copying_files(primary, SAVE)] if empty_replicas else []
+        steps = [copy_files_step(primary, SAVE)] if empty_replicas else []
         silent = [self.nodes[each] for each in sorted(self.silent_replicas(primary))]
         are_all_listed = self.kind == "cluster" or self.views
         if not are_all_listed or not all(NO_LISTENER.search(each.problem) for each in silent):
@@ -255,7 +255,7 @@ class Planner:
         if primary.is_hung:
             text = f"Stop {primary.address} if it cannot be made to answer"
             steps.append(Step(text, loses="the writes that are only in its memory", phase=PROMOTE))
-        steps += starting_newest(
+        steps += start_newest_steps(
             primary, [each for each in silent if each.state == DEAD], self.kind == "cluster"
         )
         if empty_replicas:
@@ -279,13 +279,13 @@ class Planner:
         best = choice.best
         self.successors |= dict.fromkeys(addresses(*self.shard_of(primary or best), *replicas), best)
         others = [] if is_member(best) else [each for each in replicas if not has_all_writes(best, each)]
-        steps = [step for each in distinct_copies(others) if each is not best for step in saving(each)]
+        steps = [step for each in distinct_copies(others) if each is not best for step in save_steps(each)]
         text = f"Promote {best.address}" + (choice.objection and f" (although it {choice.objection})")
         command = self.failover(best, replicas, asks_sentinels=primary is not None)
         loses = "the writes that it has not received"
         if primary is not None and not primary.fields and self.is_stale(best, primary):
             loses = "all writes since its last link (gossamer restore can load them from the primary's files)"
-        return [*steps, *map(stopping, self.to_stop(best)), Step(text, command, loses, PROMOTE)]
+        return [*steps, *map(stop_step, self.to_stop(best)), Step(text, command, loses, PROMOTE)]
 
     def is_stale(self, replica: NodeSample, primary: NodeSample) -> bool:
         """Whether it may have lost its link long before the primary failed."""
@@ -296,7 +296,7 @@ class Planner:
         self, best: NodeSample, replicas: Sequence[NodeSample], asks_sentinels: bool = True
     ) -> Command:
         options = ["--allow-loss"] if self.to_stop(best) else []
-        if asks_sentinels and (command := through_sentinels(best, self.views, *options)):
+        if asks_sentinels and (command := sentinel_failover_command(best, self.views, *options)):
             return command
         target = best.address if is_in_cluster(best) else ",".join(addresses(*replicas))
         return tool_command("failover", target, "--force", "--to", best.address, *options)
@@ -350,7 +350,7 @@ class Planner:
             or not node.slots
             or node.status.history_ids & primary.status.history_ids
         ]
-        steps = [step for node in distinct_copies(claimants) for step in saving(node)]
+        steps = [step for node in distinct_copies(claimants) for step in save_steps(node)]
         return [
             *steps,
             Step(f"Run the doctor again once a replica of {primary.address} is back", phase=REJOIN),
@@ -391,7 +391,7 @@ class Planner:
             if is_detached:
                 text = f"Detach {holder.address} at once, before it loads the data of {source.address}"
                 steps.append(Step(text, cli_command(holder.address, "REPLICAOF", "NO", "ONE"), phase=SAVE))
-            steps += saving(holder)
+            steps += save_steps(holder)
             has_lost_keys = lacks_most_keys(source, holder) or has_restarted_behind(source, holder)
             has_lost_keys = has_lost_keys and not self.may_predate_move(holder, source)
             if source.role == PRIMARY and not has_lost_keys:  # the replica's data may be outdated, or foreign
@@ -399,13 +399,13 @@ class Planner:
                     f"If {source.address} has lost keys, add the saved ones that it lacks, even deleted ones. "
                     "If it fails only for conflicts, keep the file and go on"
                 )
-                steps.append(replace(restoring(holder, source), text=text))
+                steps.append(replace(restore_step(holder, source), text=text))
             elif source.role == PRIMARY:
-                steps.append(replace(restoring(holder, source), phase=phase))
+                steps.append(replace(restore_step(holder, source), phase=phase))
                 if may_have_keys(source):  # after a restart, its values may be the older ones
-                    steps.append(overwriting(holder, source))
+                    steps.append(overwrite_step(holder, source))
             if is_detached:
-                steps += relinking(holder, source)
+                steps += relink_steps(holder, source)
         for holder in holders:
             if source.fields and (holder.status.refusal or source.status.guard == "conflict"):
                 steps += overriding_guard(holder, source)
@@ -437,8 +437,8 @@ class Planner:
             ]
         text = f"Start {node.address}, but as a replica if another server has replaced it"
         if len(primaries) == 1:
-            text = f"{starting(node, primaries[0]).text} if they belong together, and otherwise unchanged"
-        return [copying_files(node), Step(text, loses="its own data if it becomes a replica", phase=REJOIN)]
+            text = f"{start_step(node, primaries[0]).text} if they belong together, and otherwise unchanged"
+        return [copy_files_step(node), Step(text, loses="its own data if it becomes a replica", phase=REJOIN)]
 
     def is_former_address(self, node: NodeSample) -> bool:
         """Whether some Sentinels name it as the primary, and the others do not know it at all."""
@@ -466,19 +466,19 @@ class Planner:
         quorum = Membership(node, self.sample)
         if quorum.lacks_majority() and node.address in quorum.missing:
             return quorum.regaining_majority()
-        steps = [starting(node, None if finds_role else primary)]
+        steps = [start_step(node, None if finds_role else primary)]
         if self.kind != "cluster" and quorum.has_primary():
             steps = quorum.returning(node)
         may_be_best = not any(each.fields and may_have_keys(each) for each in shard) and any(
             each.role == PRIMARY and each.state == DEAD and each is not node for each in shard
         )
         if node.role != SENTINEL and not any(map(is_member, shard)):
-            steps.insert(0, copying_files(node, SAVE if may_be_best else REJOIN))
+            steps.insert(0, copy_files_step(node, SAVE if may_be_best else REJOIN))
         is_spare = not any(each.slots and not each.fields for each in shard)
         if self.kind == "cluster" and is_spare:
             replicas = [each for each in shard if str(each.status.primary) == node.address]
             steps += giving_up(node, replicas, self.nodes.values())
-        return [*steps, *resetting_sentinels(list(self.nodes.values()))] if self.views else steps
+        return [*steps, *sentinel_reset_steps(list(self.nodes.values()))] if self.views else steps
 
 
 def overriding_guard(holder: NodeSample, primary: NodeSample) -> list[Step]:
@@ -497,6 +497,6 @@ def overriding_guard(holder: NodeSample, primary: NodeSample) -> list[Step]:
 
     return [
         *switching("Turn the guard off for", "no", loses),
-        awaiting(holder),
+        await_sync_step(holder),
         *switching("Turn it on again after", "yes"),
     ]

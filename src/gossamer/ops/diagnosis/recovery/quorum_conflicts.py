@@ -13,14 +13,14 @@ from gossamer.ops.common.commands import (
 )
 from gossamer.ops.diagnosis.best_copy import copy_of
 from gossamer.ops.diagnosis.recovery.quorum_steps import Membership, recency
-from gossamer.ops.diagnosis.recovery.role_steps import copying_files, is_in_cluster, saving
+from gossamer.ops.diagnosis.recovery.role_steps import copy_files_step, is_in_cluster, save_steps
 from gossamer.ops.diagnosis.steps import REJOIN, SAVE, Step
 from gossamer.ops.diagnosis.system_view import host_and_port
 from gossamer.ops.sampling.samples import NodeSample
 
 
 def copying(nodes: Iterable[NodeSample]) -> list[Step]:
-    return [copying_files(node, SAVE) for node in nodes]
+    return [copy_files_step(node, SAVE) for node in nodes]
 
 
 def one_of(first: Step, *others: Step) -> list[Step]:
@@ -118,7 +118,7 @@ def with_primary(primary: NodeSample, members: Membership) -> list[Step]:
         primary
     ):  # it takes writes, and cannot hand over
         again = Step("Run the doctor again, to give the quorum a primary")
-        return [*saving(primary), *copying(holders), *one_of(following(primary, best), keeping), again]
+        return [*save_steps(primary), *copying(holders), *one_of(following(primary, best), keeping), again]
     target = best if is_in_cluster(primary) else ",".join(each.address for each in holders)
     promotion = Step(
         f"Keep the quorum's data, and promote {best}", tool_command("failover", target, "--force", "--to", best),

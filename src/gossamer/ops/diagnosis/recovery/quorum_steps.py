@@ -13,7 +13,7 @@ from gossamer.ops.common.commands import (
     tool_command,
 )
 from gossamer.ops.common.quorum import QuorumMember
-from gossamer.ops.diagnosis.recovery.role_steps import is_in_cluster, starting
+from gossamer.ops.diagnosis.recovery.role_steps import is_in_cluster, start_step
 from gossamer.ops.diagnosis.steps import PROMOTE, REJOIN, Step
 from gossamer.ops.sampling.samples import NodeSample, Sample
 
@@ -128,7 +128,7 @@ class Membership:
                 f"{IF_GONE}, remove it",
                 tool_command("quorum remove", self.best.address, node.address),
             )
-        return [starting(node, primary), Step(text, command, phase=REJOIN, is_alternative=True)]
+        return [start_step(node, primary), Step(text, command, phase=REJOIN, is_alternative=True)]
 
     def has_primary(self) -> bool:
         return bool(self.status.members) and not self.status.is_follower

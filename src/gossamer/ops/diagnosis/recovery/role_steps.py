@@ -33,7 +33,7 @@ def saved_name(holder: NodeSample) -> str:
     return "-".join(re.findall(r"[A-Za-z0-9.]+", f"saved {holder.address} {history} {offset or ''}")) + ".rdb"
 
 
-def saving(holder: NodeSample) -> tuple[Step, ...]:
+def save_steps(holder: NodeSample) -> tuple[Step, ...]:
     """A replica without a link sends no snapshot, so `gossamer backup` cannot do this."""
     address = holder.address
     steps = [
@@ -50,7 +50,7 @@ def saving(holder: NodeSample) -> tuple[Step, ...]:
     return *steps, Step(f"Copy the RDB file of {address} to {saved_name(holder)} on this machine", phase=SAVE)
 
 
-def restoring(holder: NodeSample, primary: NodeSample) -> Step:
+def restore_step(holder: NodeSample, primary: NodeSample) -> Step:
     command = restore_command(saved_name(holder), primary.address, "--ttl", "keep")
     if not (may_have_keys(primary) or is_in_cluster(holder)):
         return Step(f"Load the saved data into {primary.address}, and keep the file", command, phase=REJOIN)
@@ -61,8 +61,8 @@ def restoring(holder: NodeSample, primary: NodeSample) -> Step:
     )  # fmt: skip
 
 
-def overwriting(holder: NodeSample, primary: NodeSample) -> Step:
-    """The alternative to `restoring`."""
+def overwrite_step(holder: NodeSample, primary: NodeSample) -> Step:
+    """The alternative to `restore_step`."""
     command = restore_command(saved_name(holder), primary.address, "--ttl", "keep", "--replace")
     loses = f"later writes to these keys on {primary.address}"
     return Step(
@@ -74,22 +74,24 @@ def overwriting(holder: NodeSample, primary: NodeSample) -> Step:
     )
 
 
-def copying_files(node: NodeSample, phase: int = REJOIN) -> Step:
+def copy_files_step(node: NodeSample, phase: int = REJOIN) -> Step:
     return Step(
         f"Copy the data directory of {node.address}, which may have writes that the others lack", phase=phase
     )
 
 
-def starting(node: NodeSample, primary: NodeSample | None = None, phase: int = REJOIN) -> Step:
+def start_step(node: NodeSample, primary: NodeSample | None = None, phase: int = REJOIN) -> Step:
     role = f" as a replica of {primary.address}" if primary else ""
     return Step(
         f"Start {node.address}{role}{'' if node.state == DEAD else ' unless it is running'}", phase=phase
     )
 
 
-def starting_newest(primary: NodeSample, dead_replicas: Sequence[NodeSample], finds_role: bool) -> list[Step]:
+def start_newest_steps(
+    primary: NodeSample, dead_replicas: Sequence[NodeSample], finds_role: bool
+) -> list[Step]:
     """Only their files tell which of these servers has the best copy. A replica keeps it while its primary is down."""
-    start = starting(primary, phase=PROMOTE)
+    start = start_step(primary, phase=PROMOTE)
     if not dead_replicas:
         return [start]
     names = " or ".join(each.address for each in dead_replicas)
@@ -98,13 +100,13 @@ def starting_newest(primary: NodeSample, dead_replicas: Sequence[NodeSample], fi
     )
     steps = [Step(text, loses="what only those files have", phase=PROMOTE)]
     for replica in dead_replicas:
-        instead = starting(replica, None if finds_role else primary).text
+        instead = start_step(replica, None if finds_role else primary).text
         text = f"{instead} if its files are the best, and run the doctor again while {primary.address} is still down"
         steps.append(Step(text, phase=PROMOTE, is_alternative=True))
-    return [*(copying_files(each, SAVE) for each in (primary, *dead_replicas)), *steps]
+    return [*(copy_files_step(each, SAVE) for each in (primary, *dead_replicas)), *steps]
 
 
-def bringing_back(primary: NodeSample) -> Step:
+def bring_back_step(primary: NodeSample) -> Step:
     """For the replicas that no server lists any more."""
     return Step(
         f"Bring the missing replicas of {primary.address} back, or add new ones. Copy their data first if it has lost "
@@ -112,7 +114,7 @@ def bringing_back(primary: NodeSample) -> Step:
     )
 
 
-def awaiting(replica: NodeSample) -> Step:
+def await_sync_step(replica: NodeSample) -> Step:
     return Step(f"Wait until {replica.address} is in sync", phase=REJOIN)
 
 
@@ -123,7 +125,7 @@ def unshared_writes(holder: NodeSample, primary: NodeSample) -> str:
     return f"the writes that only {holder.address} has, except in a saved file"
 
 
-def relinking(node: NodeSample, primary: NodeSample) -> tuple[Step, ...]:
+def relink_steps(node: NodeSample, primary: NodeSample) -> tuple[Step, ...]:
     command = cli_command(node.address, "REPLICAOF", *host_and_port(primary.address))
     step = Step(
         f"Make {node.address} a replica of {primary.address}", command, unshared_writes(node, primary), REJOIN
@@ -135,19 +137,19 @@ def relinking(node: NodeSample, primary: NodeSample) -> tuple[Step, ...]:
     )
 
 
-def demotion(others: Sequence[NodeSample], kept: NodeSample) -> tuple[Step, ...]:
+def demotion_steps(others: Sequence[NodeSample], kept: NodeSample) -> tuple[Step, ...]:
     """Of several primaries, one stays. It gets the keys that only the others have."""
     if is_in_cluster(kept):
         repair = Step(
             "Let the nodes agree on one owner", tool_command("cluster fix", kept.address),
             "the writes that only the other one has, unless they are saved",
         )  # fmt: skip
-        return *(step for node in (kept, *others) for step in saving(node)), repair
+        return *(step for node in (kept, *others) for step in save_steps(node)), repair
     steps = [Step(f"Point the clients at {kept.address}", phase=SAVE)]
     for node in others:
         if may_have_keys(node):
-            steps += [*saving(node), restoring(node, kept)]
-        steps += relinking(node, kept)
+            steps += [*save_steps(node), restore_step(node, kept)]
+        steps += relink_steps(node, kept)
     return tuple(steps)
 
 
@@ -156,12 +158,14 @@ def possibly_running(shard: Sequence[NodeSample]) -> list[NodeSample]:
     return [node for node in shard if not node.fields and "connection refused" not in node.problem.lower()]
 
 
-def stopping(node: NodeSample) -> Step:
+def stop_step(node: NodeSample) -> Step:
     text = f"Stop {node.address} if it cannot be made to answer, and keep it from restarting"
     return Step(text, loses="the writes that are only in its memory", phase=PROMOTE)
 
 
-def through_sentinels(successor: NodeSample, views: Sequence[SentinelView], *options: str) -> Command | None:
+def sentinel_failover_command(
+    successor: NodeSample, views: Sequence[SentinelView], *options: str
+) -> Command | None:
     """The command that has a Sentinel replace its dead primary; empty if none reaches the successor."""
     for view in views:
         seen = next((each for each in view.replicas if each.address == successor.address), None)
@@ -175,7 +179,7 @@ def through_sentinels(successor: NodeSample, views: Sequence[SentinelView], *opt
     return None
 
 
-def resetting_sentinels(nodes: Sequence[NodeSample]) -> tuple[Step, ...]:
+def sentinel_reset_steps(nodes: Sequence[NodeSample]) -> tuple[Step, ...]:
     """After SENTINEL RESET, a Sentinel finds only the replicas that are linked to a primary which it reaches."""
     primaries = {node.address for node in nodes if node.role == PRIMARY and node.fields}
     views = [view for node in nodes if (view := sentinel_view(node))]

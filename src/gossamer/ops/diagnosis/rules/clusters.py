@@ -10,10 +10,10 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import cli_command, tool_command
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
-from gossamer.ops.diagnosis.recovery.role_steps import saving
+from gossamer.ops.diagnosis.outages import unlinked_since
+from gossamer.ops.diagnosis.recovery.role_steps import save_steps
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.departed_nodes import alone_with_keys, has_left, lost_identity, lost_owners
-from gossamer.ops.diagnosis.rules.replica_links import unlinked_since
 from gossamer.ops.diagnosis.steps import SAVE, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, host_and_port, listed
 from gossamer.ops.sampling.cluster_views import ClusterView, Peer, cluster_view
@@ -169,7 +169,7 @@ def blocked_bus(system: SystemWindow, worst: str, waits: Mapping[tuple[str, str]
     backup: tuple[Step, ...] = ()
     if own and any(here == worst and there for _, _, here, there in own.disputed):
         why += " They have replaced it: once it is back, it loses the writes that it accepted after it was cut off."
-        backup = saving(system.nodes[worst])
+        backup = save_steps(system.nodes[worst])
     is_failing = any(node.info.get("cluster_state") == "fail" for node in system.servers)
     return Finding(
         CRITICAL if is_failing else WARNING, "cluster-bus", system.place(worst), "The cluster bus to this node is blocked",

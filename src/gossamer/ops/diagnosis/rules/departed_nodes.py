@@ -12,7 +12,7 @@ from gossamer.ops.common.commands import (
 )
 from gossamer.ops.diagnosis.best_copy import may_have_keys
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Place
-from gossamer.ops.diagnosis.recovery.role_steps import saving
+from gossamer.ops.diagnosis.recovery.role_steps import save_steps
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.steps import REJOIN, SAVE, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, host_and_port, listed, on_each
@@ -63,7 +63,7 @@ def departure(system: SystemWindow, node: NodeSample, seed: str) -> Finding:
             )
     elif may_have_keys(node) or node.number("cluster_slots_assigned"):
         why = "It knows no other node, but has keys or slots of its own, which can replace those of the cluster."
-        steps = [*saving(node), Step(f"Stop {address}, and keep it from restarting"), forgetting]
+        steps = [*save_steps(node), Step(f"Stop {address}, and keep it from restarting"), forgetting]
     else:
         severity, why = WARNING, "It is empty and knows no other node, as after CLUSTER RESET."
         meeting = cli_command(
@@ -126,7 +126,7 @@ def alone_with_keys(system: SystemWindow, node: NodeSample) -> Finding:
         f"{number_of(system.sample.uncovered_slots, 'slot is', 'slots are')} not covered",
         "This node has keys, but knows no other node, as after the loss of its nodes.conf.",
         steps=(
-            *saving(node),
+            *save_steps(node),
             Step("Run the doctor on another node of its cluster, for the steps that let this one join again"),
             Step(
                 "If it is meant to be the only node, give it all slots", tool_command("cluster fix", node.address),

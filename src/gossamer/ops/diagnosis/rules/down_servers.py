@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.common.discovery import OTHER_SERVER
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
+from gossamer.ops.diagnosis.outages import outage_of
 from gossamer.ops.diagnosis.rule import sample_rule
 from gossamer.ops.diagnosis.rules.availability import DOWN, LOGIN, refusal_alert, with_cause_of_hang
 from gossamer.ops.diagnosis.rules.replica_links import unreachable
-from gossamer.ops.diagnosis.rules.roles import with_outage
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.followed import NOT_CONNECTED
@@ -106,3 +107,17 @@ def kind_of(node: NodeSample, sample: Sample) -> str:
 @sample_rule(rank=990)
 def failovers(window: Window) -> list[Finding]:
     return window.memory(RoleHistory).events
+
+
+def with_outage(alert: Finding, node: NodeSample, sample: Sample) -> Finding:
+    """TRANSITIONAL: pass the values of `outage_of` to the finding when it is built."""
+    if alert.kind != DOWN:
+        return alert
+    outage = outage_of(node, sample)
+    return replace(
+        alert,
+        since=outage.since,
+        is_lower_bound=outage.is_lower_bound,
+        explains=outage.explains,
+        leads_to=(*alert.leads_to, *outage.leads_to),
+    )

@@ -12,7 +12,7 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.reports import Info
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Place
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.key_counts import DELETIONS, KeyCount, evicts_any_key, is_cache, successes
 from gossamer.ops.diagnosis.past_losses import (
     CAME_BACK_EMPTY,
@@ -38,8 +38,11 @@ from gossamer.ops.sampling.client_list import FLUSHES
 from gossamer.ops.sampling.samples import PRIMARY, NodeSample
 from gossamer.ops.sampling.setting_changes import all_settings
 
-SAVES_OFF: Final = "saves-off"
-KINDS: Final = (FLUSHED, EMPTIED, FALLEN, SAVES_OFF)
+SAVES_OFF: Final = Kind(
+    "saves-off",
+    "Saves or AOF rewrites were turned off for a recovery, and are still off. Only `stat` reports this.",
+)
+
 SUDDEN_S: Final = 60.0
 FALLS: Final = ((MANY_KEYS, 0.5), (1000, 0.2))  # at least so many keys, and such a share of their database
 KEYS_PER_JOB: Final = 3  # what a worker may delete for each job that it takes
@@ -91,7 +94,7 @@ class ShardKeys:
                     self.looks_back_until = max(
                         self.looks_back_until, node.at + 2 * max(WINDOW_S, server.elapsed_s)
                     )
-        alerts = [self.finding(server, loss) for loss in losses.values()]
+        alerts = [self.alert(server, loss) for loss in losses.values()]
         if self.settings and not any(loss.is_serious for loss in losses.values()):
             alerts += self.reminders(server)
         return alerts

@@ -17,7 +17,12 @@ from gossamer.ops.diagnosis.best_copy import may_have_keys
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.recovery import quorum_conflicts
 from gossamer.ops.diagnosis.recovery.quorum_steps import Membership, address_of
-from gossamer.ops.diagnosis.recovery.role_steps import awaiting, copying_files, relinking, saving
+from gossamer.ops.diagnosis.recovery.role_steps import (
+    await_sync_step,
+    copy_files_step,
+    relink_steps,
+    save_steps,
+)
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.departed_nodes import has_left
 from gossamer.ops.diagnosis.steps import REJOIN, SAVE, Step
@@ -246,18 +251,18 @@ def attaching(system: SystemWindow, members: Membership, address: str) -> list[S
     if node.status.is_starting:
         return []  # it has the alert `loading`
     if str(node.status.primary) == primary.address or node.status.quorum.is_self_electing:
-        return [awaiting(node)] if node.status.quorum.state else enabling(node)
+        return [await_sync_step(node)] if node.status.quorum.state else enabling(node)
     if system.kind != "cluster":
         if not node.fields:
             return members.returning(node)
         if node.status.quorum.group not in ("", members.status.group):
             return [
-                copying_files(node, SAVE),
+                copy_files_step(node, SAVE),
                 quorum_conflicts.emptying("end its part in another quorum", [node]),
             ]
-        return [*(saving(node) if address in members.missing else ()), *relinking(node, primary)]
+        return [*(save_steps(node) if address in members.missing else ()), *relink_steps(node, primary)]
     if address not in members.missing:
-        return [awaiting(node)]
+        return [await_sync_step(node)]
     is_alone = system.answering(address) and len(system.shards[node.shard]) == 1
     if is_alone and not node.slots and not may_have_keys(node):
         command = cli_command(address, "CLUSTER", "REPLICATE", cluster_id(system, primary))

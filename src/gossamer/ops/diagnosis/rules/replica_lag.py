@@ -9,13 +9,16 @@ from typing import Final
 
 from gossamer.base.limits import REPLICA_HARD_BYTES
 from gossamer.ops.common.amounts import size_text
-from gossamer.ops.diagnosis.finding import WARNING, Finding, Place
+from gossamer.ops.diagnosis.finding import WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import sample_rule
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.rows import lag_of, state_of
 from gossamer.ops.sampling.samples import REPLICA, NodeSample, Sample
+
+LAG: Final = Kind("lag", "A replica is far behind its primary, or keeps falling further behind.")
+BACKLOG: Final = Kind("backlog", "A replica needed a full sync, because its primary's backlog was too small.")
 
 LAG_MIN_BYTES: Final = 1 << 20
 LAG_GROWS_TIMES: Final = 3
@@ -63,11 +66,11 @@ class LagHistory:
                 "ago. Its network or CPU does not keep up with the writes."
             )
             steps = (Step(f"Give {node.address} as much bandwidth and CPU as its primary"),)
-            yield Finding(WARNING, "lag", Place.of(node), "Replication lag is growing", why, steps=steps)
+            yield Finding(WARNING, LAG, Place.of(node), "Replication lag is growing", why, steps=steps)
         elif state_of(node) == "ok" and min(lags) >= REPLICA_HARD_BYTES:
             why = f"It lacks {size_text(lag_bytes)}, so its reads are stale."
             steps = (Step(f"Wait until {node.address} has caught up before you stop its primary"),)
-            yield Finding(WARNING, "lag", Place.of(node), "The replica is far behind", why, steps=steps)
+            yield Finding(WARNING, LAG, Place.of(node), "The replica is far behind", why, steps=steps)
 
     def backlog(self, node: NodeSample, sample: Sample) -> Iterator[Finding]:
         """An alert if the primary's backlog is too short for what the replica missed without its link."""
@@ -90,7 +93,7 @@ class LagHistory:
             return
         setting = primary.status.backlog_directive_for(node.status)
         alert = Finding(
-            WARNING, "backlog", Place.of(node), "The backlog is too small for the last disconnection",
+            WARNING, BACKLOG, Place.of(node), "The backlog is too small for the last disconnection",
             f"In the {unlinked_s:.0f} s without its primary it missed {size_text(missed)}; {primary.address} "
             f"keeps {size_text(kept)}, so a full synchronisation is needed. "
             f"A {setting} above {size_text(missed)} avoids that.",

@@ -17,8 +17,9 @@ from gossamer.ops.diagnosis.best_copy import (
     FETCHING,
     QUEUED,
 )
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Place
-from gossamer.ops.diagnosis.recovery.role_steps import awaiting, relinking
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
+from gossamer.ops.diagnosis.outages import unlinked_since
+from gossamer.ops.diagnosis.recovery.role_steps import await_sync_step, relink_steps
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.server_view import SEE_THE_LOG
 from gossamer.ops.diagnosis.steps import SAVE, Step
@@ -28,6 +29,26 @@ from gossamer.ops.sampling.acl_log import denials
 from gossamer.ops.sampling.replication_settings import settings_of
 from gossamer.ops.sampling.samples import DEAD, PRIMARY, REPLICA, NodeSample, Sample, version_of
 from gossamer.ops.sampling.setting_changes import all_settings
+
+CUT_OFF: Final = Kind(
+    "cut-off",
+    "A replica is not connected to its primary. While it connects or loads its data, this is usually a notice.",
+)
+MASTERAUTH: Final = Kind(
+    "masterauth",
+    "A replica cannot log in to its primary, or a server's `masterauth` would fail at its next login.",
+)
+GUARDED: Final = Kind("guarded", "`safe-start-guard` on a primary is stopping writes or a sync.")
+SYNC_LOOP: Final = Kind(
+    "sync-loop", "A full sync keeps failing, for example at `client-output-buffer-limit`."
+)
+SYNC_FAILED: Final = Kind("sync-failed", "A replica cannot load its primary's snapshot.")
+SYNC_REFUSED: Final = Kind("sync-refused", "`safe-start-guard` on a replica refuses the primary's data.")
+STALLED: Final = Kind("stalled", "A replica's link is up, but it applies no writes although it lacks some.")
+DIVERGED: Final = Kind("diverged", "A replica could not apply a write.")
+UNREACHABLE: Final = Kind(
+    "unreachable", "A replica does not answer the tool, but its primary has just heard from it."
+)
 
 STALL_MIN_S: Final = 1.5
 ATTEMPTS_MIN: Final = 3
@@ -49,7 +70,7 @@ def unreachable(node: NodeSample, sample: Sample) -> Finding | None:
     ):
         return None
     return Finding(
-        NOTICE, "unreachable", Place.of(node), "This replica cannot be reached from here",
+        NOTICE, UNREACHABLE, Place.of(node), "This replica cannot be reached from here",
         f"{node.problem}. {primary.address} reports it online; the rest of its state is unknown.",
         steps=(Step("Run the tools where they can reach it, or leave it out with --allowed-peers"),),
     )  # fmt: skip
@@ -70,11 +91,6 @@ def links(system: SystemWindow) -> Iterator[Finding]:
                 explains=(*alert.explains, "MASTERDOWN", "NOMASTERLINK"),
                 leads_to=(*CONSEQUENCES, *alert.leads_to) if alert.severity != NOTICE else (),
             )
-
-
-def unlinked_since(node: NodeSample) -> float:
-    """0 if it is unknown: a member of a quorum always reports 0, and a replica that was never linked -1."""
-    return node.at - node.status.unlinked_s if node.status.unlinked_s else 0.0
 
 
 def is_loading_data(system: SystemWindow, node: NodeSample) -> bool:
@@ -105,20 +121,20 @@ def broken_link(system: SystemWindow, node: NodeSample) -> Finding | None:
     if not status.is_link_down:
         return None
 
-    def alert(severity: str, kind: str, why: str, *steps: Step) -> Finding:
+    def alert(severity: str, kind: Kind, why: str, *steps: Step) -> Finding:
         text = "The replica has no link to its primary"
         return Finding(severity, kind, Place.of(node), text, why, unlinked_since(node), steps=steps)
 
     if status.refusal and not status.is_syncing:
         keys = "keys" if (count := node.info.known_key_count()) is None else number_of(count, "key")
         return alert(
-            CRITICAL, "sync-refused",
+            CRITICAL, SYNC_REFUSED,
             f"safe-start-guard keeps its {keys}, and refuses the data of {status.primary}: "
             f"{status.refusal}.",
         )  # fmt: skip
     if upstream is not None and upstream.status.guard_refuses_replicas and not status.is_syncing:
         why = f"safe-start-guard on {upstream.address} is in the state {upstream.status.guard}."
-        return alert(WARNING, "guarded", why)
+        return alert(WARNING, GUARDED, why)
     # After a refused PSYNC, Redis and Valkey send SYNC, and report a synchronization that the primary knows nothing of.
     if upstream is not None and system.entry_of(node) is None:
         if system.lasts(node, lambda each: each.status.is_link_down):
@@ -126,14 +142,14 @@ def broken_link(system: SystemWindow, node: NodeSample) -> Finding | None:
                 return refused
     if ahead := transfers_ahead(system, node):
         why = f"{status.primary} makes one snapshot at a time, and {listed(ahead)} has not received its own yet."
-        return replace(alert(NOTICE, "cut-off", why, awaiting(node)), text=QUEUED)
+        return replace(alert(NOTICE, CUT_OFF, why, await_sync_step(node)), text=QUEUED)
     if is_loading_data(system, node):
-        loading = alert(NOTICE, "cut-off", f"From {status.primary}.", awaiting(node))
+        loading = alert(NOTICE, CUT_OFF, f"From {status.primary}.", await_sync_step(node))
         return replace(loading, text=FETCHING)
     if upstream is not None and (
         system.has_begun(node, lambda each: each.status.is_link_down) or system.has_new_role(node.shard)
     ):
-        return alert(NOTICE, "cut-off", f"It is connecting to {status.primary}.", awaiting(node))
+        return alert(NOTICE, CUT_OFF, f"It is connecting to {status.primary}.", await_sync_step(node))
     state = f"has been unreachable for {status.unlinked_s} s" if status.unlinked_s else "is unreachable"
     why = f"{status.primary} {state}. Reads return stale data."
     remedy = f"Repair the link of {node.address}; {SEE_THE_LOG}"
@@ -143,12 +159,12 @@ def broken_link(system: SystemWindow, node: NodeSample) -> Finding | None:
         remedy += ". Check the firewall, its tls-replication, and the primary's bind and protected-mode"
     elif primary is not None and system.kind != "cluster" and not status.quorum.state:
         return alert(
-            WARNING, "cut-off", f"{why} The primary is {primary.address}.", *relinking(node, primary)
+            WARNING, CUT_OFF, f"{why} The primary is {primary.address}.", *relink_steps(node, primary)
         )
     elif primary is None and (named := system.nodes.get(str(status.primary))):
         if named.role == PRIMARY and named.state == DEAD:  # `recovery.py` has the steps
-            return alert(WARNING, "cut-off", why)
-    return alert(WARNING, "cut-off", why, Step(remedy))
+            return alert(WARNING, CUT_OFF, why)
+    return alert(WARNING, CUT_OFF, why, Step(remedy))
 
 
 def refused_login(system: SystemWindow, node: NodeSample, upstream: NodeSample) -> Finding | None:
@@ -182,7 +198,7 @@ def refused_login(system: SystemWindow, node: NodeSample, upstream: NodeSample) 
     else:
         why = f"{upstream.address} requires a password, and it sends none: masterauth is not set."
     return Finding(
-        WARNING, "masterauth", Place.of(node), "The replica cannot log in to its primary",
+        WARNING, MASTERAUTH, Place.of(node), "The replica cannot log in to its primary",
         f"{why} Reads return stale data.", unlinked_since(node), user or "",
         explains=LOGIN_ERRORS if is_answered else ("ERR",), leads_to=DENIALS, steps=(step, *in_file(changed)),
     )  # fmt: skip
@@ -197,7 +213,7 @@ def refused_strangers(system: SystemWindow, primary: NodeSample) -> Iterator[Fin
     answers = (each for node in system.shards[primary.shard] for each in system.window.answers_of(node))
     if not any(each.status.is_link_down for each in answers):
         yield Finding(
-            WARNING, "masterauth", Place.of(primary), "A replica cannot log in to this primary",
+            WARNING, MASTERAUTH, Place.of(primary), "A replica cannot log in to this primary",
             "The primary keeps refusing a replica's handshake: its masterauth or masteruser is wrong or missing, "
             "or that user lacks the rights +psync and +replconf.",
             who=listed(each.client for each in denials(primary)[:1]),
@@ -313,7 +329,7 @@ def loop_alert(node: NodeSample, upstream: NodeSample) -> Finding:
     else:
         steps = [Step(f"Let {node.address} store and load the snapshot; {SEE_THE_LOG}")]
     return Finding(
-        WARNING, "sync-loop", Place.of(node), "The replica's full synchronization keeps failing",
+        WARNING, SYNC_LOOP, Place.of(node), "The replica's full synchronization keeps failing",
         f"{upstream.address} has begun {number_of(total, 'full synchronization')}. {cause}".rstrip(),
         unlinked_since(node),
         steps=tuple(steps), leads_to=("output-limit", "client-buffers"),
@@ -375,7 +391,7 @@ def stalled(system: SystemWindow, node: NodeSample) -> Finding | None:
     if part_of(upstream.fields.get("cmdstat_wait", ""), "calls"):
         why += " WAIT does not count it."
     return Finding(
-        WARNING, "stalled", Place.of(node), "The replica applies no writes", why, since, steps=(step,)
+        WARNING, STALLED, Place.of(node), "The replica applies no writes", why, since, steps=(step,)
     )
 
 
@@ -392,7 +408,7 @@ def diverged(system: SystemWindow) -> Iterator[Finding]:
         )
         if reason := node.status.divergence:
             why = f"{reason}. Its data differs from the primary's, so it will not be promoted."
-            yield Finding(CRITICAL, "diverged", Place.of(node), text, why, steps=(step,))
+            yield Finding(CRITICAL, DIVERGED, Place.of(node), text, why, steps=(step,))
         elif count := node.number("unexpected_error_replies"):
             has_healed = "gossamer_version" in node.fields  # Redis and Valkey continue without the write
             state = (
@@ -402,11 +418,11 @@ def diverged(system: SystemWindow) -> Iterator[Finding]:
             )
             why = f"unexpected_error_replies is {count:.0f}. {state}."
             yield Finding(
-                NOTICE if has_healed else WARNING, "diverged", Place.of(node), text, why, steps=(step,)
+                NOTICE if has_healed else WARNING, DIVERGED, Place.of(node), text, why, steps=(step,)
             )
         if error := node.status.sync_error:
             yield Finding(
-                CRITICAL, "sync-failed", Place.of(node), "The replica cannot load its primary's snapshot", error,
+                CRITICAL, SYNC_FAILED, Place.of(node), "The replica cannot load its primary's snapshot", error,
                 unlinked_since(node),
                 steps=(Step(f"Upgrade {node.address}, or remove what it cannot load from the primary"),),
                 leads_to=("sync-loop", "cut-off"),

@@ -6,11 +6,15 @@ from collections.abc import Iterator
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Place
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.system_view import SystemWindow
 from gossamer.ops.sampling.samples import REPLICA, NodeSample
+
+REPLICA_PUBLISH: Final = Kind(
+    "replica-publish", "Clients publish on a replica without subscribers, while its primary has some."
+)
 
 MESSAGE_MIN_BYTES: Final = 29  # in the replication stream
 REPEATED: Final = 3
@@ -41,7 +45,7 @@ def unheard(system: SystemWindow) -> Iterator[Finding]:
         replicated = system.calls(primary, "publish") + pending_bytes // MESSAGE_MIN_BYTES
         if (own := system.calls(node, "publish") - replicated) >= REPEATED:
             yield Finding(
-                NOTICE if system.has_new_role(node.shard) else WARNING, "replica-publish", Place.of(node),
+                NOTICE if system.has_new_role(node.shard) else WARNING, REPLICA_PUBLISH, Place.of(node),
                 "Clients publish on a replica, where nobody subscribes",
                 f"At least {number_of(own, 'message has', 'messages have')} reached nobody: "
                 f"the subscribers are on {primary.address}.",

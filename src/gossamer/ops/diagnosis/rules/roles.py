@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
@@ -13,25 +12,42 @@ from gossamer.ops.diagnosis.best_copy import (
     is_member,
     lacks_most_keys,
     may_have_keys,
-    replicas_of,
     was_replica,
 )
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Place
-from gossamer.ops.diagnosis.recovery.role_steps import bringing_back, demotion, relinking, restoring, saving
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
+from gossamer.ops.diagnosis.outages import unlinked_since
+from gossamer.ops.diagnosis.recovery.role_steps import (
+    bring_back_step,
+    demotion_steps,
+    relink_steps,
+    restore_step,
+    save_steps,
+)
 from gossamer.ops.diagnosis.rule import sample_rule, system_rule
 from gossamer.ops.diagnosis.rules.replica_links import (
+    GUARDED,
     STALL_MIN_S,
-    unlinked_since,
 )
 from gossamer.ops.diagnosis.server_view import of_application
 from gossamer.ops.diagnosis.steps import PREVENT, SAVE, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, listed
 from gossamer.ops.diagnosis.window import WINDOW_S, Window
 from gossamer.ops.sampling.client_list import clients_of
-from gossamer.ops.sampling.cluster_views import cluster_view
 from gossamer.ops.sampling.replication_settings import settings_of
-from gossamer.ops.sampling.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, Sample
-from gossamer.ops.sampling.sentinel_views import sentinel_view
+from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample
+
+NO_PRIMARY: Final = Kind("no-primary", "The servers replicate each other in a loop.")
+TWO_PRIMARIES: Final = Kind(
+    "two-primaries",
+    "Two servers of one shard accept writes. Without Sentinels or a cluster, this is found only if you name both.",
+)
+FAILOVER_STUCK: Final = Kind("failover-stuck", "A `FAILOVER` command makes no progress, so writes wait.")
+MIN_REPLICAS: Final = Kind("min-replicas", "`min-replicas-to-write` is not met, so writes get `NOREPLICAS`.")
+WAIT: Final = Kind("wait", "Clients call `WAIT` for more replicas than acknowledge.")
+READONLY: Final = Kind("readonly", "Clients write to a replica, and get `READONLY`.")
+WRITABLE_REPLICA: Final = Kind(
+    "writable-replica", "A replica with `replica-read-only no` has writes that its primary lacks."
+)
 
 RETURNED_S: Final = 600  # for this long after its start, a second primary may be an accident
 LONG_WAIT_S: Final = 3
@@ -74,7 +90,7 @@ def two_primaries(system: SystemWindow) -> Iterator[Finding]:
                 steps.append(
                     Step("Next time use gossamer failover, which pauses the writes first", phase=PREVENT)
                 )
-            yield Finding(NOTICE, "two-primaries", where, "A failover is running", why, steps=tuple(steps))
+            yield Finding(NOTICE, TWO_PRIMARIES, where, "A failover is running", why, steps=tuple(steps))
             continue
         complete = [node for node in found if not any(lacks_most_keys(node, other) for other in found)]
         kept = max(
@@ -82,10 +98,10 @@ def two_primaries(system: SystemWindow) -> Iterator[Finding]:
             key=lambda node: (named.count(node.address), node in complete, node.status.connected_replicas),
         )
         yield Finding(
-            CRITICAL, "two-primaries", where, "Several servers claim to be the primary",
+            CRITICAL, TWO_PRIMARIES, where, "Several servers claim to be the primary",
             f"{addresses} take writes that the other does not have. "
             "What is written to the one that becomes a replica again is lost.",
-            steps=demotion([node for node in found if node is not kept], kept),
+            steps=demotion_steps([node for node in found if node is not kept], kept),
         )  # fmt: skip
 
 
@@ -98,13 +114,13 @@ def abandoned(system: SystemWindow, primaries: Sequence[NodeSample], where: Plac
     for node in primaries:
         if kept and node.address in silent_s and (changes := system.window.growth(node, CHANGES)):
             return Finding(
-                CRITICAL, "two-primaries", where, "Clients write to a primary that was replaced",
+                CRITICAL, TWO_PRIMARIES, where, "Clients write to a primary that was replaced",
                 f"The Sentinels do not reach {node.address}, and have promoted {kept.address}. The former has just "
                 f"made {number_of(changes, 'change')}. Once they reach it again, it loses all since it was cut off. "
                 "min-replicas-to-write 1 limits such a loss.",
                 system.now - silent_s[node.address],
                 who=system.senders(node, of_application(system.window.counted(node, "cmdstat_", "calls"))),
-                steps=demotion([node], kept), is_lower_bound=True,
+                steps=demotion_steps([node], kept), is_lower_bound=True,
             )  # fmt: skip
     return None
 
@@ -118,9 +134,9 @@ def split_histories(window: Window) -> Iterator[Finding]:
         former = by_history.get(node.status.promoted_from or "")
         if former is not None and former.system != node.system:
             yield Finding(
-                WARNING, "two-primaries", Place.of(node), "A promoted replica and its former primary both take writes",
+                WARNING, TWO_PRIMARIES, Place.of(node), "A promoted replica and its former primary both take writes",
                 f"{node.address} was a replica of {former.address}. Each now has writes that the other lacks.",
-                steps=demotion([former], node),
+                steps=demotion_steps([former], node),
             )  # fmt: skip
 
 
@@ -137,43 +153,13 @@ def returned_primaries(window: Window) -> Iterator[Finding]:
         if uptime_s is not None and uptime_s < RETURNED_S:
             steps = (
                 Step(f"If {node.address} is meant to be a separate copy, skip these steps", phase=SAVE),
-                Step(f"Point the clients at {kept.address}", phase=SAVE), *saving(node), *relinking(node, kept),
+                Step(f"Point the clients at {kept.address}", phase=SAVE), *save_steps(node), *relink_steps(node, kept),
             )  # fmt: skip
             yield Finding(
-                WARNING, "two-primaries", Place.of(node), "A server has come back as a second primary",
+                WARNING, TWO_PRIMARIES, Place.of(node), "A server has come back as a second primary",
                 f"It has started with data from before the promotion of {kept.address}. Both accept writes.",
                 node.at - uptime_s, steps=steps,
             )  # fmt: skip
-
-
-def with_outage(alert: Finding, node: NodeSample, sample: Sample) -> Finding:
-    """Adds to the alert for a server that is down when the others lost it, and what follows from that."""
-    if alert.kind != "down":
-        return alert
-    replicas = replicas_of(node, sample) if node.role == PRIMARY else []
-    stops_writes = bool(replicas or node.slots)
-    unlinked = max(map(unlinked_since, replicas), default=0.0)
-    return replace(
-        alert,
-        since=unlinked or missed_since(node, sample),
-        is_lower_bound=not unlinked,  # a Sentinel begins its count again at a failover
-        explains=("READONLY", "CLUSTERDOWN") if stops_writes else (),
-        leads_to=(*alert.leads_to, *(("cut-off", "readonly", "cluster-down") if stops_writes else ())),
-    )
-
-
-def missed_since(node: NodeSample, sample: Sample) -> float:
-    """When a Sentinel or a cluster node that has given a server up last had an answer; 0 if that is unknown."""
-    for each in sample.nodes:
-        if each.system != node.system:
-            continue
-        if (view := cluster_view(each)) and (peer := view.peers.get(node.address)) and peer.is_failing:
-            return peer.pending_s and each.at - peer.pending_s
-        if each.role == SENTINEL and (seen := sentinel_view(each)):
-            for other in (seen.primary, *seen.replicas, *seen.peers):
-                if other.address == node.address and other.is_down:
-                    return each.at - other.silent_s
-    return 0.0
 
 
 @system_rule(rank=710)
@@ -192,7 +178,7 @@ def no_primary(system: SystemWindow) -> Iterator[Finding]:
         in_loop = {upstreams[address] for address in in_loop}
     loop = listed(f"{address} replicates {upstreams[address]}" for address in sorted(in_loop))
     yield Finding(
-        CRITICAL, "no-primary", Place(system.name), "No server is the primary",
+        CRITICAL, NO_PRIMARY, Place(system.name), "No server is the primary",
         f"{loop}. All writes are refused.{system.suffering(servers, 'READONLY')}",
         max(map(unlinked_since, servers)),
         explains=("READONLY", "MASTERDOWN", "NOMASTERLINK"),
@@ -223,7 +209,7 @@ def handover(system: SystemWindow) -> Iterator[Finding]:
         if node.at - answers[0].at >= STALL_MIN_S and not is_advancing:
             awaited = listed(waited_for) or node.status.primary or "a replica"
             yield Finding(
-                CRITICAL, "failover-stuck", Place.of(node), "A FAILOVER is stuck, and all writes wait",
+                CRITICAL, FAILOVER_STUCK, Place.of(node), "A FAILOVER is stuck, and all writes wait",
                 f"It is in the state {state}, and waits for {awaited}.", who="FAILOVER",
                 steps=(Step("Cancel it", cli_command(node.address, "FAILOVER", "ABORT")),),
             )  # fmt: skip
@@ -267,13 +253,13 @@ def too_few_replicas(system: SystemWindow) -> Iterator[Finding]:
             "those writes if the primary fails", is_alternative=True,
         )  # fmt: skip
         yield Finding(
-            NOTICE if system.has_new_role(node.shard) else CRITICAL, "min-replicas", Place.of(node),
+            NOTICE if system.has_new_role(node.shard) else CRITICAL, MIN_REPLICAS, Place.of(node),
             "The primary refuses all writes, because it has too few replicas",
             f"min-replicas-to-write is {needed or 'not met'}, "
             f"and {number_of(good, 'replica is', 'replicas are')} online and within "
             f"min-replicas-max-lag.{missing_replicas(system, node, lag_max_s or 10)}{suffering}",
             max([*lost, *(node.at - each for each in late_s)], default=0.0),
-            steps=(bringing_back(node), without_replicas), explains=("NOREPLICAS",), leads_to=("down",),
+            steps=(bring_back_step(node), without_replicas), explains=("NOREPLICAS",), leads_to=("down",),
         )  # fmt: skip
 
 
@@ -295,12 +281,12 @@ def waits(system: SystemWindow) -> Iterator[Finding]:
         is_in_vain = waiting and system.calls(node, "wait") and system.lasts(node, waits_in_vain)
         if (is_long or is_alone or is_in_vain) and not system.has_new_role(node.shard):
             yield Finding(
-                WARNING, "wait", Place.of(node), "WAIT asks for more replicas than acknowledge the writes",
+                WARNING, WAIT, Place.of(node), "WAIT asks for more replicas than acknowledge the writes",
                 f"{heard} of {number_of(len(node.status.entries), 'connected replica')} "
                 f"{'acknowledges' if heard == 1 else 'acknowledge'}."
                 f"{missing_replicas(system, node, HEARD_WITHIN_S)} Each WAIT lasts until its timeout.",
                 who=f"WAIT from {waiting[0].label}" if waiting else system.senders(node, ["wait"]),
-                steps=(bringing_back(node), Step("Lower the number that WAIT asks for", is_alternative=True)),
+                steps=(bring_back_step(node), Step("Lower the number that WAIT asks for", is_alternative=True)),
                 leads_to=("down",),
             )  # fmt: skip
 
@@ -326,18 +312,18 @@ def replica_clients(system: SystemWindow) -> Iterator[Finding]:
                 command = tool_command("failover", primary.address, "--to", node.address)
                 steps.append(Step(f"Have it hand over to {node.address}", command, is_alternative=True))
             yield Finding(
-                NOTICE if system.has_new_role(node.shard) else severity, "readonly", Place.of(node),
+                NOTICE if system.has_new_role(node.shard) else severity, READONLY, Place.of(node),
                 "Clients write to a replica", f"It replicates {node.status.primary}.{system.suffering([node], code)}",
                 who=system.senders(node, system.refused_commands(node)), steps=tuple(steps), explains=(code,),
             )  # fmt: skip
         if node.info.get("slave_read_only") == "0" and (evidence := own_writes(system, node)):
             yield Finding(
-                WARNING, "writable-replica", Place.of(node), "A replica takes writes that its primary does not have",
+                WARNING, WRITABLE_REPLICA, Place.of(node), "A replica takes writes that its primary does not have",
                 f"replica-read-only is no, and {evidence}. The next full synchronization or failover loses them.",
                 steps=(
-                    Step(f"Point the clients at {place}", phase=SAVE), *saving(node),
+                    Step(f"Point the clients at {place}", phase=SAVE), *save_steps(node),
                     Step("Refuse such writes", cli_command(node.address, "CONFIG", "SET", "replica-read-only", "yes")),
-                    *([restoring(node, primary)] if primary else []),
+                    *([restore_step(node, primary)] if primary else []),
                 ),
             )  # fmt: skip
 
@@ -392,6 +378,6 @@ def guarded(system: SystemWindow) -> Iterator[Finding]:
         if state == "waiting" and (reason := node.fields.get("safe_start_reason")):
             why = f"The server reports: {reason}."
         yield Finding(
-            severity, "guarded", Place.of(node), text, why,
+            severity, GUARDED, Place.of(node), text, why,
             explains=("GUARDED", "NOREPLICAS", "LOADING"), leads_to=("cluster-down", "guarded", "sync-refused"),
         )  # fmt: skip

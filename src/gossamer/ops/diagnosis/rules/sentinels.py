@@ -14,12 +14,12 @@ from gossamer.ops.diagnosis.best_copy import (
 )
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.recovery.role_steps import (
-    bringing_back,
+    bring_back_step,
     possibly_running,
-    resetting_sentinels,
-    starting,
-    stopping,
-    through_sentinels,
+    sentinel_failover_command,
+    sentinel_reset_steps,
+    start_step,
+    stop_step,
 )
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.replica_links import DENIALS, LOGIN_ERRORS, STALL_MIN_S, is_loading_data
@@ -168,9 +168,9 @@ def named_primary(system: SystemWindow) -> Iterator[Finding]:
             are_all_wrong = named.state == DEAD and len(wrong) == len(system.sentinel_views)
             silent = possibly_running(system.shards[primary.shard])
             options = ["--allow-loss"] if silent else []
-            if are_all_wrong and (command := through_sentinels(primary, wrong, *options)):
+            if are_all_wrong and (command := sentinel_failover_command(primary, wrong, *options)):
                 steps = (
-                    *map(stopping, silent),
+                    *map(stop_step, silent),
                     Step(f"Have the Sentinels accept {primary.address}", command),
                 )
             yield Finding(
@@ -388,8 +388,8 @@ def quorum(system: SystemWindow) -> Iterator[Finding]:
     elif gone:
         why += f". They still count {listed(each.address for each in gone)}, which does not answer"
         dead = [node for node in system.nodes.values() if node.role == SENTINEL and node.state == DEAD]
-        steps = [*map(starting, dead)] or steps
-        steps += resetting_sentinels(list(system.nodes.values()))
+        steps = [*map(start_step, dead)] or steps
+        steps += sentinel_reset_steps(list(system.nodes.values()))
     elif views:
         known, needed = len(views[0].peers) + 1, views[0].primary.fields.get("quorum")
         why += (
@@ -463,7 +463,7 @@ def candidates(system: SystemWindow) -> Iterator[Finding]:
     ]
     is_stuck = len(stuck) == len(views)
     if primary is not None:
-        steps = [bringing_back(primary), Step("If a replica runs, check its replica-announce-ip and -port")]
+        steps = [bring_back_step(primary), Step("If a replica runs, check its replica-announce-ip and -port")]
         if unwilling:
             best = successor_among(unwilling).best
             steps = [*on_each([best.address], "Allow a promotion", "CONFIG", "SET", "replica-priority", 100)]
