@@ -6,7 +6,8 @@ import shutil
 
 import pytest
 
-from gossamer.ops.common.advice import with_connection
+from gossamer.ops.common.advice import CommandPrinter
+from gossamer.ops.common.commands import cli_command
 from gossamer.ops.common.targets import parse_target
 from support.network.certificates import make_certificates
 from support.servers import ServerProcess, free_port
@@ -40,6 +41,5 @@ def test_advice_for_a_server_with_tls_and_a_login(tmp_path, monkeypatch):
 
 
 def test_a_password_is_asked_for_again_and_options_precede_a_request():
-    text, target = "  gossamer cli -h a -p 1 BGSAVE", parse_target("rediss://ada:SEKRET@a:1")
-    assert with_connection(text, [target], "", False).endswith("-p 1 --tls --user ada --askpass BGSAVE")
-    assert with_connection(text, [target, parse_target("b:1")], "", False) == text
+    command, target = cli_command("a:1", "BGSAVE"), parse_target("rediss://ada:SEKRET@a:1")
+    assert CommandPrinter([target]).line(command).endswith("-p 1 --tls --user ada --askpass BGSAVE")

@@ -93,7 +93,6 @@ def access_of(arguments: Arguments) -> Access:
     if arguments.askpass:
         arguments.password, arguments.askpass = ask_password("Please input password: "), False
     elif arguments.password_file:  # read only once: it may be a pipe
-        arguments.outcome.password_file = arguments.password_file
         arguments.password, arguments.password_file = password_from_file(arguments.password_file), ""
     tls = Tls(
         arguments.cacert,
@@ -143,9 +142,6 @@ def target_of(
     if target.database and not uses_database:
         arguments.warn(f"the database number of {target} has no effect: this applies to whole servers")
     arguments.outcome.targets.append(target)
-    arguments.outcome.has_connection_options = any(
-        not arguments.given.isdisjoint(each.flags) for each in CONNECTION_OPTIONS
-    )
     return target
 
 

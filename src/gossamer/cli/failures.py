@@ -103,7 +103,6 @@ def report_error(
     failure = classified(subcommand, sentences(text, *getattr(error, "__notes__", ())))
     if outcome.targets and not failure.hint:
         failure.hint = tls_hint(text, all(each.access.tls for each in outcome.targets))
-    text, failure.text = outcome.advised(text), outcome.advised(failure.text)
     if not (subcommand.has_redis_cli_errors and isinstance(error, (Stop, Refused, Unreachable))):
         if not isinstance(error, Stop):  # only a Stop has lines; any other newline is part of a name
             failure.text = failure.text.replace("\n", "\\n")

@@ -1,82 +1,231 @@
-"""Adds the user's TLS settings, login and jump host to the commands that a tool recommends. Never adds a password."""
+"""Prints the commands that a tool recommends, with the options by which the user has connected.
+
+Invariants: a printed command contains no password, sends none to an address that the user has excluded, and has no
+login that is known to lack the rights for it.
+"""
 
 from __future__ import annotations
 
 import os
-import re
-import shlex
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 
-from gossamer.ops.common.commands import Command
-from gossamer.ops.common.targets import PASSWORD_VARIABLE, Access, Target
-
-# In backticks, or indented on a line of its own. The server follows the subcommand.
-COMMAND: Final = re.compile(
-    r"(?m)(?P<start>(?:`|^ +)gossamer\s(?P<tool>[a-z]+)(?: [a-z][a-z-]*)? )"
-    r"(?P<server>-h (?P<host>\S+) -p (?P<port>\d+)|-s [^\s`]+|'?[\w.:\[\]-]+:\d+'?)(?P<rest>(?: [^`\n]*)?)(?=`|$)"
+from gossamer.ops.common.commands import Argument, Command, command_line
+from gossamer.ops.common.connection_options import (
+    Options,
+    login_options,
+    option_words,
+    route_options,
+    sentinel_login_options,
+    site_url,
 )
+from gossamer.ops.common.targets import (
+    PASSWORD_VARIABLE,
+    SENTINEL_PASSWORD_VARIABLE,
+    Access,
+    Address,
+    Target,
+    TargetError,
+    target_of_text,
+)
+
+# Whether a user may run all these commands on a server, by its ACL LIST; None if that is unknown. The arguments are
+# the server's address (empty: any server), the user's name and the commands.
+RightsLookup = Callable[[str, str, Sequence[str]], bool | None]
+
+# The names that `gossamer acl` gives to the users of tools that only read. The names of options may follow.
+READING_USERS: Final = tuple(
+    f"gossamer-{tool}"
+    for tool in (
+        "doctor stat backup compare rdb config-get config-diff keys-count quorum-status standby-status "
+        "cluster-check cluster-info cluster-where cluster-backup"
+    ).split()
+)
+# An option that a command already has, and the options that it replaces.
+CONFLICTS: Final = {
+    "--insecure": ("--verify-hostname",),
+    "--user": ("--password-file", "--askpass"),
+    "--askpass": ("--password-file",),
+    "--password-file": ("--askpass",),
+}
+SITE_PASSWORDS: Final = ("FIRST_PASSWORD", "SECOND_PASSWORD")
+
+
+def unknown_rights(server: str, user: str, rights: Sequence[str]) -> None:
+    return None
 
 
 @dataclass(frozen=True)
 class CommandPrinter:
-    """Writes a command as the user types it, with the options by which the user has connected."""
+    """Writes a command as the user types it. In each method, `system` is the name of the server's target.
+
+    It may be empty if there is one target, or if the server is a seed.
+    """
 
     targets: Sequence[Target] = ()
+    may_run: RightsLookup = unknown_rights
 
     def line(self, command: Command, system: str = "") -> str:
-        """`system` is the name of the target that the command's server belongs to."""
-        return command.line()
+        """The command for a shell."""
+        sites = self.sites_of(command, system)
+        if not sites:
+            return command.line()
+        if not all(may_receive_login(site) for site in sites):
+            return line_for_excluded_server(command, sites)
+        if self.lacks_rights(command, system):
+            return line_without_login(command, sites)
+        return line_with_login(command, sites)
 
     def quoted(self, command: Command, system: str = "") -> str:
         """The command for use within a sentence."""
         return f"`{self.line(command, system)}`"
 
+    def lacks_rights(self, command: Command, system: str = "") -> bool:
+        """Whether the command is printed without the user's login, because it needs that of an administrator."""
+        return any(self.is_restricted(site, command) for site in self.sites_of(command, system))
+
+    def sites_of(self, command: Command, system: str) -> list[Target]:
+        """Each server of the command as a target, with the access of its system. Empty if that is unknown."""
+        sites = [parsed_server(server, self.targets) for server in command.servers()]
+        owners = [self.owner_of(site, system) for site in sites]
+        known = next((owner for owner in owners if owner is not None), None)
+        if known is None:
+            return []
+        return [
+            replace(site, access=(owner or known).access) for site, owner in zip(sites, owners, strict=True)
+        ]
+
+    def owner_of(self, site: Target, system: str) -> Target | None:
+        """The user's target that a server belongs to."""
+        named = [each for each in self.targets if each.seeds and str(each) == system]
+        seeded = [each for each in self.targets if not set(each.seeds).isdisjoint(site.seeds)]
+        seeded.sort(key=lambda each: (each.name != site.name, each.sentinel_name != site.sentinel_name))
+        if owners := [each for each in named if each in seeded] or seeded or named:
+            return owners[0]
+        if self.targets and all(each.access == self.targets[0].access for each in self.targets):
+            return self.targets[0]
+        return None
+
+    def is_restricted(self, site: Target, command: Command) -> bool:
+        """Whether the login for this site is known to lack a right that the command needs."""
+        access = site.access
+        has_login = bool(access.password or access.sentinel_password)
+        if has_login and command.changes_server() and access.entry is not None and access.entry.read_only:
+            return True
+        user = access.user or "default"
+        if not command.is_for_sentinel():
+            answers = {self.may_run(str(seed), user, command.rights()) for seed in site.seeds} - {None}
+            if not answers and len(self.targets) == 1:
+                answers = {self.may_run("", user, command.rights())} - {None}
+            if answers:
+                return False in answers
+        elif access.sentinel_password:
+            user = access.sentinel_user
+        return command.changes_server() and any(f"{user}-".startswith(f"{each}-") for each in READING_USERS)
+
 
 PLAIN_PRINTER: Final = CommandPrinter()
 
 
-def connection_words(access: Access, address: str) -> list[str]:
-    """The options that connect to this server in the same way, except for the password."""
-    values = {"--user": access.user, "--via": access.via}
-    flags: dict[str, bool] = {}
-    if (tls := access.tls) is not None:
-        names = {str(each): name for each, name in tls.accepted_names.copy().items()}
-        flags = {"--tls": True, "--insecure": not tls.verifies}
-        flags["--verify-hostname"] = tls.verifies and tls.verifies_hostname
-        values |= {
-            "--cacert": tls.ca_file,
-            "--cacertdir": tls.ca_directory,
-            "--cert": tls.cert_file,
-            "--tls-key": tls.key_file,
-            "--sni": names.get(address, tls.server_name),
-            "--tls-ciphers": tls.ciphers,
-            "--tls-ciphersuites": tls.cipher_suites,
-        }
-    return [name for name in flags if flags[name]] + [
-        word for pair in values.items() if pair[1] for word in pair
-    ]
+def printer_for(access: Access) -> CommandPrinter:
+    """The printer for code that works on one system, and has only its `Access`."""
+    return CommandPrinter([Target((), access)])
 
 
-def with_connection(text: str, targets: Sequence[Target], password_file: str, has_options: bool) -> str:
-    """`has_options`: the command line has connection options, so @NAME alone would not be enough."""
+def parsed_server(server: str, targets: Sequence[Target]) -> Target:
+    """The addresses that a command's server stands for. A placeholder such as HOST:PORT has none."""
+    if server.startswith("@"):
+        for target in targets:
+            if (entry := target.access.entry) is not None and server == f"@{entry.name}":
+                return Target(entry.seeds, sentinel_name=entry.sentinel_name, name=entry.name)
+        return Target(())
+    try:
+        return Target(()) if server.isalpha() and server.isupper() else target_of_text(server, Access())
+    except TargetError:
+        return Target(())
 
-    def completed(found: re.Match[str]) -> str:
-        start, server, rest = found["start"], found["server"], found["rest"]
-        address = f"{found['host']}:{found['port']}" if found["host"] else server.strip("'")
-        target = targets[0]
-        access = target.access
-        words = connection_words(access, address)
-        if access.password not in ("", os.environ.get(PASSWORD_VARIABLE)):
-            words += ["--password-file", password_file] if os.path.isfile(password_file) else ["--askpass"]
-        if not words or any(each.access != access for each in targets):
-            return found[0]
-        is_entry = list(map(str, target.seeds)) == [address] and not (target.sentinel_name or target.database)
-        if target.name and is_entry and not has_options and not re.search(r":\d", rest):
-            return f"{start}{shlex.quote(str(target))}{rest}"
-        if found["tool"] == "cli":
-            return f"{start}{server} {shlex.join(words)}{rest}"
-        return f"{found[0]} {shlex.join(words)}"
 
-    return COMMAND.sub(completed, text)
+def may_receive_login(site: Target) -> bool:
+    """Whether the user allows all of these addresses. A command logs in to whatever its command line names."""
+    limit = site.access.logs_in_only_at
+    return all(site.access.allows(seed) and (limit is None or seed in limit) for seed in site.seeds)
+
+
+def line_for_excluded_server(command: Command, sites: Sequence[Target]) -> str:
+    """The command without a login, also without one from the environment."""
+    variables = [name for name in (PASSWORD_VARIABLE, SENTINEL_PASSWORD_VARIABLE) if os.environ.get(name)]
+    return " ".join([*(f"{name}=" for name in variables), line_without_login(command, sites)])
+
+
+def line_without_login(command: Command, sites: Sequence[Target]) -> str:
+    """The command with addresses in place of each @NAME, which would bring the login back."""
+    anonymous = [replace(site, access=replace(site.access.without_login(), entry=None)) for site in sites]
+    return line_with_login(command, anonymous)
+
+
+def line_with_login(command: Command, sites: Sequence[Target]) -> str:
+    """The command with the options that its sites share. A site that needs others is @NAME or a URL."""
+    addresses = [seed for site in sites for seed in site.seeds]
+    entries = [entry for site in sites if (entry := site.access.entry) and is_whole_entry(site, command)]
+    is_uniform = all(site.access == sites[0].access for site in sites)
+    if is_uniform and len(entries) < len(sites):
+        servers: list[Argument] = [*map(address_text, sites, command.servers())]
+        return command_line(command, servers, words_for(command, sites[0].access, addresses))
+    shared = entries[0].given if entries else shared_access(sites[0].access, sites[1].access)
+    servers = []
+    for site, server, variable in zip(sites, command.servers(), SITE_PASSWORDS, strict=False):
+        if site.access.entry is not None and is_whole_entry(site, command):
+            servers.append(f"@{site.access.entry.name}")
+        elif site.seeds:
+            is_shared = site.access.password == (shared.password or os.environ.get(PASSWORD_VARIABLE))
+            servers.append(site_url(site, "" if is_shared else variable))
+        else:
+            servers.append(server)
+    return command_line(command, servers, words_for(command, shared, addresses))
+
+
+def is_whole_entry(site: Target, command: Command) -> bool:
+    """Whether @NAME means the same as the command's own name for this site."""
+    entry = site.access.entry
+    if entry is None or (entry.read_only and command.changes_server()):
+        return False
+    is_same = entry.seeds == site.seeds and entry.sentinel_name == site.sentinel_name and not entry.database
+    return is_same or site.name == entry.name
+
+
+def address_text(site: Target, server: str) -> str:
+    """The command's name for a site, with addresses in place of @NAME."""
+    if not site.name:
+        return server
+    seeds = ",".join(map(str, site.seeds))
+    return f"sentinel://{seeds}/{site.sentinel_name}" if site.sentinel_name else seeds
+
+
+def shared_access(first: Access, second: Access) -> Access:
+    """What two sites have in common. Their URLs have the rest."""
+    tls = None
+    if first.tls is not None and second.tls is not None:
+        tls = replace(first.tls, ca_file="", cert_file="", key_file="", server_name="", accepted_names={})
+    return replace(
+        first, user="", password=first.password if first.password == second.password else "", tls=tls
+    )
+
+
+def words_for(command: Command, access: Access, addresses: Sequence[Address]) -> list[Argument]:
+    """The connection options for a command, except those that it has already."""
+    options: Options = route_options(access, addresses)
+    if not (command.is_for_sentinel() and access.sentinel_password):
+        options |= login_options(access)
+    if command.subcommand != "cli" or command.is_for_sentinel():
+        options |= sentinel_login_options(access)
+    for name in command.own_options():
+        for replaced in (name, *CONFLICTS.get(name, ())):
+            options.pop(replaced, None)
+    return option_words(options)
+
+
+def connection_words(access: Access, address: Address) -> list[str]:
+    """The options for a shell on this server, which gets the password in its environment."""
+    options = route_options(access, [address]) | ({"--user": access.user} if access.user else {})
+    return list(map(str, option_words(options)))

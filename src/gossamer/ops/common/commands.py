@@ -8,9 +8,41 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from itertools import takewhile
 from typing import Final
 
 UNESCAPED_BYTES: Final = frozenset(range(32, 127)) - frozenset(b"`'\\")
+# For each subcommand that is recommended: the server commands without which it cannot do its job, in ACL syntax.
+SUBCOMMAND_RIGHTS: Final = {
+    **dict.fromkeys(("doctor", "stat", "quorum status"), ("info",)),
+    **dict.fromkeys(("config get", "config diff"), ("config|get",)),
+    **dict.fromkeys(("config set", "config apply", "quorum add"), ("config|set",)),
+    **dict.fromkeys(("failover", "quorum remove", "quorum force"), ("replicaof",)),
+    **dict.fromkeys(("backup", "backup follow", "rdb report"), ("psync|?",)),
+    **dict.fromkeys(("compare", "keys count", "browse"), ("info",)),
+    "restore": ("restore",),
+    "keys delete": ("unlink",),
+    "keys expire": ("pexpire",),
+    **dict.fromkeys(("cluster check", "cluster info"), ("cluster|nodes",)),
+    **dict.fromkeys(("cluster create", "cluster join", "cluster add-node"), ("cluster|meet",)),
+    **dict.fromkeys(("cluster del-node", "cluster forget"), ("cluster|forget",)),
+    **dict.fromkeys(("cluster fix", "cluster rebalance", "cluster reshard"), ("cluster|setslot",)),
+    "standby status": ("hgetall",),
+    **dict.fromkeys(
+        ("standby run", "standby switchover", "standby promote", "standby rejoin"), ("acl|setuser",)
+    ),
+}
+READING_RIGHTS: Final = frozenset(
+    "info ping role dbsize scan hgetall psync|? acl|list acl|log client|list cluster|info cluster|nodes config|get "
+    "latency|latest memory|usage slowlog|get sentinel|master sentinel|masters sentinel|ckquorum".split()
+)
+CONTAINER_COMMANDS: Final = frozenset(
+    "acl client cluster command config function latency memory object script sentinel slowlog".split()
+)
+# These also connect to their first argument after the server.
+WITH_SECOND_SERVER: Final = frozenset(
+    ("cluster add-node", "compare", "standby run", "standby switchover", "standby rejoin")
+)
 
 
 @dataclass(frozen=True)
@@ -19,9 +51,10 @@ class Secret:
 
     variable: str
     prefix: str = ""  # such as the `>` of an ACL rule
+    suffix: str = ""  # neither it nor the prefix may have a character that is special within double quotes
 
     def __str__(self) -> str:
-        return f'"{self.prefix}${{{self.variable}:?}}"'
+        return f'"{self.prefix}${{{self.variable}:?}}{self.suffix}"'
 
 
 NEW_PASSWORD: Final = Secret("NEW_PASSWORD")
@@ -39,23 +72,64 @@ class Command:
         """The same command with more arguments at its end."""
         return replace(self, arguments=(*self.arguments, *map(argument_of, arguments)))
 
-    def line(self, options: Sequence[str] = ()) -> str:
-        """The command as it is typed into a shell, with these connection options."""
-        start = [*self.subcommand.split(), *filter(None, [self.source]), *self.server_words()]
-        rest = [*options, *self.arguments] if self.subcommand == "cli" else [*self.arguments, *options]
-        return " ".join(["gossamer", *map(shell_word, [*start, *rest])])
+    def servers(self) -> list[str]:
+        """The targets that its command line names."""
+        servers = [self.server] if self.server else []
+        if servers and self.subcommand in WITH_SECOND_SERVER and self.arguments:
+            second = str(self.arguments[0])
+            if not second.startswith("-"):
+                servers.append(second)
+        return servers
+
+    def own_options(self) -> list[str]:
+        """The flags among its arguments. Those of `cli` precede the request, which may contain any text."""
+        words = list(map(str, self.arguments))
+        if self.subcommand == "cli":
+            return list(takewhile(lambda word: word.startswith("-"), words))
+        return [word for word in words if word.startswith("-")]
+
+    def rights(self) -> tuple[str, ...]:
+        """The server commands that its login must be allowed to run, in ACL syntax."""
+        if self.subcommand != "cli":
+            return SUBCOMMAND_RIGHTS.get(self.subcommand, ())
+        request = [str(word).lower() for word in self.arguments[len(self.own_options()) :]]
+        if not request:
+            return ()
+        return ("|".join(request[:2]) if request[0] in CONTAINER_COMMANDS else request[0],)
+
+    def changes_server(self) -> bool:
+        return not READING_RIGHTS.issuperset(self.rights())
+
+    def is_for_sentinel(self) -> bool:
+        """Whether it is a request that only a Sentinel answers."""
+        return any(right.startswith("sentinel|") for right in self.rights())
+
+    def line(self) -> str:
+        """The command without connection options, for comparisons and stored text. Users get `CommandPrinter`'s."""
+        return command_line(self, self.servers(), ())
 
     def __str__(self) -> str:
         """For a sentence. A command that has a server goes through `CommandPrinter` instead."""
         return f"`{self.line()}`"
 
-    def server_words(self) -> list[str]:
-        """The words that name the server. `gossamer cli` takes those of redis-cli."""
-        if not self.server or self.subcommand != "cli":
-            return [self.server] if self.server else []
-        host, _, port = self.server.rpartition(":")
-        is_tcp = host and (port.isdecimal() or port == "PORT") and "/" not in host
-        return ["-h", host.strip("[]"), "-p", port] if is_tcp else ["-s", self.server]
+
+def command_line(command: Command, servers: Sequence[Argument], options: Sequence[Argument]) -> str:
+    """A command as it is typed into a shell, with these names for its servers and these connection options."""
+    arguments = command.arguments[1:] if len(servers) > 1 else command.arguments
+    if command.subcommand == "cli":
+        rest = [*(word for server in servers for word in cli_server_words(str(server))), *options, *arguments]
+    else:
+        rest = [*filter(None, [command.source]), *servers, *arguments, *options]
+    return " ".join(["gossamer", command.subcommand, *map(shell_word, rest)])
+
+
+def cli_server_words(server: str) -> list[str]:
+    """The words that name a server for `gossamer cli`: those of redis-cli, if it has any for this target."""
+    if server.startswith("@") or "://" in server or ("," in server and "/" not in server):
+        return [server]
+    host, _, port = server.rpartition(":")
+    is_tcp = host and (port.isdecimal() or port == "PORT") and "/" not in host
+    return ["-h", host.strip("[]"), "-p", port] if is_tcp else ["-s", server]
 
 
 def tool_command(subcommand: str, server: object, *arguments: object) -> Command:

@@ -19,18 +19,7 @@ class Outcome:
         self.entries: list[Document] | None = None  # a result that is a list; it replaces the document
         self.errors: list[str] = []  # those that the tool has printed itself, because it continued
         self.unconfirmed = ""  # why the last question was not confirmed
-        # How the user has connected, for `advised`.
-        self.targets: list[Target] = []
-        self.password_file = ""
-        self.has_connection_options = False
-
-    def advised(self, text: str) -> str:
-        """The text, with the user's connection options in the commands that it recommends."""
-        if not self.targets or "gossamer" not in text:
-            return text
-        from gossamer.ops.common.advice import with_connection
-
-        return with_connection(text, self.targets, self.password_file, self.has_connection_options)
+        self.targets: list[Target] = []  # those that the user has named
 
     def record_error(self, text: str) -> None:
         self.errors = [*self.errors, text][-ERRORS_KEPT:]

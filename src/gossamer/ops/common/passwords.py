@@ -24,15 +24,17 @@ class RenewablePassword(str):
 
     fetch: Callable[[], str]
     failure: type[Exception]  # what `fetch` raises
+    path: str  # the file that `fetch` reads; empty for a command
     latest: str
     problem: str  # why the last read failed
     lock: threading.Lock
     retry_at_s: float
     refresh_at_s: float  # by the wall clock
 
-    def __new__(cls, fetch: Callable[[], str], failure: type[Exception]) -> RenewablePassword:
+    def __new__(cls, fetch: Callable[[], str], failure: type[Exception], path: str = "") -> RenewablePassword:
         value = fetch()
         self = super().__new__(cls, value)
+        self.path = path
         self.fetch, self.failure, self.latest, self.problem = fetch, failure, value, ""
         self.lock, self.retry_at_s, self.refresh_at_s = runtime.new_lock(), 0.0, refresh_time_s(value)
         return self
@@ -77,6 +79,11 @@ def current(password: str) -> str:
     if password.is_expiring():
         password.renew(password.latest)
     return password.latest
+
+
+def file_of(password: str) -> str:
+    """The regular file that a password was read from; empty for any other source."""
+    return password.path if isinstance(password, RenewablePassword) else ""
 
 
 def renewed(password: str, refused: str) -> bool:

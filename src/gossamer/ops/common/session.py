@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final, TextIO
 
+from gossamer.ops.common.advice import CommandPrinter, printer_for
 from gossamer.ops.common.client import Connection, Unreachable
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.discovery import Connect
@@ -74,6 +75,12 @@ class Session:
         self.primary, self.primaries = ("primary", "primaries") if options.valkey else ("master", "masters")
         self.replicas = "replicas" if options.valkey else "slaves"
 
+    @property
+    def printer(self) -> CommandPrinter:
+        """Prints recommended commands with the options by which this run connects."""
+        targets = self.options.outcome.targets
+        return CommandPrinter(targets) if targets else printer_for(self.options.access)
+
     # -- output ---------------------------------------------------------------------------------------------
 
     def print_line(self, text: str = "") -> None:
@@ -83,7 +90,7 @@ class Session:
         colour = (
             next((code for mark, code in COLOURS if text.startswith(mark)), "") if self.is_coloured else ""
         )
-        text = self.safe(self.options.outcome.advised(text))
+        text = self.safe(text)
         self.output.write(f"\x1b[{colour}m{text}\x1b[0m\n" if colour else f"{text}\n")
 
     def put(self, text: str) -> None:
@@ -96,7 +103,7 @@ class Session:
 
     def print_error(self, text: str) -> None:
         self.output.flush()
-        sys.stderr.write(self.safe(self.options.outcome.advised(text)) + "\n")
+        sys.stderr.write(self.safe(text) + "\n")
         sys.stderr.flush()
 
     def print_error_for(self, error: Unreachable) -> None:

@@ -158,6 +158,18 @@ class Tls:
 
 
 @dataclass(frozen=True)
+class Entry:
+    """The entry of the targets file that an `Access` came from, so that a recommended command can name it."""
+
+    name: str
+    seeds: tuple[Address, ...]
+    sentinel_name: str
+    database: int
+    read_only: bool
+    given: Access  # what the command line options have added to it
+
+
+@dataclass(frozen=True)
 class Access:
     """Login, TLS and ssh jump host. They are the same for all nodes of a system."""
 
@@ -180,6 +192,7 @@ class Access:
     timed_out: dict[Address, float] = field(default_factory=dict, compare=False, repr=False)
     # If set, discovery and connections are limited to the system that was found first.
     tracker: Tracker | None = field(default=None, compare=False, repr=False)
+    entry: Entry | None = field(default=None, compare=False, repr=False)
 
     def untracked(self) -> Access:
         """For asking a server that may not be part of the system."""
@@ -576,7 +589,7 @@ def named_target(name: str, path: Path, access: Access) -> Target:
     entry, where = entries[name], f"{path}: [{name}]"
     check_entry(entry, where)
     entry |= {key: system_text(value) for key, value in entry.items() if key.endswith(("-file", "-command"))}
-    sentinel = entry.get("sentinel", "")
+    sentinel, given = entry.get("sentinel", ""), access
     access = replace(
         access,
         user=access.user or entry.get("user", ""),
@@ -593,7 +606,9 @@ def named_target(name: str, path: Path, access: Access) -> Target:
         Address("", 0, system_text(seed)) if seed[0] == "/" else parse_address(seed, port)
         for seed in entry["seeds"]
     )
-    return with_database(Target(seeds, access, sentinel_name=sentinel, name=name), str(entry.get("db", "")))
+    target = with_database(Target(seeds, sentinel_name=sentinel, name=name), str(entry.get("db", "")))
+    origin = Entry(name, seeds, sentinel, target.database, entry.get("read-only", False), given)
+    return replace(target, access=replace(access, entry=origin))
 
 
 def system_text(text: str) -> str:
@@ -649,7 +664,7 @@ def password_from_file(path: str) -> str:
     """Read a password file. A regular file is read again after a refused login; a pipe is read only once."""
     if not os.path.isfile(os.path.expanduser(path)):
         return read_password(path)
-    return RenewablePassword(lambda: read_password(path), TargetError)
+    return RenewablePassword(lambda: read_password(path), TargetError, os.path.expanduser(path))
 
 
 def read_password(path: str) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -10,8 +10,17 @@ from gossamer.base.glob import match
 from gossamer.base.peers import HELLO_CHANNEL
 
 ADMINISTRATION: Final = ("replicaof", "slaveof", "config|set", "acl|setuser")
+ADMINISTRATIVE_COMMANDS: Final = (
+    *ADMINISTRATION,
+    *"psync sync replconf save bgsave bgrewriteaof shutdown failover acl|list acl|log acl|save acl|deluser".split(),
+    *"config|get config|rewrite config|resetstat slowlog|get latency|latest".split(),
+    *(f"cluster|{name}" for name in "addslotsrange failover forget meet replicate reset setslot".split()),
+)
 CATEGORIES: Final = {
-    **dict.fromkeys((*ADMINISTRATION, "psync", "sync", "replconf"), "@admin @slow @dangerous"),
+    **dict.fromkeys(ADMINISTRATIVE_COMMANDS, "@admin @slow @dangerous"),
+    **dict.fromkeys(("client|kill", "client|list", "client|unpause"), "@admin @slow @dangerous @connection"),
+    **dict.fromkeys(("restore", "flushall"), "@keyspace @write @slow @dangerous"),
+    **dict.fromkeys(("unlink", "pexpire"), "@keyspace @write @fast"),
     "publish": "@pubsub @fast",
     "info": "@slow @dangerous",
     "memory|usage": "@read @slow",
@@ -46,15 +55,30 @@ class ListedUser:
         return explores and self.may_run("info") and not {"~*", "%R~*"}.isdisjoint(self.selectors[0])
 
 
+@dataclass(frozen=True)
+class ListedRights:
+    """Tells `CommandPrinter` what a login may do."""
+
+    listings: Mapping[str, Sequence[str]]  # the lines of ACL LIST, by the server's address
+
+    def may_run(self, server: str, name: str, commands: Sequence[str]) -> bool | None:
+        """Whether this user may run all the commands; None if unknown. An empty `server` stands for any."""
+        listings = [self.listings.get(server, ())] if server else self.listings.values()
+        users = [user for lines in listings for user in map(listed_user, lines) if user.name == name]
+        if not users:
+            return None
+        return any(all(map(user.may_run, commands)) for user in users)
+
+
+def listed_user(line: str) -> ListedUser:
+    name, _, rules = line.removeprefix("user ").partition(" ")
+    return ListedUser(name, [part.removesuffix(")").split(" ") for part in rules.split(" (")])
+
+
 def restricted_users(lines: Iterable[str]) -> list[ListedUser]:
     """The enabled users that are no administrators."""
-    users = []
-    for line in lines:
-        name, _, rules = line.removeprefix("user ").partition(" ")
-        user = ListedUser(name, [part.removesuffix(")").split(" ") for part in rules.split(" (")])
-        if "on" in user.selectors[0] and not any(map(user.may_run, ADMINISTRATION)):
-            users.append(user)
-    return users
+    enabled = [user for user in map(listed_user, lines) if "on" in user.selectors[0]]
+    return [user for user in enabled if not any(map(user.may_run, ADMINISTRATION))]
 
 
 def may_use_all_keys(lines: Iterable[str], name: str, command: str) -> bool:
@@ -66,9 +90,16 @@ def may_use_all_keys(lines: Iterable[str], name: str, command: str) -> bool:
 
 
 def allows_command(rules: list[str], command: str) -> bool:
-    """A rule for one first argument counts too, because others may follow it. After REPLCONF ACK none is read."""
-    names = {"@all", command, command.partition("|")[0], *CATEGORIES[command].split()}
+    """Whether a selector's rules may allow a command. If its categories are unknown, any category may have it.
+
+    A rule for one first argument counts too, because others may follow it. After REPLCONF ACK none is read.
+    """
+    parent = command.partition("|")[0]
+    categories = CATEGORIES.get(command) or CATEGORIES.get(parent, "")
+    names = {"@all", command, parent, *categories.split()}
     for rule in reversed(rules):
+        if not categories and rule.startswith("+@"):
+            return True
         if rule.startswith(("+", "-")) and rule[1:] in names:
             return rule[0] == "+"
         if rule.startswith(f"+{command}|") and rule != "+replconf|ack" and command not in ADMINISTRATION:

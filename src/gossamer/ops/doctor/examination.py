@@ -14,6 +14,7 @@ from gossamer.ops.common.advice import CommandPrinter
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries
 from gossamer.ops.common.session import Session, stop_on
 from gossamer.ops.common.targets import Target
+from gossamer.ops.diagnosis.acl_users import ListedRights
 from gossamer.ops.diagnosis.evaluator import Evaluator
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, SEVERITIES, Finding
 from gossamer.ops.diagnosis.plan import Plan, plans_of
@@ -73,7 +74,8 @@ def run_doctor(
 
     with stop_on(SeveralPrimaries):
         collection = gather(targets, expects_standby=expects_standby, tell=tell)
-    examination, printer = examine(collection, ignored), CommandPrinter(targets)
+    examination = examine(collection, ignored)
+    printer = CommandPrinter(targets, ListedRights(collection.evidence.users).may_run)
     plans = plans_of(examination.sample, examination.incidents, printer)
     session.document.update(document_of(examination, plans, printer))
     failure = failure_of(collection)

@@ -25,6 +25,7 @@ from gossamer.ops.common.passwords import current
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.session import Session, SessionOptions, Stop
 from gossamer.ops.common.targets import PASSWORD_VARIABLE, LocationError
+from gossamer.ops.diagnosis.acl_users import ListedRights
 from gossamer.ops.doctor.examination import examine, gather
 from gossamer.ops.sampling.client_list import client_fields
 from gossamer.ops.sampling.monitor import Monitor
@@ -108,9 +109,10 @@ def doctor_findings(monitor: Monitor) -> Table:
     """The findings of `gossamer doctor`."""
     targets = [system.target for system in monitor.systems]
     try:
-        findings = examine(gather(targets, Connection)).findings
+        collection = gather(targets, Connection)
     except (Unreachable, Refused, SeveralPrimaries) as error:
         raise ActionError(printable(str(error))) from None
+    printer = CommandPrinter(targets, ListedRights(collection.evidence.users).may_run)
     return [
         {
             "finding": printable(f"{each.text}. {each.why}"),
@@ -119,9 +121,9 @@ def doctor_findings(monitor: Monitor) -> Table:
             "severity": each.severity,
             "where": printable(each.where),
             "who": printable(each.who),
-            "fix": each.remedy(CommandPrinter(targets)),
+            "fix": each.remedy(printer),
         }
-        for each in findings
+        for each in examine(collection).findings
     ]
 
 
@@ -160,9 +162,7 @@ def shell_arguments(monitor: Monitor, address: str) -> tuple[list[str], dict[str
         user, password = access.sentinel_user, access.sentinel_password
     path = node_address.path
     arguments = ["-s", path] if path else ["-h", node_address.host, "-p", str(node_address.port)]
-    arguments += connection_words(
-        replace(access, user=user, via="" if path else access.via), str(node_address)
-    )
+    arguments += connection_words(replace(access, user=user), node_address)
     flags = {"--read-only": access.read_only, "--dry-run": is_dry_run()}
     return arguments + [name for name in flags if flags[name]], {
         **os.environ,
