@@ -1,0 +1,216 @@
+"""Reads the messages in the log of a Redis, Valkey or Gossamer server. No other module matches them.
+
+Only `gossamer doctor` on the server's host has a log. Elsewhere, these functions find nothing.
+
+Invariant: a line leaves this module only through `quotation`, which cuts it before any contents of a request.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from gossamer.ops.diagnosis.actions import Task
+from gossamer.ops.diagnosis.server_view import RECENT_S, Server
+from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.sampling.client_list import client_fields
+from gossamer.ops.sampling.local_host import HostFacts, LogLine
+
+FRESH_S: Final = 60
+QUOTATION_MAX: Final = 200  # characters
+# Servers put arguments, values and buffers into quotes, or after the description of a client.
+REQUEST_CONTENTS: Final = re.compile(
+    r"""
+    (?<!\w) b? ['"`] (?! -[A-Z]+[ ] | (?:P?SYNC|PING)['`] )  # except an error reply, or a replica's own command
+    | \b id=\d | \b argv\[ | \b with[ ]args | \b qbuf
+    | (?<=spoke[ ]nonsense:) [ ] (?!-)
+    """,
+    re.VERBOSE,
+)
+WRITE_FAILURE: Final = (
+    r"Failed (opening|trying to open)|Write error|Error (writing|moving)|Opening the|Can't open"
+    r"|Can't .*fork: |Background .*terminated by signal"
+)
+HANDSHAKE_FAILURE: Final = "Error accepting a client connection"
+CLOSINGS: Final = {
+    "output-limit": "Client .*overcoming of output buffer limits",
+    "query-limit": "Closing client that reached max query buffer length",
+    "evicted-clients": "Evicting client",
+}
+CLIENT_ADDRESS: Final = re.compile(r"\baddr=([\d.:a-f\[\]]+:\d+)")
+CLASS_NAMES: Final = {"pubsub": "subscriber", "slave": "replica", "normal": "client"}
+
+
+@dataclass(frozen=True)
+class Repair:
+    """A step, in whose text `{server}` and `{dir}` stand for the server's address and directory."""
+
+    task: str
+    text: str
+
+    def step(self, server: Server) -> Step:
+        address, directory = server.node.address, server.settings.get("dir") or "its directory"
+        return Step(self.text.format(server=address, dir=directory), Task(self.task, address))
+
+
+@dataclass(frozen=True)
+class Topic:
+    """The lines that can explain one sort of failure."""
+
+    pattern: str  # for the start of a line
+    span_s: float  # an older line explains nothing
+    repair: Repair
+
+
+FILES: Final = Topic(
+    WRITE_FAILURE, RECENT_S, Repair("fix-directory", "Let {server} write its files in {dir}")
+)
+REPLICATION_LINK: Final = Topic(
+    WRITE_FAILURE
+    + r"|Can't handle RDB format|The RDB file contains|Error reply to PING|Cannot load the snapshot"
+    rf"|(?!{HANDSHAKE_FAILURE}).*(certificate (verify|expired|required)|unknown ca|unknown command .P?SYNC)",
+    FRESH_S,
+    Repair("repair-link", "Remove the cause of the error that {server} has logged"),
+)
+# Health checks end a handshake too, but with other errors.
+HANDSHAKES: Final = Topic(
+    HANDSHAKE_FAILURE
+    + ".*(wrong version number|certificate|unknown ca|unsupported protocol|no shared cipher)",
+    FRESH_S,
+    Repair("fix-client-tls", "Give these clients the CA, certificate and TLS version that {server} requires"),
+)
+ACCEPTING: Final = Topic(
+    "Accepting client.*Too many open files",
+    FRESH_S,
+    Repair("raise-file-limit", "Raise the limit of open files of {server} with prlimit"),
+)
+HTTP_REQUESTS: Final = Topic(
+    "Possible SECURITY ATTACK.*POST or Host:",
+    FRESH_S,
+    Repair("fix-client", "Point the HTTP client or health check at another port"),
+)
+# For the errors whose words do not tell what to do.
+SPECIAL_REPAIRS: Final = {
+    "fork: Cannot allocate memory": Repair(
+        "allow-overcommit", "Set vm.overcommit_memory to 1 on the host of {server}"
+    ),
+    "fork: Resource temporarily unavailable": Repair(
+        "raise-process-limit", "Raise the limit for processes of {server} (ulimit -u, pids.max)"
+    ),
+    r"by signal 9\b": Repair("add-memory", "Give {server} enough memory that the OOM killer spares its fork"),
+    r"File too large|by signal 25\b": Repair(
+        "raise-file-size-limit", "Raise the limit for file sizes (ulimit -f) of {server} with prlimit"
+    ),
+    "RDB format version": Repair("upgrade-replica", "Install the release of its primary for {server}"),
+    "wrong version number": Repair(
+        "fix-client-tls", "Turn TLS on in these clients (rediss://): they send plain text"
+    ),
+}
+
+
+@dataclass(frozen=True)
+class LoggedError:
+    sentence: str  # for a finding's `why`
+    step: Step
+    times: tuple[float, ...] = ()  # when errors of its topic were logged, the newest first
+    client: str = ""  # the address that the newest line names
+
+
+@dataclass(frozen=True)
+class ClosedClient:
+    """A client that the server has disconnected. Gossamer logs only the address."""
+
+    at: float
+    address: str
+    name: str
+    command: str  # its last one, in capitals
+    limit_class: str  # as in client-output-buffer-limit: "normal", "slave" or "pubsub"
+    output_bytes: int
+    has_details: bool  # whether the line has more than the address
+
+    @property
+    def label(self) -> str:
+        """Such as `the subscriber 10.0.0.7:51234 (worker-1), after SUBSCRIBE`."""
+        label = f"the {CLASS_NAMES[self.limit_class]} {self.address}".rstrip()
+        if self.name:
+            label += f" ({self.name})"
+        if self.command:
+            label += f", after {self.command}"
+        return label
+
+
+def quotation(line: LogLine) -> str:
+    """A line in quotes, without the contents of any request. A long one keeps its end, which has the reason."""
+    text = line.text
+    if contents := REQUEST_CONTENTS.search(text):
+        text = text[: contents.start()].rstrip(" :,(")
+    if len(text) > QUOTATION_MAX:
+        text = f"{text[: QUOTATION_MAX * 2 // 3]} ... {text[-(QUOTATION_MAX // 3) :]}"
+    return f'"{text.rstrip(". ")}"'
+
+
+def host_facts(server: Server) -> HostFacts:
+    return server.window.evidence.hosts.get(server.node.address, HostFacts())
+
+
+def matching(pattern: str, lines: Iterable[LogLine]) -> list[LogLine]:
+    return [line for line in lines if re.match(pattern, line.text)]
+
+
+def recent_lines(server: Server, pattern: str, span_s: float) -> list[LogLine]:
+    """The matching lines of the server's present process, the newest first."""
+    return [line for line in matching(pattern, host_facts(server).log) if line.at >= server.node.at - span_s]
+
+
+def logged_error(server: Server, topic: Topic) -> LoggedError | None:
+    """The server's latest error of this topic. For FILES, a fault of its directory stands in for a line."""
+    if lines := recent_lines(server, topic.pattern, topic.span_s):
+        newest = lines[0]
+        special = (repair for pattern, repair in SPECIAL_REPAIRS.items() if re.search(pattern, newest.text))
+        return LoggedError(
+            f"Its log says {quotation(newest)}.",
+            next(special, topic.repair).step(server),
+            times=tuple(line.at for line in lines),
+            client=first_group(CLIENT_ADDRESS, newest),
+        )
+    if topic is FILES and (fault := host_facts(server).directory_fault):
+        directory = server.settings.get("dir") or "its directory"
+        return LoggedError(f'A new file in {directory} would get "{fault}".', topic.repair.step(server))
+    return None
+
+
+def log_name(server: Server) -> str:
+    """Where to read on if `logged_error` finds nothing, such as `its log (/var/log/redis.log)`."""
+    path = server.settings.get("logfile")
+    return "its log" if path is None else f"its log ({path or 'standard output'})"
+
+
+def closed_clients(server: Server, kind: str) -> list[ClosedClient]:
+    """The clients that were recently disconnected for the limit of this kind of finding, the newest first."""
+    return [closed_client(line) for line in recent_lines(server, CLOSINGS[kind], RECENT_S)]
+
+
+def closed_client(line: LogLine) -> ClosedClient:
+    description = line._replace(text=line.text.partition("(qbuf initial bytes")[0])
+    fields = client_fields(description.text)
+    flags, output_bytes = fields.get("flags", ""), fields.get("omem", "")
+    if "S" in flags and "O" not in flags:
+        limit_class = "slave"
+    else:
+        limit_class = "pubsub" if "P" in flags else "normal"
+    return ClosedClient(
+        at=line.at,
+        address=first_group(CLIENT_ADDRESS, description),
+        name=first_group(r" name=([\w.:-]{1,60}) ", description),
+        command=first_group(r" cmd=([a-z|._]{1,40}) ", description).upper(),
+        limit_class=limit_class,
+        output_bytes=int(output_bytes) if output_bytes.isdecimal() else 0,
+        has_details="flags" in fields,
+    )
+
+
+def first_group(pattern: str | re.Pattern[str], line: LogLine) -> str:
+    found = re.search(pattern, line.text)
+    return found[1] if found else ""
