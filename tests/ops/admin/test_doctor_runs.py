@@ -136,7 +136,7 @@ def test_a_remedy_admits_that_config_is_refused(scene):
     scene.do("ACL", "SETUSER", "old", *USER_OF_0_5)
     scene.set(maxmemory=1)
     _, found = document(*scene.arguments, "--user", "old", "--pass", "secret")
-    assert "has refused CONFIG" in found["findings"][0]["remedy"]
+    assert "if the server refuses CONFIG again, set maxmemory" in found["findings"][0]["remedy"]
 
 
 def test_the_exit_waits_for_threads_that_load_certificates():

@@ -24,7 +24,8 @@ def test_a_count_is_blamed_only_if_it_is_high_and_its_command_slow(cost):
 
 def test_a_lowered_limit_is_restored_and_a_raised_one_is_not():
     lowered = alerts(FULL | {"maxmemory": 300 * MB}, *[FULL] * 20)["memory"]
-    assert "changed from 300mb" in lowered.why and f"maxmemory {300 * MB}`" in lowered.steps[0].command
+    assert "changed from 300mb" in lowered.document()["why"] and "changed from" not in lowered.why
+    assert lowered.steps[0].command.arguments[-2:] == ("maxmemory", str(300 * MB))
     assert "Restore" not in alerts(FULL | {"maxmemory": MB}, FULL)["memory"].remedy()
 
 
@@ -34,13 +35,13 @@ def test_a_former_limit_that_is_too_low_as_well_is_not_restored():
 
 def test_a_changed_policy_is_named_but_no_step_evicts():
     alert = alerts(FULL | {"maxmemory_policy": "allkeys-lru", "db0": "keys=1"}, FULL)["memory"]
-    assert "changed from allkeys-lru" in alert.why and "allkeys" not in alert.remedy()
+    assert "changed from allkeys-lru" in alert.explanation() and "allkeys" not in alert.remedy()
 
 
 def test_a_step_that_weakens_durability_says_so():
     before, after = (settings({"appendfsync": value}) for value in ("everysec", "always"))
     [step] = alerts(before | {"aof_delayed_fsync": 0}, after | {"aof_delayed_fsync": 3})["slow-disk"].steps
-    assert "appendfsync everysec" in step.command and step.loses
+    assert "appendfsync everysec" in step.command.line() and step.loses
 
 
 def test_the_proposed_limit_is_the_same_in_each_sample():

@@ -1,20 +1,18 @@
-"""Adds to an alert the recent change of a setting that can cause it, and the step that undoes that change."""
+"""Relates a finding to the recent changes of its server's settings, and has the tests for `Kind.caused_by`."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
-from dataclasses import replace
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
 from typing import Final
 
-from gossamer.ops.common.console import printable
-from gossamer.ops.diagnosis.finding import Finding
+from gossamer.ops.diagnosis.finding import Finding, IsWorse, Kind
 from gossamer.ops.diagnosis.server_view import Server, duration
-from gossamer.ops.diagnosis.steps import REPAIR
+from gossamer.ops.diagnosis.steps import REPAIR, Step
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.memory_limits import counted_bytes
-
-IsWorse = Callable[[str, str], bool]  # of the former value and the present one
+from gossamer.ops.sampling.setting_changes import Change
 
 
 def is_lowered(old: str, new: str) -> bool:
@@ -29,13 +27,17 @@ def is_raised(old: str, new: str) -> bool:
     return old.isdecimal() and new.isdecimal() and int(new) > int(old)
 
 
+def is_shortened(old: str, new: str) -> bool:
+    return len(new) < len(old)
+
+
 def became(*values: str) -> IsWorse:
+    """The test for a change to one of these values."""
     return lambda old, new: new.startswith(values) and not old.startswith(values)
 
 
 # By kind. Only a change for the worse counts, so that no repair is ever undone.
 CAUSES: Final[Mapping[str, Mapping[str, IsWorse]]] = {
-    "memory": {"maxmemory": is_lowered},
     "rejected": {"maxclients": is_lowered},
     "connections": {"maxclients": is_lowered},
     "idle-timeout": {"timeout": is_lowered},
@@ -43,37 +45,57 @@ CAUSES: Final[Mapping[str, Mapping[str, IsWorse]]] = {
     "query-limit": {"client-query-buffer-limit": is_lowered},
     "evicted-clients": {"maxmemory-clients": is_lowered},
     "min-replicas": {"min-replicas-to-write": is_raised, "min-replicas-max-lag": is_lowered},
-    "slow-disk": {"appendfsync": became("always")},
-    "mass-expiry": {"active-expire-effort": is_raised},
-    "cpu": {"hz": is_raised, "maxmemory-samples": is_raised, "loglevel": became("debug")},
-    "notifications-off": {"notify-keyspace-events": lambda old, new: len(new) < len(old)},
+    "notifications-off": {"notify-keyspace-events": is_shortened},
 }
 LOSSES: Final = {
     "appendfsync": "the latest writes if the host crashes",
     "min-replicas-to-write": "the writes that no replica has if the primary fails",
     "min-replicas-max-lag": "the writes that no replica has if the primary fails",
 }
-SHORTLY_S: Final = 60  # around an alert's beginning, any change is worth a mention
+SHORTLY_S: Final = 60  # around a finding's beginning, any change is worth a mention
 NAMED: Final = 3
 
 
-def with_changed_settings(alert: Finding, window: Window) -> Finding:
-    """The alert must be dated."""
-    changes, answers = window.settings.recent.get(alert.where), window.answers.get(alert.where)
+@dataclass(frozen=True)
+class RecentChange:
+    """A change of a setting that may have to do with a finding."""
+
+    name: str
+    change: Change
+    age_s: float
+
+    def sentence(self) -> str:
+        return f"{self.change.text(self.name)}, {duration(max(1, self.age_s))} ago."
+
+
+def with_changed_settings(finding: Finding, window: Window) -> Finding:
+    """Attach the recent changes at a dated finding's server. If one is its cause, the repair is to undo that."""
+    address = finding.place.server
+    changes, answers = window.settings.recent.get(address), window.answers.get(address)
     if not changes or not answers:
-        return alert
-    server, steps = Server(window, answers[-1]), list(alert.steps)
-    why: list[str] = []
+        return finding
+    server = Server(window, answers[-1])
+    related: list[RecentChange] = []
+    undo_steps: list[Step] = []
     for name, change in changes.items():
-        is_worse = CAUSES.get(alert.kind, {}).get(name)
-        is_cause = is_worse is not None and is_worse(change.old, change.new)
-        if is_cause or (abs(alert.since - change.at) <= SHORTLY_S and len(why) < NAMED):
-            why.append(f"{change.text(name)}, {duration(max(1, window.latest.at - change.at))} ago.")
-        is_too_low = is_cause and name == "maxmemory" and 0 < int(change.old) <= counted_bytes(server.node)
-        if is_cause and not is_too_low:
-            undo = server.config_set(
-                name, change.old, f"Restore the former {name}", loses=LOSSES.get(name, "")
-            )
-            kept = [step for step in steps if step.phase < REPAIR or step not in alert.steps]
-            steps = sorted(dict.fromkeys([*kept, *undo]), key=lambda step: step.phase)
-    return replace(alert, why=printable(" ".join([alert.why, *why])), steps=tuple(steps))
+        is_cause = can_cause(finding.kind, name, change)
+        if is_cause or (abs(finding.since - change.at) <= SHORTLY_S and len(related) < NAMED):
+            related.append(RecentChange(name, change, window.latest.at - change.at))
+        if is_cause and is_worth_undoing(server, name, change):
+            text = f"Restore the former {name}"
+            undo_steps += server.config_set(name, change.old, text, loses=LOSSES.get(name, ""))
+    if not undo_steps:
+        return replace(finding, changes=tuple(related))
+    preparations = [step for step in finding.steps if step.phase < REPAIR]
+    return replace(finding, changes=tuple(related), steps=(*preparations, *undo_steps))
+
+
+def can_cause(kind: Kind, name: str, change: Change) -> bool:
+    """Whether a change can cause this kind. Only a change for the worse counts, so that no repair is ever undone."""
+    is_worse = (CAUSES.get(kind) or getattr(kind, "caused_by", {})).get(name)
+    return is_worse is not None and is_worse(change.old, change.new)
+
+
+def is_worth_undoing(server: Server, name: str, change: Change) -> bool:
+    """Whether the former value would help. A former maxmemory does not if the data has outgrown it too."""
+    return not (name == "maxmemory" and 0 < int(change.old) <= counted_bytes(server.node))

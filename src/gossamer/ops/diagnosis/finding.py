@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Self, TypeVar
+from typing import Final, Protocol, Self, TypeVar
 
 from gossamer.ops.common.advice import PLAIN_PRINTER, CommandPrinter
 from gossamer.ops.common.console import printable
@@ -74,6 +74,12 @@ class Place:
         return self.host or (f"{self.system} shard {self.shard}" if self.shard else self.system)
 
 
+class SettingChange(Protocol):
+    """A recent change of a setting, as `changed_settings.py` finds it."""
+
+    def sentence(self) -> str: ...
+
+
 @dataclass(frozen=True)
 class Finding:
     """One thing that is wrong now, or a risk. A sample has at most one of the former for each kind and place."""
@@ -96,6 +102,7 @@ class Finding:
     # The evaluator sets these.
     is_risk: bool = False  # nothing fails yet, and `since` stays 0
     precautions: tuple[Step, ...] = ()  # save the data that another fault endangers
+    changes: tuple[SettingChange, ...] = ()  # recent ones at its server, which may be the cause
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "steps", in_order(self.steps))
@@ -106,6 +113,10 @@ class Finding:
     def where(self) -> str:
         """The place as it is printed."""
         return str(self.place)
+
+    def explanation(self) -> str:
+        """`why` as it is printed: followed by the recent changes of settings."""
+        return printable(" ".join([self.why, *(change.sentence() for change in self.changes)]))
 
     def fact(self, sort: type[Fact]) -> Fact | None:
         """The fact of this class, if the finding has one."""
@@ -126,7 +137,7 @@ class Finding:
             "kind": str(self.kind),
             "where": self.where,
             "text": self.text,
-            "why": self.why,
+            "why": self.explanation(),
             "remedy": self.remedy(printer),
             "since": self.since,
             "who": self.who,

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import replace
 from functools import cached_property
 from itertools import islice
 from typing import Final
 
-from gossamer.ops.common.commands import (
-    Command,
-    cli_command,
-    tool_command,
-)
+from gossamer.ops.common.commands import Command, cli_command
 from gossamer.ops.common.reports import Info
+from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.config_commands import config_set_command
 from gossamer.ops.diagnosis.finding import Finding, Kind, Place
 from gossamer.ops.diagnosis.steps import KEEP, REPAIR, Step
 from gossamer.ops.diagnosis.window import Window, part_of
@@ -132,32 +129,57 @@ class Server:
         named = []
         for command in islice(commands, NAMED):
             labels = " and ".join(self.clients.senders.get(command, ()))
-            named.append(command_text(command) + (labels and f" from {labels}"))
+            named.append(f"{command_text(command)} from {labels}" if labels else command_text(command))
         return "; ".join(named)
 
     def cli(self, *words: object) -> Command:
         return cli_command(self.node.address, *words)
 
     def config_set(
-        self, name: str, value: object, text: str = "", *, loses: str = "", phase: int = REPAIR,
+        self,
+        name: str,
+        value: object,
+        text: str = "",
+        *,
+        loses: str = "",
+        phase: int = REPAIR,
         is_alternative: bool = False,
-    ) -> tuple[Step, ...]:  # fmt: skip
+        condition: Condition | None = None,
+    ) -> tuple[Step, ...]:
         """The steps that change a setting, and save it if there is a file for that.
 
         `gossamer config set` changes all servers. That could lower another's limit, and fails if one does not answer.
         """
-        step = Step(
-            text or f"Set {name}", self.cli("CONFIG", "SET", name, value), loses, phase, is_alternative
-        )
-        if not self.node.info.get("config_file"):
-            return (step,)
-        if self.window.is_uniform(self.node.system, name.replace("-", "_")):
-            text = step.text + (" on all servers" if self.peers else "")
-            # With the same command for a primary and its replicas, the plan has the step once.
-            linked_to = str(self.node.status.primary) if self.node.status.is_linked else ""
-            target = next((each for each in self.peers if each.address == linked_to), self.node)
-            return (replace(step, text=text, action=tool_command("config set", target.address, name, value)),)
-        return step, Step("Keep the settings for the next start", self.cli("CONFIG", "REWRITE"), phase=KEEP)
+        text = text or f"Set {name}"
+        has_file = bool(self.node.info.get("config_file"))
+        changes_all = has_file and self.window.is_uniform(self.node.system, name.replace("-", "_"))
+        if changes_all:
+            command = config_set_command(self.window.latest, self.linked_primary() or self.node, name, value)
+            text += " on all servers" if self.peers else ""
+        else:
+            command = self.cli("CONFIG", "SET", name, value)
+        steps = [Step(text, command, loses, phase, is_alternative, condition)]
+        if self.node.address in self.window.evidence.without_config:
+            steps.append(
+                Step(
+                    f"Set {name} with another user, CONFIG's new name, or the provider's console",
+                    Task("set-without-config", self.node.address),
+                    phase=phase,
+                    is_alternative=True,
+                    condition=Condition("config-refused", "If the server refuses CONFIG again"),
+                )
+            )
+        if has_file and not changes_all:
+            steps.append(
+                Step("Keep the settings for the next start", self.cli("CONFIG", "REWRITE"), phase=KEEP)
+            )
+        return tuple(steps)
+
+    def linked_primary(self) -> NodeSample | None:
+        """A replica's primary, if they are linked and it answers. A plan has a command that both share only once."""
+        if not self.node.status.is_linked:
+            return None
+        return next((each for each in self.peers if each.address == str(self.node.status.primary)), None)
 
     def finding(
         self,

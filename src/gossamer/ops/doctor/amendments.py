@@ -14,11 +14,10 @@ from gossamer.ops.diagnosis.rules.logged_causes import with_logs
 from gossamer.ops.diagnosis.rules.server_risks import server_risks
 from gossamer.ops.diagnosis.rules.system_risks import system_risks
 from gossamer.ops.diagnosis.steps import PROMOTE, Step
-from gossamer.ops.diagnosis.unsaved_settings import adapted_risk, adapted_step
+from gossamer.ops.diagnosis.unsaved_settings import adapted_risk
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.samples import SENTINEL
 
-NO_CONFIG: Final = "this server has refused CONFIG: use another user, its new name, or the provider's console"
 FAILED_START: Final = (
     "If it exits again, the end of its log says why. For a damaged AOF or snapshot, copy its data directory, and "
     "then run `gossamer check-aof FILE` or `gossamer check-rdb FILE`"
@@ -43,9 +42,6 @@ def amended(findings: list[Finding], window: Window) -> list[Finding]:
     # recovery/
     findings = [replace(each, steps=tuple(map(with_failed_start, each.steps))) for each in findings]
 
-    # server_view.py
-    findings = [with_config_access(each, window) for each in findings]
-
     # access.py
     findings = [with_user_state(each, sample, evidence.users) for each in findings]
 
@@ -55,18 +51,6 @@ def amended(findings: list[Finding], window: Window) -> list[Finding]:
 def with_failed_start(step: Step) -> Step:
     is_restart = step.phase == PROMOTE and re.fullmatch(r"Start \S+", step.text) and not step.loses
     return replace(step, text=f"{step.text}. {FAILED_START}") if is_restart else step
-
-
-def with_config_access(alert: Finding, window: Window) -> Finding:
-    steps = [adapted_step(each, alert.where, window.latest.nodes) for each in alert.steps]
-    if alert.where in window.evidence.without_config:
-        steps = [
-            replace(step, text=f"{step.text} ({NO_CONFIG})")
-            if "config set" in str(step.command).lower()
-            else step
-            for step in steps
-        ]
-    return replace(alert, steps=tuple(steps))
 
 
 def legacy_risks(window: Window) -> list[Finding]:

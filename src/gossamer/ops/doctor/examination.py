@@ -183,7 +183,15 @@ def merged(findings: Iterable[Finding]) -> list[Finding]:
     for finding in findings:
         place = finding.place
         scope = place.system if place.servers else place
-        key = (finding.severity, finding.kind, finding.text, finding.why, finding.who, finding.steps, scope)
+        key = (
+            finding.severity,
+            finding.kind,
+            finding.text,
+            finding.explanation(),
+            finding.who,
+            finding.steps,
+            scope,
+        )
         if earlier := joined.get(key):
             servers = tuple(dict.fromkeys((*earlier.place.servers, *place.servers)))
             finding = replace(earlier, place=replace(place, servers=servers))

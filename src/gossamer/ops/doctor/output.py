@@ -76,7 +76,7 @@ def rest_lines(rest: Sequence[Finding]) -> Iterator[str]:
 def finding_lines(finding: Finding, severity: str) -> Iterator[str]:
     yield f"{severity}: {finding.text} [{finding.kind}]"
     yield f"    {finding.where}, {since_text(finding)}" if finding.since else f"    {finding.where}"
-    yield f"    {finding.why}"
+    yield f"    {finding.explanation()}"
     if finding.who:
         yield f"    Who: {finding.who}"
 
@@ -151,7 +151,7 @@ def reminder_lines(printed: Sequence[str], plans: Sequence[Plan]) -> list[str]:
         return []
     cause = plan.causes[0].finding
     title = [f"Start here: {cause.text}, on {places([cause])}."]
-    evidence = [f"    {cause.why}", *([f"    Who: {cause.who}"] if cause.who else [])]
+    evidence = [f"    {cause.explanation()}", *([f"    Who: {cause.who}"] if cause.who else [])]
     step = list(step_lines(plan.steps[:1], "  "))
     if len(plan.steps) > 1:
         step.append(f"  The plan for {plan.system} above has the rest.")

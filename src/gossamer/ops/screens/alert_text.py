@@ -55,7 +55,7 @@ def headline(group: Sequence[Finding], now: float, width: int) -> list[Line]:
 def details(group: Sequence[Finding], width: int, consequences: Sequence[Finding] = ()) -> list[Line]:
     first, is_one = group[0], len(group) == 1
     parts = {
-        "why": first.why if is_one else f"On {first.where}: {first.why}",
+        "why": first.explanation() if is_one else f"On {first.where}: {first.explanation()}",
         "who": culprits(group),
         "where": "" if is_one else places(group),
         "also": "; ".join(same[0].text for same in grouped(consequences)),

@@ -115,9 +115,9 @@ def doctor_findings(monitor: Monitor) -> Table:
     printer = CommandPrinter(targets, ListedRights(collection.evidence.users).may_run)
     return [
         {
-            "finding": printable(f"{each.text}. {each.why}"),
+            "finding": printable(f"{each.text}. {each.explanation()}"),
             "text": each.text,
-            "why": each.why,
+            "why": each.explanation(),
             "severity": each.severity,
             "where": printable(each.where),
             "who": printable(each.who),

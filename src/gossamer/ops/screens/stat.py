@@ -258,7 +258,7 @@ class LinePrinter:
             example = f"On {first.where}: " if len(group) > 1 else ""
             self.print_line(
                 f"{clock_text(began(group), reading.sample.at)} {first.severity}: {places(group)}: "
-                f"{first.text}. {example}{first.why}",
+                f"{first.text}. {example}{first.explanation()}",
                 SEVERITY_COLOURS[first.severity],
             )
             for label, text in (
