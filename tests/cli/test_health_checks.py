@@ -22,7 +22,7 @@ MODULES = """__future__ _socket errno gc itertools select gossamer gossamer.cli 
     gossamer.ops.shell gossamer.system""".split()
 for package, names in {
     "cli": "connection main options roles runner shell shell_options subcommand tools",
-    "ops.common": "channel console guard light_dataclasses outcome passwords runtime targets",
+    "ops.common": "channel console errors guard light_dataclasses outcome passwords runtime socket_errors targets",
     "ops.shell": "connection reply_text shell",
     "system": "command_line connecting defaults kind local_sockets",
 }.items():

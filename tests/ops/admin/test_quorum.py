@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.sampling.samples import NodeSample, Sample, SystemSample
 from gossamer.ops.screens.metrics import exposition
 from gossamer.ops.screens.readings import Readings
@@ -91,7 +92,7 @@ def test_the_doctor_reports_a_dead_primary_that_it_knows_only_from_a_replica(ser
 @pytest.mark.parametrize("kind", ["cluster", "replication"])
 def test_the_doctor_suggests_forgetting_a_dead_node_only_in_a_cluster(kind):
     nodes = [
-        NodeSample("a:1", "shop", problem="Connection refused"),
+        NodeSample("a:1", "shop", problem="Connection refused", cause=ErrorCause.REFUSED),
         NodeSample("b:1", "shop", 2, fields={"role": "master"}),
     ]
     sample = Sample(0, [SystemSample("shop", kind)], nodes)

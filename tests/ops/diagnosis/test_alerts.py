@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding
 from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample, Sample, SystemSample
 from gossamer.ops.screens.readings import Readings
@@ -29,7 +30,14 @@ def replica(address: str = "b:1", **fields: object) -> NodeSample:
 
 
 def down(node: NodeSample) -> NodeSample:
-    return NodeSample(node.address, node.system, node.shard, node.role, problem="Connection refused")
+    return NodeSample(
+        node.address,
+        node.system,
+        node.shard,
+        node.role,
+        problem="Connection refused",
+        cause=ErrorCause.REFUSED,
+    )
 
 
 class Scenario:

@@ -12,6 +12,7 @@ from gossamer.ops.common.commands import (
     cli_command,
     shell_word,
 )
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.reports import Info
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING
 from gossamer.ops.diagnosis.rules.access import granting_rule
@@ -95,7 +96,13 @@ def test_a_remedy_grants_only_the_denied_key(key, rule):
 
 
 def test_a_failed_handshake_is_no_outage():
-    node = NodeSample("a:1", "s", 1, problem="TLS: certificate verify failed: self-signed certificate")
+    node = NodeSample(
+        "a:1",
+        "s",
+        1,
+        problem="TLS: certificate verify failed: self-signed certificate",
+        cause=ErrorCause.UNKNOWN_CA,
+    )
     [alert] = Readings().add_sample(Sample(NOW, [SystemSample("s", "single")], [node])).alerts
     assert alert.kind == "login" and "--cacert" in alert.remedy()
 

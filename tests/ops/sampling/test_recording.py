@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.sampling.recording import Recorder, RecordingError, moment, read_recording
 from gossamer.ops.sampling.samples import NodeSample, Sample, SystemSample
 from gossamer.ops.screens.feed import replayed
@@ -18,7 +19,7 @@ def samples(count: int = 5) -> list[Sample]:
         if i == 2:
             fields["loading"] = "1"
         node = NodeSample("10.0.0.1:6379", "s", 1, at=1000.0 + i, slots=[(0, 5)], fields=fields)
-        gone = NodeSample("10.0.0.2:6379", "s", 1, "replica", problem="refused")
+        gone = NodeSample("10.0.0.2:6379", "s", 1, "replica", problem="refused", cause=ErrorCause.REFUSED)
         made.append(Sample(1000.0 + i, [SystemSample("s", "cluster", 3)], [node, gone]))
     return made
 

@@ -16,6 +16,7 @@ from gossamer.ops.browse.source import DataSource, SourceRouter
 from gossamer.ops.browse.text import BrowseError, Document, cell, clipped, escape, literal_of, size_of
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, unless_denied
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import DataError, now_ms
 from gossamer.ops.data.router import is_transient
@@ -116,7 +117,7 @@ class Subscription(Job):
             if now_s - pinged_s > PING_S:
                 for connection in connections:
                     if pinged_s - received_s[connection] > SILENCE_S:
-                        raise connection.lost("no answer in time")
+                        raise connection.lost("no answer in time", ErrorCause.TIMED_OUT)
                     connection.send(["PING"])
                 pinged_s = now_s
 

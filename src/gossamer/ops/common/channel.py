@@ -10,6 +10,7 @@ import errno
 import os
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.errors import ErrorCause, ToolError
 from gossamer.ops.common.guard import ReadOnlyError, awaits_change, check_change, is_dry_run, record_change
 from gossamer.ops.common.targets import EMBEDDED_FOLDER, Access, Address, Tls
 from gossamer.system.kind import HAS_SIGNALS
@@ -35,18 +36,16 @@ SEND_BYTES: Final = 1 << 20
 REPLY_LIMIT_BYTES: Final = 1 << 30
 
 
-class Unreachable(Exception):
+class Unreachable(ToolError):
     """The server cannot be reached, or the connection ended; the text names the server."""
 
-    def __init__(self, address: Address, reason: str, access: Access | None = None) -> None:
-        super().__init__(f"{address}: {reason}")
+    def __init__(
+        self, address: Address, reason: str, access: Access | None = None, cause: ErrorCause | None = None
+    ) -> None:
+        super().__init__(f"{address}: {reason}", cause)
         self.access = access  # of the connection, if it had been open
         self.address = address
         self.reason = reason
-
-
-class WrongCertificateName(OSError):
-    """The server's certificate is valid for none of its names."""
 
 
 def tls_hint(error: str, uses_tls: bool) -> str:
@@ -80,7 +79,7 @@ class Channel:
         if not access.allows(address):
             from gossamer.base.peers import NOT_ALLOWED
 
-            raise Unreachable(address, NOT_ALLOWED)
+            raise Unreachable(address, NOT_ALLOWED, cause=ErrorCause.NOT_ALLOWED)
         if access.logs_in_only_at is not None and address not in access.logs_in_only_at:
             access = access.without_login()
         self.address = address
@@ -108,7 +107,10 @@ class Channel:
         try:
             return self.open_socket(timeout_s) if tls is None else self.open_tls(tls, timeout_s)
         except (OSError, UnicodeError) as error:
-            raise Unreachable(self.address, reason_of(error) + embedded_hint(self.address)) from None
+            from gossamer.ops.common.socket_errors import connect_cause
+
+            reason = reason_of(error) + embedded_hint(self.address)
+            raise Unreachable(self.address, reason, cause=connect_cause(error, self.address.path)) from None
 
     def open_socket(self, timeout_s: float) -> socket.socket:
         address = self.address
@@ -130,6 +132,7 @@ class Channel:
 
     def open_tls(self, tls: Tls, timeout_s: float) -> socket.socket:
         """Connect with the first name that the server's certificate is valid for."""
+        from gossamer.ops.common.socket_errors import handshake_cause
         from gossamer.ops.common.tls import NAME_MISMATCHES, may_be_plaintext, server_names, tls_context
 
         context = tls_context(tls)
@@ -141,20 +144,26 @@ class Channel:
             except OSError as error:
                 if self.tunnel is not None:
                     self.tunnel.close()
+                    if self.tunnel.last_error:
+                        raise Unreachable(
+                            self.address, self.tunnel.last_error, cause=self.tunnel.cause
+                        ) from None
                 if may_be_plaintext(error):
-                    raise OSError(
+                    reason = (
                         f"{reason_of(error)} during the TLS handshake; the server may not use TLS on this port "
                         "(--cacert and the other TLS options turn TLS on)"
-                    ) from None
+                    )
+                    raise Unreachable(self.address, reason, cause=handshake_cause(error)) from None
                 if getattr(error, "verify_code", 0) not in NAME_MISMATCHES:
                     raise
             else:
                 if context.check_hostname:
                     tls.accepted_names[self.address] = name
                 return sock
-        raise WrongCertificateName(
+        reason = (
             f"TLS: certificate verify failed: it is not valid for {' or '.join(names)}; --sni sets the name"
         )
+        raise Unreachable(self.address, reason, cause=ErrorCause.CERTIFICATE_REJECTED)
 
     def wait_for_tunnel(self, timeout_s: float) -> None:
         """Wait for any first answer if there is a tunnel: ssh does not report when it is ready."""
@@ -187,7 +196,7 @@ class Channel:
         except OSError as error:
             if self.access.tls is not None and not isinstance(error, TimeoutError):
                 self.raise_tls_alert()
-            raise self.lost(reason_of(error)) from None
+            raise self.lost_by(error) from None
 
     def raise_tls_alert(self) -> None:
         """In TLS 1.3, a server rejects a client's certificate after the handshake, and only a read shows that."""
@@ -196,7 +205,7 @@ class Channel:
             self.socket.recv(1)
         except OSError as error:
             if "ALERT" in (getattr(error, "reason", None) or ""):
-                raise self.lost(reason_of(error)) from None
+                raise self.lost_by(error) from None
 
     def receive_bytes(self, limit: int = READ_BYTES) -> bytes:
         """The next raw bytes, for data that is not a reply (a snapshot, the replication stream)."""
@@ -208,9 +217,9 @@ class Channel:
         try:
             data = self.socket.recv(limit)
         except OSError as error:
-            raise self.lost(reason_of(error)) from None
+            raise self.lost_by(error) from None
         if not data:
-            raise self.lost("the connection was closed by the server")
+            raise self.lost("the connection was closed by the server", ErrorCause.CLOSED)
         return data
 
     def has_bytes(self, timeout_s: float) -> bool:
@@ -229,11 +238,18 @@ class Channel:
 
     # -- closing ------------------------------------------------------------------------------------------
 
-    def lost(self, reason: str) -> Unreachable:
+    def lost(self, reason: str, cause: ErrorCause | None = None) -> Unreachable:
+        """Close the connection, and return the error to raise. An error of ssh replaces the given one."""
         self.close()
-        if self.tunnel is not None:
-            reason = self.tunnel.last_error or reason
-        return Unreachable(self.address, reason, self.access)
+        if self.tunnel is not None and self.tunnel.last_error:
+            reason, cause = self.tunnel.last_error, self.tunnel.cause
+        return Unreachable(self.address, reason, self.access, cause)
+
+    def lost_by(self, error: OSError) -> Unreachable:
+        """`lost`, after a socket or TLS error."""
+        from gossamer.ops.common.socket_errors import socket_cause
+
+        return self.lost(reason_of(error), socket_cause(error))
 
     def close(self) -> None:
         self.socket.close()

@@ -23,8 +23,9 @@ from gossamer.ops.common.channel import TIMEOUT_S as TIMEOUT_S
 from gossamer.ops.common.channel import Channel, unread_bytes
 from gossamer.ops.common.channel import Unreachable as Unreachable
 from gossamer.ops.common.channel import reason_of as reason_of
+from gossamer.ops.common.errors import ErrorCause, ToolError
 from gossamer.ops.common.passwords import RenewablePassword, current, record_accepted, renewed
-from gossamer.ops.common.refusals import is_denial, is_login_error
+from gossamer.ops.common.refusals import is_denial, is_login_error, reply_cause
 from gossamer.ops.common.suppress import SuppressIf, cleanup_on_error
 from gossamer.ops.common.targets import PORT_MAX, Access, Address
 from gossamer.resp.errors import without_quoted_arguments
@@ -45,12 +46,12 @@ Word = bytes | str | int | float | LargeArgument
 Reply = object  # bytes, int, float, bool, None, ErrorReply, or a list of them
 
 
-class Refused(Exception):
+class Refused(ToolError):
     """The server answered with an error instead of a value."""
 
     def __init__(self, address: Address, error: ErrorReply) -> None:
         self.text = without_quoted_arguments(error.message).decode("utf-8", "replace")  # without the address
-        super().__init__(f"{address}: {self.text}")
+        super().__init__(f"{address}: {self.text}", reply_cause(error.message))
         self.address = address
         self.error = error
 
@@ -73,6 +74,7 @@ class LoginRefused(Refused):
 
     def __init__(self, address: Address, error: ErrorReply, detail: str = "") -> None:
         super().__init__(address, error)
+        self.cause = ErrorCause.LOGIN
         detail = f"; {detail}" if detail else ""
         self.reason = f"{LOGIN_REFUSED}: {self.text}{detail}"
         self.args = (f"{self} ({LOGIN_REFUSED}{detail})",)
@@ -252,7 +254,7 @@ class Connection(Channel):
                 first -= first > 0 and text_of(requests[first - 1][0]) == "ASKING"
                 replies[first:] = self.exchange_each(requests[first:])
             elif self.in_transaction:
-                raise self.lost("the login expired during a transaction")
+                raise self.lost("the login expired during a transaction", ErrorCause.LOGIN)
         return replies
 
     def exchange_each(self, requests: Sequence[Sequence[Word]]) -> list[Reply]:

@@ -157,7 +157,7 @@ def select_again(connection: Connection, database: int) -> None:
     try:
         connection.call("SELECT", database)
     except Refused as error:
-        raise connection.lost(error.text) from None
+        raise connection.lost(error.text, error.cause) from None
 
 
 def size_of_database(connection: Connection) -> int:

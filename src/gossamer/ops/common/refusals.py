@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.resp.errors import WRITE_PROTECTED, without_quoted_arguments
 
 TEMPORARY: Final = re.compile(
@@ -23,6 +24,24 @@ LOGIN: Final = re.compile(
 NO_QUORUM: Final = re.compile(
     rb"(EXECABORT [^:]*: )?(NOREPLICAS|CLUSTERDOWN) No quorum:|NOMASTERLINK Quorum:"
 )
+ERROR_CODE: Final = re.compile(rb"(?:EXECABORT [^:]*: )?(\S*)")
+CAUSES_BY_CODE: Final = {
+    b"NOAUTH": ErrorCause.LOGIN,
+    b"WRONGPASS": ErrorCause.LOGIN,
+    b"NOPERM": ErrorCause.PERMISSION,
+    b"BUSY": ErrorCause.BUSY,
+    b"LOADING": ErrorCause.LOADING,
+    b"DENIED": ErrorCause.PROTECTED,
+}
+
+
+def reply_cause(message: bytes) -> ErrorCause:
+    """The cause of an error reply. Only its own code counts: MIGRATE and scripts quote the errors of others."""
+    if message.removeprefix(b"ERR ").startswith(b"max number of clients"):
+        return ErrorCause.FULL
+    code = ERROR_CODE.match(message)
+    assert code is not None
+    return CAUSES_BY_CODE.get(code[1], ErrorCause.ERROR_REPLY)
 
 
 def is_login_error(message: bytes) -> bool:

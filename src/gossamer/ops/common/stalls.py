@@ -10,9 +10,8 @@ from typing import Final
 
 from gossamer.base.errors import CorruptError
 from gossamer.ops.common import runtime
-from gossamer.ops.common.channel import WrongCertificateName
 from gossamer.ops.common.client import LoginRefused, Refused, Unreachable
-from gossamer.ops.common.errors import DataError, NeedsOperator
+from gossamer.ops.common.errors import CERTIFICATE_FAILURES, DataError, NeedsOperator
 from gossamer.ops.common.refusals import is_access_error
 
 GIVE_UP_S: Final = 20.0  # a new password or ACL may reach the servers and the tool at different moments
@@ -31,17 +30,9 @@ def needs_operator(error: BaseException | None) -> bool:
         return True
     if isinstance(error, Refused):
         return is_access_error(error.error.message)
-    if isinstance(error, Unreachable) and is_certificate_error(error.__context__):
+    if isinstance(error, Unreachable) and error.cause in CERTIFICATE_FAILURES:
         return True
     return needs_operator(error.__cause__)
-
-
-def is_certificate_error(error: BaseException | None) -> bool:
-    """Whether either side has rejected the other's certificate, by OpenSSL's code in `ssl.SSLError.reason`."""
-    if isinstance(error, WrongCertificateName):
-        return True
-    code = getattr(error, "reason", None) if isinstance(error, OSError) else None
-    return isinstance(code, str) and ("CERTIFICATE" in code or code.endswith("UNKNOWN_CA"))
 
 
 class RetryLimit:

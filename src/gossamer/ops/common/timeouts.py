@@ -12,6 +12,7 @@ from typing import Final
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.channel import TIMED_OUT, Unreachable
+from gossamer.ops.common.errors import TIMEOUTS, ErrorCause
 from gossamer.ops.common.targets import Access, Address
 
 SKIP_S: Final = 100.0
@@ -25,10 +26,10 @@ def has_timed_out(address: Address, access: Access) -> bool:
 def unless_timed_out(address: Address, access: Access) -> Iterator[None]:
     """Record a timeout within the block. Raises Unreachable at once if the address timed out recently."""
     if has_timed_out(address, access):
-        raise Unreachable(address, TIMED_OUT)
+        raise Unreachable(address, TIMED_OUT, cause=ErrorCause.TIMED_OUT)
     try:
         yield
     except Unreachable as error:
-        if error.reason.startswith(TIMED_OUT):
+        if error.cause in TIMEOUTS:
             access.timed_out[address] = runtime.monotonic() + SKIP_S
         raise

@@ -11,6 +11,7 @@ import os
 import subprocess
 from typing import Final
 
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.targets import Address
 from gossamer.system.kind import HAS_UNIX_SOCKETS
 from gossamer.system.programs import split_command, start_connected
@@ -19,6 +20,16 @@ CONNECT_TIMEOUT_S: Final = 15
 LAST_WORDS_S: Final = 1.0  # how long to wait for ssh to exit and print its error
 PERSIST_S: Final = 10
 DIRECTORY_MAX: Final = 40  # characters: the system limits the path of a socket
+# ssh prints this before the error with which the jump host has failed to connect to the server.
+FORWARDING_FAILED: Final = "open failed: connect failed: "
+FORWARDING_CAUSES: Final = {
+    "refused": ErrorCause.REFUSED,
+    "timed out": ErrorCause.TIMED_OUT,
+    "no route": ErrorCause.NO_ROUTE,
+    "unreachable": ErrorCause.NO_ROUTE,
+    "not known": ErrorCause.UNKNOWN_HOST,
+    "name resolution": ErrorCause.UNKNOWN_HOST,
+}
 
 
 def sharing() -> list[str]:
@@ -27,6 +38,15 @@ def sharing() -> list[str]:
     if not HAS_UNIX_SOCKETS or not os.access(directory, os.W_OK) or len(directory) > DIRECTORY_MAX:
         return []
     return ["ControlMaster=auto", f"ControlPath={directory}/gossamer-%C", f"ControlPersist={PERSIST_S}"]
+
+
+def ssh_cause(ssh_errors: str) -> ErrorCause:
+    """The cause in what ssh has printed. A jump host that cannot be reached says nothing about the server."""
+    forwarding_error = ssh_errors.partition(FORWARDING_FAILED)[2].partition("\n")[0].lower()
+    for words, cause in FORWARDING_CAUSES.items():
+        if words in forwarding_error:
+            return cause
+    return ErrorCause.TUNNEL
 
 
 class Tunnel:
@@ -38,6 +58,7 @@ class Tunnel:
         if via.startswith("-") or ("://" in via and not via.startswith("ssh://")):
             raise OSError(errno.EINVAL, f"not a jump host: {via}; write ssh://user@host")
         self.last_error = ""  # the last error message of ssh; empty while it works
+        self.cause = ErrorCause.TUNNEL  # of `last_error`
         command = split_command(os.environ.get("GOSSAMER_SSH") or "ssh")
         for option in (f"ConnectTimeout={CONNECT_TIMEOUT_S}", "BatchMode=yes", "LogLevel=ERROR", *sharing()):
             command += ["-o", option]
@@ -56,3 +77,4 @@ class Tunnel:
             _, errors = self.process.communicate()
         lines = errors.decode("utf-8", "replace").strip().splitlines()
         self.last_error = f"ssh tunnel: {lines[-1]}" if lines else ""
+        self.cause = ssh_cause("\n".join(lines))

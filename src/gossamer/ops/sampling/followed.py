@@ -25,6 +25,7 @@ from gossamer.ops.common.discovery import (
     parse_nodes,
     shards_of,
 )
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Address, Target
@@ -40,6 +41,7 @@ from gossamer.ops.sampling.samples import (
     NodeSample,
     SystemSample,
     number_of,
+    silent_state,
 )
 from gossamer.ops.sampling.sentinel_views import misaddressed_peers, sentinel_view
 from gossamer.ops.sampling.signs_of_life import Witnesses, heard_by_replicas, heard_on_bus
@@ -71,6 +73,7 @@ class Answer:
     problem: str = ""
     sign_of_life: str = ""
     silent_s: float = 0.0
+    cause: ErrorCause | None = None  # of `problem`
 
     @property
     def server_time_ms(self) -> float:
@@ -78,10 +81,7 @@ class Answer:
 
     @property
     def seems_dead(self) -> bool:
-        return (
-            not self.fields
-            and NodeSample("", problem=self.problem, sign_of_life=self.sign_of_life).state == DEAD
-        )
+        return not self.fields and silent_state(self.cause, self.sign_of_life) == DEAD
 
 
 class FollowedSystem:
@@ -193,8 +193,8 @@ class FollowedSystem:
     def member_answer(self, address: Address, answers: dict[Address, Answer]) -> Answer:
         """No rule may take an unrelated server's answer for the member's."""
         if address in self.unrelated:
-            return Answer(problem=OTHER_SERVER, sign_of_life=MISADDRESSED)
-        return answers.get(address) or Answer(problem=NOT_CONNECTED)
+            return Answer(problem=OTHER_SERVER, cause=ErrorCause.OTHER_SERVER, sign_of_life=MISADDRESSED)
+        return answers.get(address) or Answer(problem=NOT_CONNECTED, cause=ErrorCause.NOT_CONNECTED)
 
     def learn_cluster(self, answers: dict[Address, Answer], now: float) -> None:
         views: dict[Address, list[DiscoveredNode]] = {}
@@ -253,8 +253,8 @@ class FollowedSystem:
         self, views: dict[Address, list[DiscoveredNode]], answers: dict[Address, Answer], now: float
     ) -> None:
         """Find the nodes that seem dead, but answer at a seed, or on the bus."""
-        problems = problems_of_dead(answers)
-        absent = {node.node_id: node.address for node in self.nodes() if node.address in problems}
+        causes = causes_of_dead(answers)
+        absent = {node.node_id: node.address for node in self.nodes() if node.address in causes}
         self.reached_at, self.moved = {}, {}
         heard: dict[Address, int] = {}
         signs: dict[Address, str] = {}
@@ -271,7 +271,7 @@ class FollowedSystem:
                 self.moved[str(absent[me.node_id])] = me.bus_port
         # Where one node has moved and lost all others, those have probably moved too.
         self.signs = dict.fromkeys(absent.values(), UNKNOWN) if self.moved and not heard else {}
-        self.signs |= self.witnesses.judge(problems, heard, now) | signs
+        self.signs |= self.witnesses.judge(causes, heard, now) | signs
 
     def choose_view_sources(self, unusual: list[Address], silent: Collection[Address] = ()) -> None:
         """The reference, the nodes that are unusual, and others in turn."""
@@ -309,9 +309,7 @@ class FollowedSystem:
             nodes.setdefault(address, replace(node, address=address))
         by_run_id: dict[str, Address] = {}
         statuses = {address: ReplicationStatus(Info(answer.fields)) for address, answer in answers.items()}
-        self.signs = self.witnesses.judge(
-            problems_of_dead(answers), heard_by_replicas(statuses.values()), now
-        )
+        self.signs = self.witnesses.judge(causes_of_dead(answers), heard_by_replicas(statuses.values()), now)
         served = {
             (replica, each.replication_id)
             for each in statuses.values()
@@ -401,9 +399,19 @@ class FollowedSystem:
         answer = self.member_answer(node.address, answers)
         role = SENTINEL if node.role == SENTINEL else role_in(answer, node.role)
         return NodeSample(
-            str(node.address), self.name, shard, role, answer.at, answer.answer_ms, node.slots, answer.problem,
-            answer.fields, self.signs.get(node.address, answer.sign_of_life), answer.silent_s,
-        )  # fmt: skip
+            str(node.address),
+            self.name,
+            shard,
+            role,
+            at=answer.at,
+            answer_ms=answer.answer_ms,
+            slots=node.slots,
+            problem=answer.problem,
+            cause=answer.cause,
+            fields=answer.fields,
+            sign_of_life=self.signs.get(node.address, answer.sign_of_life),
+            silent_s=answer.silent_s,
+        )
 
     def system_sample(self) -> SystemSample:
         system = System(self.kind, self.shards)
@@ -417,8 +425,8 @@ class FollowedSystem:
         )
 
 
-def problems_of_dead(answers: dict[Address, Answer]) -> dict[Address, str]:
-    return {address: answer.problem for address, answer in answers.items() if answer.seems_dead}
+def causes_of_dead(answers: dict[Address, Answer]) -> dict[Address, ErrorCause | None]:
+    return {address: answer.cause for address, answer in answers.items() if answer.seems_dead}
 
 
 def present_shards(nodes: list[DiscoveredNode]) -> list[Shard]:

@@ -20,7 +20,6 @@ from functools import partial
 from typing import Any, Final
 
 from gossamer.ops.common import runtime
-from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.client import (
     Connection,
     LoginRefused,
@@ -29,6 +28,7 @@ from gossamer.ops.common.client import (
     Word,
 )
 from gossamer.ops.common.discovery import SeveralPrimaries, System, discover
+from gossamer.ops.common.errors import TIMEOUTS
 from gossamer.ops.common.membership import NOT_IN_LOG, NotAMember, status_at
 from gossamer.ops.common.parallel import GrowingPool, in_parallel
 from gossamer.ops.common.targets import Access, Address, Target
@@ -118,7 +118,7 @@ class Monitor:
                 if is_thorough and isinstance(error, LoginRefused) and error.address in target.seeds:
                     # Each further attempt would be logged like an application's failed login.
                     self.links[error.address] = MonitorLink(error.address, target.access)
-                    self.links[error.address].fail(error.reason, math.inf)
+                    self.links[error.address].fail(error.reason, error.cause, math.inf)
                 system.given(target.seeds)
                 system.kind = ""
             if not (finds_others and self.merge(system)):
@@ -285,7 +285,7 @@ class Monitor:
 
     def ask_again(self, links: list[MonitorLink]) -> dict[Address, Answer]:
         """A server that has closed our connection need not be down: a Sentinel's failover disconnects all clients."""
-        closed = [link for link in links if link.connection is None and TIMED_OUT not in link.problem]
+        closed = [link for link in links if link.connection is None and link.cause not in TIMEOUTS]
         if not closed:
             return {}
         for link in closed:
@@ -340,7 +340,7 @@ class Monitor:
                 link.collect_connection(runtime.monotonic())
                 # No later round may learn why, for example that its login hangs.
                 if self.is_thorough and link.connection is None and link.attempt in fresh:
-                    link.problem = TIMED_OUT
+                    link.note_timeout()
         for link in self.links.values():
             if link.background is None:
                 link.certificate.update(link.connection, self.pool, now)
@@ -378,7 +378,7 @@ class Monitor:
                         link.send(self.requests(address, in_clusters), self.probes, question)
                         selector.register(link.connection.socket, selectors.EVENT_READ, link)
                 except Unreachable as error:
-                    link.fail(error.reason, 0.0)
+                    link.fail(error.reason, error.cause, 0.0)
             began, left = runtime.monotonic(), self.timeout_s
             while selector.get_map() and left > 0:
                 are_slow = all(key.data.is_slow for key in selector.get_map().values())
@@ -391,7 +391,7 @@ class Monitor:
                             continue
                         answers[link.address], link.waiting_since = answer, None
                     except Unreachable as error:
-                        link.fail(error.reason, 0.0)
+                        link.fail(error.reason, error.cause, 0.0)
                     selector.unregister(key.fileobj)
             late = [key.data for key in selector.get_map().values()]
         for link in late:

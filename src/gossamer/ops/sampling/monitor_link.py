@@ -29,9 +29,10 @@ from gossamer.ops.common.client import (
     text_of,
 )
 from gossamer.ops.common.discovery import Connect
+from gossamer.ops.common.errors import TIMEOUTS, ErrorCause
 from gossamer.ops.common.parallel import GrowingPool
 from gossamer.ops.common.passwords import RenewablePassword
-from gossamer.ops.common.refusals import is_denial
+from gossamer.ops.common.refusals import is_denial, reply_cause
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.sampling import round_trips
@@ -75,7 +76,7 @@ def connect_leniently(address: Address, access: Access, connect: Connect = conne
 
 def ends_connection(error: bytes) -> bool:
     """Whether a server sends this error in place of all replies, and then closes the connection."""
-    return error.startswith(b"DENIED ") or b"max number of clients" in error
+    return reply_cause(error) in (ErrorCause.PROTECTED, ErrorCause.FULL)
 
 
 def is_unavailable(error: bytes) -> bool:
@@ -91,7 +92,8 @@ class MonitorLink:
         self.access = access
         self.connection: Connection | None = None
         self.attempt: Future[Connection] | None = None
-        self.problem = ""
+        self.problem = ""  # why there is no answer, only for display
+        self.cause: ErrorCause | None = None  # of `problem`
         self.retry_at = 0.0
         self.refused_until = ""
         self.has_slow_log = True
@@ -133,7 +135,8 @@ class MonitorLink:
 
     def run_in_background(self, pool: GrowingPool, work: Callable[[Connection], Answer | None]) -> None:
         assert self.connection is not None
-        connection, self.connection, self.problem = self.connection, None, TIMED_OUT
+        connection, self.connection = self.connection, None
+        self.note_timeout()
         self.begin_wait()
         self.background = connection, pool.submit(work, connection)
 
@@ -164,11 +167,12 @@ class MonitorLink:
         (self.connection, work), self.background = self.background, None
         try:
             self.late_answer = work.result()
-            self.problem, self.waiting_since = "", None
+            self.waiting_since = None
+            self.clear_problem()
         except Unreachable as error:
-            self.fail(error.reason, 0.0)
-            if TIMED_OUT not in error.reason:
-                self.problem = ""  # the next round connects again, and waits for that
+            self.fail(error.reason, error.cause, 0.0)
+            if error.cause not in TIMEOUTS:
+                self.clear_problem()  # the next round connects again, and waits for that
 
     def outcome(self, answer: Answer | None) -> Answer:
         """What the sample of this round says, given the answer that came in time."""
@@ -177,11 +181,16 @@ class MonitorLink:
             return replace(answer, silent_s=late.silent_s) if late else answer
         if late is not None and self.background is not None:
             return late
-        problem = self.problem or (TIMED_OUT if self.is_accepting else NOT_CONNECTED)
-        if self.is_accepting and TIMED_OUT in problem and self.waiting_since is not None:
-            silent_s = round(runtime.monotonic() - self.waiting_since, 1)
-            return Answer(problem=problem, sign_of_life=SLOW, silent_s=silent_s)
-        return Answer(problem=problem)
+        if self.problem:
+            silence = Answer(problem=self.problem, cause=self.cause)
+        elif self.is_accepting:
+            silence = Answer(problem=TIMED_OUT, cause=ErrorCause.TIMED_OUT)
+        else:
+            silence = Answer(problem=NOT_CONNECTED, cause=ErrorCause.NOT_CONNECTED)
+        if self.is_accepting and silence.cause in TIMEOUTS and self.waiting_since is not None:
+            silence.sign_of_life = SLOW
+            silence.silent_s = round(runtime.monotonic() - self.waiting_since, 1)
+        return silence
 
     def collect_connection(self, now: float) -> None:
         """Collect the results of the other threads, if there are any."""
@@ -195,15 +204,15 @@ class MonitorLink:
             self.connection, self.client = connection, client_address(connection)
             if connection.login[1]:
                 self.waiting_since = None  # it has answered AUTH
-            if self.problem.startswith(LOGIN_REFUSED):
+            if self.cause is ErrorCause.LOGIN:
                 self.refused_until = str(int(runtime.unix_time()) + 1)
-            self.problem = ""
+            self.clear_problem()
         except (Unreachable, LoginRefused) as error:
-            self.fail(error.reason, now)
+            self.fail(error.reason, error.cause, now)
         except Refused as refused:
-            self.fail(refused.error.message.decode("utf-8", "replace"), now)
+            self.fail(refused.error.message.decode("utf-8", "replace"), refused.cause, now)
         except OSError as error:  # for example, a certificate that cannot be read
-            self.fail(str(error), now)
+            self.fail(str(error), None, now)
 
     def needs_connection(self) -> bool:
         """Whether there is no connection, or its token is outdated and the server will soon close it."""
@@ -241,7 +250,7 @@ class MonitorLink:
             and isinstance(first := self.replies[0], ErrorReply)
             and ends_connection(first.message)
         ):
-            raise Unreachable(self.address, text_of(first.message))
+            raise Unreachable(self.address, text_of(first.message), cause=reply_cause(first.message))
         if len(self.replies) < len(self.requests):
             return None
         own = dict(self.own)  # INFO comes first, so it has not counted this round's requests yet
@@ -253,10 +262,14 @@ class MonitorLink:
         for words, reply in zip(self.requests, self.replies, strict=False):
             if isinstance(reply, ErrorReply):
                 if is_expired_login(reply):
-                    raise Unreachable(self.address, f"{LOGIN_REFUSED}: {text_of(reply.message)}")
+                    raise Unreachable(
+                        self.address, f"{LOGIN_REFUSED}: {text_of(reply.message)}", cause=ErrorCause.LOGIN
+                    )
                 if words == SLOWLOG_LEN and is_denial(reply.message):
                     self.has_slow_log = False
-                answer.problem = answer.problem or reply.message.decode("utf-8", "replace")
+                if not answer.problem:
+                    answer.problem = reply.message.decode("utf-8", "replace")
+                    answer.cause = reply_cause(reply.message)
             elif words == CLUSTER_NODES:
                 answer.cluster_nodes = text_of(reply)
             elif words != SLOWLOG_LEN:
@@ -267,7 +280,7 @@ class MonitorLink:
                 answer.fields["slowlog_length"] = text_of(reply)
         self.is_serving = bool(answer.fields)
         if answer.fields:
-            answer.problem = ""
+            answer.problem, answer.cause = "", None
             answer.fields.update({OWN + name: str(count) for name, count in own.items()})
             answer.fields[OWN_CLIENTS] = " ".join(sorted({self.client, *self.clients}))
             if self.series is not None:
@@ -304,10 +317,17 @@ class MonitorLink:
                 if isinstance(reply, ErrorReply) and is_unavailable(reply.message):
                     self.denials[words[:2]] = (self.sent_at + DENIED_RETRY_S, reply)
 
-    def fail(self, problem: str, now: float) -> None:
-        self.problem = problem
+    def note_timeout(self) -> None:
+        self.problem, self.cause = TIMED_OUT, ErrorCause.TIMED_OUT
+
+    def clear_problem(self) -> None:
+        self.problem, self.cause = "", None
+
+    def fail(self, problem: str, cause: ErrorCause | None, now: float) -> None:
+        """Close the connection, and connect again RETRY_S after `now`."""
+        self.problem, self.cause = problem, cause
         self.retry_at = now + RETRY_S
-        if not (self.is_accepting and TIMED_OUT in problem):
+        if not (self.is_accepting and cause in TIMEOUTS):
             self.is_accepting, self.is_slow, self.waiting_since = False, False, None
         self.close()
 

@@ -6,8 +6,9 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from gossamer.ops.common.channel import TIMED_OUT, Channel
+from gossamer.ops.common.channel import Channel
 from gossamer.ops.common.client import Connection, Unreachable
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.sampling.samples import PATIENCE_S
 
@@ -54,9 +55,12 @@ def accepts_connections(address: Address, access: Access) -> bool:
 
 def is_stall(error: Exception) -> bool:
     """Whether a server has accepted the connection, and then not answered in time."""
-    if not isinstance(error, Unreachable) or not error.reason.startswith(TIMED_OUT):
+    if not isinstance(error, Unreachable):
         return False
-    return error.access is not None or "TLS handshake" in error.reason
+    was_connected = error.access is not None
+    return error.cause is ErrorCause.HANDSHAKE_TIMED_OUT or (
+        was_connected and error.cause is ErrorCause.TIMED_OUT
+    )
 
 
 def client_address(connection: Connection) -> str:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import gzip
 import json
+import re
 import time
 import zlib
 from collections.abc import Iterator
@@ -21,7 +22,9 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.guard import check_change
+from gossamer.ops.common.refusals import reply_cause
 from gossamer.ops.sampling.samples import NodeSample, Sample, SystemSample
 from gossamer.system.files import lock_file, open_file
 
@@ -29,6 +32,29 @@ PRIVATE: Final = 0o600  # the names of keys and clients may be secret
 READ_BYTES: Final = 1 << 16
 PACKED_READ_BYTES: Final = 1 << 10  # small: the piece in which a killed run's gzip data ends may be lost
 PACKED_BEGIN: Final = b"\x1f\x8b\x08"
+# Up to release 0.7.0, a recording has only the sentence that says why a server did not answer. The first match counts.
+OLD_SENTENCES: Final = {
+    r"^login refused": ErrorCause.LOGIN,
+    r"^no connection yet": ErrorCause.NOT_CONNECTED,
+    r"^an unrelated server answers": ErrorCause.OTHER_SERVER,
+    r"^the address is not in allowed-peers": ErrorCause.NOT_ALLOWED,
+    r"^this process has too many open files": ErrorCause.OUT_OF_FILES,
+    r"^no answer in time during the TLS handshake": ErrorCause.HANDSHAKE_TIMED_OUT,
+    r"^TLS: .*certificate has expired": ErrorCause.SERVER_CERTIFICATE_EXPIRED,
+    r"^TLS: .*alert certificate expired": ErrorCause.CLIENT_CERTIFICATE_EXPIRED,
+    r"^TLS: certificate verify failed.*(signed certificate|issuer)": ErrorCause.UNKNOWN_CA,
+    r"^TLS: .*(certificate|unknown ca)": ErrorCause.CERTIFICATE_REJECTED,
+    r"^TLS: |during the TLS handshake": ErrorCause.TLS,
+    r"^ssh tunnel: (?!.*open failed)": ErrorCause.TUNNEL,
+    r"no answer in time": ErrorCause.TIMED_OUT,
+    r"(?i)connection refused|actively refused": ErrorCause.REFUSED,
+    r"(?i)no such file": ErrorCause.NO_SOCKET,
+    r"(?i)not known|resolution|no address|getaddrinfo failed": ErrorCause.UNKNOWN_HOST,
+    r"(?i)no route|unreachable|host is down": ErrorCause.NO_ROUTE,
+    r"(?i)reset by peer|broken pipe|forcibly closed": ErrorCause.RESET,
+    r"closed by the server": ErrorCause.CLOSED,
+}
+OLD_ERROR_REPLY: Final = re.compile(r"[A-Z]{3,} ")
 
 
 class RecordingError(Exception):
@@ -61,6 +87,8 @@ class Recorder:
                 for name, value in vars(node).items()
                 if name not in ("fields", "info", "status", "parsed") and value
             }
+            if node.problem:
+                entry["cause"] = node.cause  # even None: only older recordings lack it
             entry["fields"] = {
                 name: value for name, value in node.fields.items() if before.get(name) != value
             }
@@ -154,8 +182,25 @@ def sample_of(entry: dict[str, Any], fields: dict[str, dict[str, str]]) -> Sampl
         fields[node["address"]] = known
         node.pop("moving_slots", None)  # only earlier releases write it
         node["slots"] = [(first, last) for first, last in node.get("slots", [])]
+        node["cause"] = stored_cause(node)
         sample.nodes.append(NodeSample(fields=known, **node))
     return sample
+
+
+def stored_cause(node: dict[str, Any]) -> ErrorCause | None:
+    """The cause in a node's entry; None if it has none, or one that only a later release knows."""
+    if "cause" not in node:
+        return cause_in_old_recording(node.get("problem", ""))
+    return next((cause for cause in ErrorCause.__members__.values() if cause == node["cause"]), None)
+
+
+def cause_in_old_recording(problem: str) -> ErrorCause | None:
+    """The cause that a sentence of release 0.7.0 or earlier describes."""
+    if not problem:
+        return None
+    if OLD_ERROR_REPLY.match(problem):
+        return reply_cause(problem.encode(errors="replace"))
+    return next((cause for pattern, cause in OLD_SENTENCES.items() if re.search(pattern, problem)), None)
 
 
 def moment(text: str, first: float) -> float:

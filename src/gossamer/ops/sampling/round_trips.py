@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from gossamer.ops.common import runtime
 from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.client import Connection
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.sampling.samples import PATIENCE_S, NodeSample
 
 FIELD: Final = "round_trips"  # only the sample that follows a series has it
@@ -56,7 +57,7 @@ def time_one(connection: Connection) -> tuple[float, float]:
     while not connection.has_bytes(slice_s := max(SLICE_S, waited_s / 16)):
         waited_s += slice_s
         if waited_s >= PATIENCE_S:
-            raise connection.lost(TIMED_OUT)
+            raise connection.lost(TIMED_OUT, ErrorCause.TIMED_OUT)
     connection.receive()
     return waited_s * 1000, (runtime.monotonic() - began) * 1000
 

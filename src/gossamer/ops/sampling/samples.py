@@ -7,11 +7,11 @@ mean: `readings.py` does.
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import cached_property
 
+from gossamer.ops.common.errors import NO_CONTACT, NO_LISTENER, ErrorCause
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import Info
 
@@ -30,10 +30,13 @@ MISADDRESSED = "misaddressed"  # it runs, but cannot be reached from here at the
 DEAD = "dead"  # nothing accepts connections at its address, and no other server is known to hear from it
 UNKNOWN = "unknown"  # for example, it refuses our login, or was not asked yet
 PATIENCE_S = 15.0  # for an answer of a server that has accepted the connection
-NO_LISTENER = re.compile(
-    r"(?i)connection refused|actively refused|no such file|not known|resolution|no address"
-)
-NO_CONTACT = re.compile(r"(?i)no answer in time|no route|unreachable|host is down")
+
+
+def silent_state(cause: ErrorCause | None, sign_of_life: str) -> str:
+    """The state of a server that has not answered."""
+    if sign_of_life:
+        return sign_of_life
+    return DEAD if cause in NO_LISTENER or cause in NO_CONTACT else UNKNOWN
 
 
 def number_of(text: str | None) -> float | None:
@@ -56,20 +59,17 @@ class NodeSample:
     at: float = 0.0  # when it answered, in seconds since the epoch
     answer_ms: float = 0.0  # how long the answer took
     slots: list[tuple[int, int]] = field(default_factory=list)  # first and last slot of each range
-    problem: str = ""  # why it did not answer
+    problem: str = ""  # why it did not answer, only for display: decide by `cause`
     fields: dict[str, str] = field(default_factory=dict)
-    sign_of_life: str = (
-        ""  # without an answer: SLOW, MISADDRESSED or UNKNOWN, if `problem` is not all that is known
-    )
+    # Without an answer: SLOW, MISADDRESSED or UNKNOWN, if `cause` is not all that is known.
+    sign_of_life: str = ""
     silent_s: float = 0.0  # for how long a SLOW server has not answered; with an answer, how late that was
     is_working: bool = False  # the doctor has seen this SLOW server compute, or answer another request
+    cause: ErrorCause | None = None  # why it did not answer
 
     @property
     def state(self) -> str:
-        if self.fields:
-            return ANSWERED
-        is_absent = NO_LISTENER.search(self.problem) or NO_CONTACT.search(self.problem)
-        return self.sign_of_life or (DEAD if is_absent else UNKNOWN)
+        return ANSWERED if self.fields else silent_state(self.cause, self.sign_of_life)
 
     @property
     def is_hung(self) -> bool:

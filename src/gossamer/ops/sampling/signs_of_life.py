@@ -6,10 +6,11 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from gossamer.ops.common.discovery import DiscoveredNode
+from gossamer.ops.common.errors import NO_LISTENER, ErrorCause
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.targets import Address
 from gossamer.ops.sampling.cluster_views import PENDING_MIN_S
-from gossamer.ops.sampling.samples import MISADDRESSED, NO_LISTENER, UNKNOWN
+from gossamer.ops.sampling.samples import MISADDRESSED, UNKNOWN
 
 PING_PERIOD_S: Final = 10  # the default of repl-ping-replica-period
 CLOSING_S: Final = 0.9  # after this time, its peers have noticed that a process has ended
@@ -48,12 +49,12 @@ class Witnesses:
         self.first: dict[Address, tuple[float, int]] = {}  # since it is silent: our time, and its progress
 
     def judge(
-        self, problems: Mapping[Address, str], heard: Mapping[Address, int], now: float
+        self, causes: Mapping[Address, ErrorCause | None], heard: Mapping[Address, int], now: float
     ) -> dict[Address, str]:
         """The state of each silent server that is `heard`, with a number that grows whenever it sends."""
-        self.first = {each: self.first.get(each, (now, heard[each])) for each in problems if each in heard}
+        self.first = {each: self.first.get(each, (now, heard[each])) for each in causes if each in heard}
         states = {}
         for address, (since, progress) in self.first.items():
-            is_alive = NO_LISTENER.search(problems[address]) or heard[address] > progress
+            is_alive = causes[address] in NO_LISTENER or heard[address] > progress
             states[address] = MISADDRESSED if is_alive and now - since >= CLOSING_S else UNKNOWN
         return states

@@ -16,6 +16,7 @@ from gossamer.ops.common.commands import (
     cli_command,
     tool_command,
 )
+from gossamer.ops.common.errors import NO_LISTENER
 from gossamer.ops.diagnosis.best_copy import (
     FETCHING,
     QUEUED,
@@ -54,7 +55,7 @@ from gossamer.ops.diagnosis.rules.departed_nodes import giving_up
 from gossamer.ops.diagnosis.rules.roles import takes_writes
 from gossamer.ops.diagnosis.steps import PROMOTE, REJOIN, SAVE, Step
 from gossamer.ops.diagnosis.system_view import listed
-from gossamer.ops.sampling.samples import DEAD, NO_LISTENER, PRIMARY, SENTINEL, UNKNOWN, NodeSample, Sample
+from gossamer.ops.sampling.samples import DEAD, PRIMARY, SENTINEL, UNKNOWN, NodeSample, Sample
 from gossamer.ops.sampling.sentinel_views import sentinel_view
 
 HEARD_WITHIN_S: Final = 15  # by default, a primary pings its replicas every 10 s
@@ -246,7 +247,7 @@ class Planner:
         steps = [copy_files_step(primary, SAVE)] if empty_replicas else []
         silent = [self.nodes[each] for each in sorted(self.silent_replicas(primary))]
         are_all_listed = self.kind == "cluster" or self.views
-        if not are_all_listed or not all(NO_LISTENER.search(each.problem) for each in silent):
+        if not are_all_listed or not all(each.cause in NO_LISTENER for each in silent):
             text = (
                 f"If {primary.address} has a running replica that has not answered here, run the doctor on that one "
                 "instead: the next step can empty it"
