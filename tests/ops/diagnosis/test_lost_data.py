@@ -29,7 +29,7 @@ def alerts(*states, step_s=2):
         reading = readings.add_sample(
             sample(number * step_s, *(state if isinstance(state, list) else [state]))
         )
-    kinds = (*lost_data.KINDS, evicted_queues.KIND)
+    kinds = (*lost_data.KINDS, evicted_queues.EVICTED_QUEUES)
     return {each.kind: each for each in reading.alerts if each.kind in kinds and each.severity != "notice"}
 
 

@@ -124,7 +124,7 @@ def document_of(
     document: dict[str, object] = {
         "findings": [finding_document(finding, printer) for finding in examination.findings],
         "plans": [plan.document() for plan in plans],
-        "unchecked": [vars(gap) for gap in examination.gaps],
+        "unchecked": [gap.document() for gap in examination.gaps],
     }
     if sites := statuses(examination.sample):
         document["standby"] = sites

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.common.channel import TIMED_OUT
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.reports import NO_SETTINGS
 from gossamer.ops.diagnosis.finding import NOTICE
 from gossamer.ops.diagnosis.key_counts import successes
@@ -23,6 +24,11 @@ from gossamer.ops.sampling.samples import SENTINEL, NodeSample
 from gossamer.ops.sampling.slow_log import SLOW_LOG
 
 CODES_SHOWN: Final = 5
+# These replies have several sentences of advice, so a gap does not quote them.
+LONG_REFUSALS: Final[Mapping[ErrorCause | None, str]] = {
+    ErrorCause.BUSY: "it answers BUSY",
+    ErrorCause.PROTECTED: "protected-mode refuses this host",
+}
 SYMPTOM_FIELDS: Final = {
     "the errors that clients get": ("total_error_replies",),
     "disconnections for full buffers": ("client_output_buffer_limit_disconnections",),
@@ -34,26 +40,29 @@ SYMPTOM_FIELDS: Final = {
 class Gap:
     what: str
     why: str
-    where: str
+    places: tuple[str, ...]  # the addresses of servers, or the names of systems
+
+    def document(self) -> dict[str, str]:
+        return {"what": self.what, "why": self.why, "where": ", ".join(self.places)}
 
 
 def gaps(window: Window) -> list[Gap]:
-    """A gap that several servers share names them all."""
+    """List what was not checked. A gap that several servers share names them all."""
     evidence = window.evidence
-    found = [Gap("the other servers", str(error), name) for name, error in evidence.undiscovered.items()]
-    found += [Gap(what, TIMED_OUT, where) for where, what in evidence.unanswered]
+    found = [Gap("the other servers", str(error), (name,)) for name, error in evidence.undiscovered.items()]
+    found += [Gap(what, TIMED_OUT, (place,)) for place, what in evidence.unanswered]
     for node in window.latest.nodes:
-        found += [Gap(what, why, node.address) for what, why in gaps_of(node, window)]
+        found += [Gap(what, why, (node.address,)) for what, why in gaps_of(node, window)]
     places: dict[tuple[str, str], list[str]] = {}
     for gap in found:
-        places.setdefault((gap.what, gap.why), []).append(gap.where)
-    return [Gap(what, why, ", ".join(where)) for (what, why), where in places.items()]
+        places.setdefault((gap.what, gap.why), []).extend(gap.places)
+    return [Gap(what, why, tuple(dict.fromkeys(names))) for (what, why), names in places.items()]
 
 
 def gaps_of(node: NodeSample, window: Window) -> Iterator[tuple[str, str]]:
     evidence = window.evidence
     if not node.fields:
-        yield "everything", node.problem.partition(". ")[0]
+        yield "everything", LONG_REFUSALS.get(node.cause, node.problem)
         return
     for probe in PROBES:
         if refusal := probe.refusal(node):

@@ -130,8 +130,8 @@ def risk_lines(risks: Sequence[Finding], printer: CommandPrinter) -> Iterator[st
 
 def gap_lines(gaps: Sequence[Gap]) -> Iterator[str]:
     for gap in gaps:
-        servers = dict.fromkeys(gap.where.split(", "))
-        where = ", ".join(servers) if len(servers) <= PLACES_SHOWN else number_of(len(servers), "server")
+        count = len(gap.places)
+        where = ", ".join(gap.places) if count <= PLACES_SHOWN else number_of(count, "server")
         yield f"Not checked on {where}: {gap.what} ({gap.why.rstrip('. ')})."
 
 

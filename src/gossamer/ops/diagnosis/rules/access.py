@@ -7,7 +7,7 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.key_names import name_text
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.server_view import (
     NAMED,
@@ -21,7 +21,13 @@ from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.sampling.acl_log import PERMISSIONS, TEXT_MAX, Denial, denials, may_be_monitoring
 from gossamer.ops.sampling.samples import REFUSED_UNTIL
 
-KINDS: Final = ("denied-logins", "denied-commands")
+DENIED_LOGINS: Final = Kind(
+    "denied-logins", "Logins of a user fail repeatedly, or clients send a password to a server that has none."
+)
+DENIED_COMMANDS: Final = Kind(
+    "denied-commands", "An ACL user is repeatedly denied a command, a key or a channel."
+)
+
 WRONG_OR_OFF: Final = "The password is wrong, or the user is off"
 WAS_DENIED: Final = "Commands of an ACL user were denied"
 REPEATED: Final = 3  # fewer are a person's typing errors
@@ -84,7 +90,7 @@ def denied_logins(server: Server) -> Iterator[Finding]:
             )
             steps.append(Step(create, is_alternative=True))
         yield server.finding(
-            severity, "denied-logins", text if severity == WARNING else "Logins were denied",
+            severity, DENIED_LOGINS, text if severity == WARNING else "Logins were denied",
             f"{why}: WRONGPASS {history(server, found)}.", steps, since=first.first_at, is_lower_bound=True,
             who="; ".join(f"user {each.user or '(hidden)'} from {each.client}" for each in found[:NAMED]),
             explains=["NOAUTH"] if severity == WARNING else [], leads_to=["connection-churn"],
@@ -99,7 +105,7 @@ def denied_logins(server: Server) -> Iterator[Finding]:
             )
             steps = [Step("Set requirepass again, or take the password out of the clients' settings")]
         yield server.finding(
-            WARNING, "denied-logins", text, why, steps, who=server.senders(["auth"]), explains=["NOAUTH"],
+            WARNING, DENIED_LOGINS, text, why, steps, who=server.senders(["auth"]), explains=["NOAUTH"],
             leads_to=["connection-churn"],
         )  # fmt: skip
 
@@ -131,7 +137,7 @@ def denied_commands(server: Server) -> Iterator[Finding]:
         grant = server.cli("ACL", "SETUSER", first.user, rule)
         steps = [Step("If the user should have this right, grant it", grant)]
     yield server.finding(
-        severity, "denied-commands", "An ACL user lacks a permission" if severity == WARNING else WAS_DENIED,
+        severity, DENIED_COMMANDS, "An ACL user lacks a permission" if severity == WARNING else WAS_DENIED,
         f"It got NOPERM {history(server, found)}.", steps,
         who="; ".join(map(denial_text, found[:NAMED])), since=first.first_at, is_lower_bound=True,
         explains=["NOPERM"] if severity == WARNING else [],

@@ -8,7 +8,7 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of, size_text
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.rules.replica_links import disk_backlog_remedy, keeps_backlog_on_disk
 from gossamer.ops.diagnosis.server_view import NAMED, Server, command_text, duration
@@ -24,10 +24,26 @@ from gossamer.ops.sampling.client_list import (
 from gossamer.ops.sampling.local_host import RESERVED_FILES
 from gossamer.ops.sampling.samples import PRIMARY, REPLICA, SENTINEL
 
-KINDS: Final = (
-    "rejected", "connections", "connection-churn", "client-buffers", "monitor-client", "output-limit", "query-limit",
-    "evicted-clients", "idle-timeout", "killed-clients",
-)  # fmt: skip
+REJECTED: Final = Kind("rejected", "The server rejects connections, or has rejected some since its start.")
+PROTECTED_MODE: Final = Kind(
+    "protected-mode", "The server refuses clients on other hosts, because it has no password."
+)
+CONNECTIONS: Final = Kind("connections", "The number of connections is near `maxclients`, or keeps growing.")
+CONNECTION_CHURN: Final = Kind("connection-churn", "Clients open many connections, for a few commands each.")
+CLIENT_BUFFERS: Final = Kind(
+    "client-buffers", "A client's unread replies or unexecuted requests pile up in the server's memory."
+)
+MONITOR_CLIENT: Final = Kind("monitor-client", "A client runs `MONITOR`.")
+OUTPUT_LIMIT_REACHED: Final = Kind(
+    "output-limit", "Clients were disconnected by `client-output-buffer-limit`."
+)
+QUERY_LIMIT_REACHED: Final = Kind("query-limit", "Clients were disconnected by `client-query-buffer-limit`.")
+EVICTED_CLIENTS: Final = Kind("evicted-clients", "Clients were disconnected by `maxmemory-clients`.")
+IDLE_TIMEOUT: Final = Kind(
+    "idle-timeout", "`timeout` closes idle connections sooner than connection pools expect."
+)
+KILLED_CLIENTS: Final = Kind("killed-clients", "A client keeps sending `CLIENT KILL`, outside a failover.")
+
 LEAKED: Final = 50  # within the window
 FEW_LEAKED: Final = 10  # enough if the limit is then reached soon
 FULL_SOON_S: Final = 600
@@ -104,7 +120,7 @@ def connections(server: Server) -> Iterator[Finding]:
             "gossamer_version" in server.node.info
         )
         yield server.finding(
-            CRITICAL, "protected-mode", "The server refuses all clients on other hosts",
+            CRITICAL, PROTECTED_MODE, "The server refuses all clients on other hosts",
             f"{number_of(rejected, 'connection was', 'connections were')} refused {server.span}, "
             "although maxclients was not reached. Without a "
             f"password, protected-mode accepts only local connections.{other}", PROTECTED_STEPS,
@@ -112,18 +128,18 @@ def connections(server: Server) -> Iterator[Finding]:
     elif rejected:
         why = f"{number_of(rejected, 'connection was', 'connections were')} refused {server.span}: {figures}"
         yield server.finding(
-            CRITICAL if count >= limit * NEAR_LIMIT > 0 else WARNING, "rejected", "Connections are being rejected",
+            CRITICAL if count >= limit * NEAR_LIMIT > 0 else WARNING, REJECTED, "Connections are being rejected",
             why, steps, who=sources(server),
         )  # fmt: skip
     elif count >= limit * NEAR_LIMIT > 0:
         text = "The connections are near maxclients"
-        yield server.finding(WARNING, "connections", text, figures, steps, who=sources(server))
+        yield server.finding(WARNING, CONNECTIONS, text, figures, steps, who=sources(server))
     elif len(counts) > 2 and added >= FEW_LEAKED and all(a < b for a, b in pairwise(counts)):
         left_s = (limit - count) / server.rate(added)
         if added >= LEAKED or 0 < left_s <= FULL_SOON_S:
             outlook = f" At this rate, it is reached in {duration(left_s)}." if limit else ""
             yield server.finding(
-                NOTICE, "connections", "The number of connections keeps growing",
+                NOTICE, CONNECTIONS, "The number of connections keeps growing",
                 f"{number_of(added, 'was', 'were')} added {server.span}: "
                 f"{figures}{outlook}", steps, who=sources(server),
             )  # fmt: skip
@@ -146,7 +162,7 @@ def churn(server: Server) -> Iterator[Finding]:
     if (commands := server.growth("total_commands_processed") / closed) <= COMMANDS_PER_CONNECTION:
         newest = ", ".join(each.label for each in server.clients.sources if each.new)
         yield server.finding(
-            WARNING if server.rate(closed) >= STORM_PER_S else NOTICE, "connection-churn",
+            WARNING if server.rate(closed) >= STORM_PER_S else NOTICE, CONNECTION_CHURN,
             "Clients connect anew for every few commands",
             f"{number_of(closed, 'connection was', 'connections were')} opened and closed {server.span}. "
             f"Commands for each: {commands:.1f}.",
@@ -221,7 +237,7 @@ def buffers(server: Server) -> Iterator[Finding]:
         for each in alike[:NAMED]
     )
     yield server.finding(
-        WARNING, "client-buffers", text, why, [*steps, Step(advice, phase=PREVENT)], who=who,
+        WARNING, CLIENT_BUFFERS, text, why, [*steps, Step(advice, phase=PREVENT)], who=who,
         leads_to=["memory", "output-limit"], since=clients.at - stuck[0].idle_s, is_lower_bound=True,
     )  # fmt: skip
 
@@ -231,7 +247,7 @@ def monitors(server: Server) -> Iterator[Finding]:
     for client in server.clients.monitors[:1]:
         rate = server.rate(server.growth("total_commands_processed"))
         yield server.finding(
-            WARNING if rate >= MONITORED_PER_S or client.output_bytes >= BUFFER_BYTES else NOTICE, "monitor-client",
+            WARNING if rate >= MONITORED_PER_S or client.output_bytes >= BUFFER_BYTES else NOTICE, MONITOR_CLIENT,
             "A client runs MONITOR",
             f"The server copies every command to it, {rate:.0f} a second, and holds {size_text(client.output_bytes)} "
             "that it has not read.",
@@ -247,7 +263,7 @@ def idle_timeout(server: Server) -> Iterator[Finding]:
         return
     ended = max(0, server.number("total_connections_received") - server.number("connected_clients"))
     yield server.finding(
-        WARNING if timeout_s <= SHORT_TIMEOUT_S else NOTICE, "idle-timeout",
+        WARNING if timeout_s <= SHORT_TIMEOUT_S else NOTICE, IDLE_TIMEOUT,
         f"The server closes connections that are idle for {timeout_s} s",
         f"timeout is {timeout_s}, so a pooled connection fails at its next use after such a pause. "
         f"{number_of(ended, 'connection has', 'connections have')} ended since the start, "
@@ -263,7 +279,7 @@ def killed_clients(server: Server) -> Iterator[Finding]:
     is_planned = server.successes("slaveof", "replicaof", "failover", "acl|setuser")
     if min(len(counts), server.successes("client|kill"), server.closed) >= KILLS and not is_planned:
         yield server.finding(
-            WARNING, "killed-clients", "A client keeps closing the connections of others",
+            WARNING, KILLED_CLIENTS, "A client keeps closing the connections of others",
             f"CLIENT KILL ran {number_of(server.successes('client|kill'), 'time')}, "
             f"and {number_of(server.closed, 'connection')} ended {server.span}.",
             [Step("Stop the client that sends CLIENT KILL")], who=server.senders(["client|kill"]),
@@ -284,14 +300,18 @@ def disconnection_alert(server: Server, limit: BufferLimit, severity: str, amoun
         f"probably {command_text(each.command)} from {each.label}"
         for each in server.clients.buffered[:NAMED] or server.clients.subscribers
     ) or server.senders(server.time_us)
-    if limit.kind == "output-limit" and server.growth("sync_full"):
+    if limit.kind == OUTPUT_LIMIT_REACHED and server.growth("sync_full"):
         suspects = "probably a replica"
     value, raised = limit.values(server, server.settings.get(limit.setting) or "")
     steps = server.config_set(limit.setting, raised, f"If the host has room, raise {limit.setting}")
     if not raised:
         steps = (Step(f"{limit.advice}, or raise {limit.setting}"),)
     disk_cause = ""
-    if limit.kind == "output-limit" and has_lost_replicas(server) and keeps_backlog_on_disk(server.node):
+    if (
+        limit.kind == OUTPUT_LIMIT_REACHED
+        and has_lost_replicas(server)
+        and keeps_backlog_on_disk(server.node)
+    ):
         disk_cause, disk_steps = disk_backlog_remedy(server.node)
         steps = (*steps, *disk_steps) if raised else (Step(limit.advice), *disk_steps)
     return server.finding(
@@ -299,7 +319,7 @@ def disconnection_alert(server: Server, limit: BufferLimit, severity: str, amoun
         f"{amount} exceeded {limit.setting}{value and f', which is {value}'}. {IN_THE_LOG}"
         + server.difference(limit.setting) + (disk_cause and f" {disk_cause}"),
         steps,
-        who="" if limit.kind == "query-limit" else suspects,
+        who="" if limit.kind == QUERY_LIMIT_REACHED else suspects,
     )  # fmt: skip
 
 
@@ -349,15 +369,15 @@ class BufferLimit(NamedTuple):
 
 BUFFER_LIMITS: Final = (
     BufferLimit(
-        "output-limit", "client_output_buffer_limit_disconnections", OUTPUT_LIMIT, "for unread replies",
+        OUTPUT_LIMIT_REACHED, "client_output_buffer_limit_disconnections", OUTPUT_LIMIT, "for unread replies",
         "Make them read faster or ask for less", output_limits,
     ),
     BufferLimit(
-        "query-limit", "client_query_buffer_limit_disconnections", "client-query-buffer-limit", "for large requests",
-        "Make them send smaller values and transactions", byte_limit,
+        QUERY_LIMIT_REACHED, "client_query_buffer_limit_disconnections", "client-query-buffer-limit",
+        "for large requests", "Make them send smaller values and transactions", byte_limit,
     ),
     BufferLimit(
-        "evicted-clients", "evicted_clients", "maxmemory-clients", "to free memory",
+        EVICTED_CLIENTS, "evicted_clients", "maxmemory-clients", "to free memory",
         "Make them use smaller values and pipelines", byte_limit,
     ),
 )  # fmt: skip

@@ -12,7 +12,7 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.diagnosis.error_causes import cause_of, nameless_cause
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import sample_rule
 from gossamer.ops.diagnosis.server_view import NAMED, Server, of_application
 from gossamer.ops.diagnosis.steps import Step
@@ -20,7 +20,8 @@ from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.client_list import UNKNOWN_COMMAND
 from gossamer.ops.sampling.samples import SENTINEL
 
-KINDS: Final = ("errors",)
+ERRORS: Final = Kind("errors", "Commands fail with an error that no other finding explains.")
+
 REPEATED: Final = 2  # one error may be a person's
 HANDSHAKE_ERRORS: Final = 4  # for each new connection: what a library tries, and a server before 7.2 lacks
 HANDSHAKE: Final = ("hello", "client", "client|setinfo", "client|setname", "info")
@@ -83,7 +84,7 @@ def unexplained_errors(server: Server, explained: Collection[str]) -> Iterator[F
         who.append(labels and f"an unknown command from {labels}")
     named = ", ".join(list(dict.fromkeys([*codes, "ERR"] if unknown else codes))[:NAMED])
     yield server.finding(
-        WARNING if sum(codes.values()) + unknown >= REPEATED else NOTICE, "errors", f"Commands fail with {named}",
+        WARNING if sum(codes.values()) + unknown >= REPEATED else NOTICE, ERRORS, f"Commands fail with {named}",
         " ".join(whys), steps, who="; ".join(filter(None, who)),
     )  # fmt: skip
 

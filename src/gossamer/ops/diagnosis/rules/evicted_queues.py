@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.key_counts import FEW_KEYS, WAITS_FOR_JOBS, evicts_any_key, successes
 from gossamer.ops.diagnosis.past_losses import FALLEN, REPORTED_S
 from gossamer.ops.diagnosis.rule import server_rule
@@ -14,7 +14,10 @@ from gossamer.ops.diagnosis.server_view import NAMED, Server, command_text
 from gossamer.ops.diagnosis.steps import PREVENT, REJOIN, SAVE, Step
 from gossamer.ops.sampling.samples import PRIMARY, NodeSample
 
-KIND: Final = "evicted-queues"
+EVICTED_QUEUES: Final = Kind(
+    "evicted-queues", "An `allkeys-*` policy can evict the lists or streams that clients use as queues."
+)
+
 TAKES: Final = (*WAITS_FOR_JOBS, "lmove", "rpoplpush", "xack", "xgroup|create")
 ADDS: Final = ("lpush", "rpush", "xadd")
 READS_AND_TRIMS: Final = ("lrange", "ltrim", "xrange", "xrevrange")
@@ -56,8 +59,10 @@ def evicted_queues(server: Server) -> Iterator[Finding]:
             Step("If jobs are missing, enqueue them again from the application's records", phase=REJOIN)
         )
         yield server.finding(
-            WARNING, KIND, "Eviction has probably deleted queued jobs", why, steps, who=server.senders(commands),
-            leads_to=[FALLEN],
+            WARNING, EVICTED_QUEUES, "Eviction has probably deleted queued jobs", why, steps,
+            who=server.senders(commands), leads_to=[FALLEN],
         )  # fmt: skip
     else:
-        yield server.finding(NOTICE, KIND, "Queued jobs will be evicted when the memory is full", why, steps)
+        yield server.finding(
+            NOTICE, EVICTED_QUEUES, "Queued jobs will be evicted when the memory is full", why, steps
+        )

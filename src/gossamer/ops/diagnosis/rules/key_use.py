@@ -8,13 +8,18 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.key_encoding import key_text
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.server_view import Server, duration
 from gossamer.ops.diagnosis.steps import PREVENT, Step
 from gossamer.ops.sampling.key_survey import Group, Key, survey_of
 
-KINDS: Final = ("queue", "consumer-group", "stuck-lock", "aborted-transactions", "short-ttl")
+QUEUE: Final = Kind("queue", "A queue is long, and its consumers are missing or too slow.")
+CONSUMER_GROUP: Final = Kind(
+    "consumer-group",
+    "A stream's consumers have stopped, do not acknowledge their entries, or keep getting the same one.",
+)
+
 PUSHES: Final = ("lpush", "rpush")
 BLOCKING_POPS: Final = ("blpop", "brpop", "blmove", "blmpop", "brpoplpush")
 POPS: Final = (*BLOCKING_POPS, "lpop", "rpop", "lmove", "lmpop", "rpoplpush")
@@ -88,7 +93,7 @@ def queues(server: Server) -> Iterator[Finding]:
         ):
             why += f" These are busy, or wait for another key or database: {waiting}."
         yield server.finding(
-            WARNING if grows and not is_consumed else NOTICE, "queue",
+            WARNING if grows and not is_consumed else NOTICE, QUEUE,
             "A queue grows faster than it is consumed" if is_consumed else "A queue is not being consumed", why,
             [consume(name)], who=server.senders(each for each in PUSHES if each in server.calls),
         )  # fmt: skip
@@ -138,7 +143,7 @@ def group_alert(server: Server, group: Group) -> Finding | None:
         step = consume(name)
     else:
         return None
-    return server.finding(WARNING if is_harmful else NOTICE, "consumer-group", text, why, [step])
+    return server.finding(WARNING if is_harmful else NOTICE, CONSUMER_GROUP, text, why, [step])
 
 
 def changes(server: Server) -> float | None:

@@ -9,7 +9,7 @@ from typing import Final
 from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.console import printable
 from gossamer.ops.diagnosis.error_causes import BULK_DEFAULT, BULK_LIMIT
-from gossamer.ops.diagnosis.finding import NOTICE, Finding
+from gossamer.ops.diagnosis.finding import NOTICE, Finding, Kind
 from gossamer.ops.diagnosis.legacy_risk import Risk
 from gossamer.ops.diagnosis.rules.access import WAS_DENIED, WRONG_OR_OFF, granting_rule
 from gossamer.ops.diagnosis.rules.clients import (
@@ -25,7 +25,14 @@ from gossamer.ops.sampling.acl_log import denials
 from gossamer.ops.sampling.samples import NodeSample, Sample
 from gossamer.ops.sampling.setting_changes import all_settings
 
-LIMIT_KINDS: Final = ("tls-handshakes", "accept-queue", "no-aof-rewrite", "tracking-table")
+ACCEPT_QUEUE: Final = Kind("accept-queue", "`tcp-backlog` is too low for a burst of new connections.")
+NO_AOF_REWRITE: Final = Kind(
+    "no-aof-rewrite", "Automatic rewrites are off, and the AOF is much larger than the data."
+)
+TRACKING_TABLE: Final = Kind(
+    "tracking-table", "`tracking-table-max-keys` is reached, so the server invalidates unchanged keys."
+)
+
 INTERNAL_CLIENTS: Final = 10  # of scripts, modules and the AOF
 SHORT_ACCEPT_QUEUE: Final = 128
 CLOCK_SKEW_S: Final = 30
@@ -96,21 +103,21 @@ def risky_settings(server: Server) -> Iterator[Finding]:
     backlog = server.settings.number("tcp-backlog")
     if backlog is not None and backlog < SHORT_ACCEPT_QUEUE:
         yield server.finding(
-            NOTICE, "accept-queue", "A burst of new connections waits for seconds, or times out",
+            NOTICE, ACCEPT_QUEUE, "A burst of new connections waits for seconds, or times out",
             f"tcp-backlog is {backlog}. The kernel drops further connections until the server has accepted those.",
             [Step("Put tcp-backlog 511 into the server's file, for its next start")],
         )  # fmt: skip
     tracked = server.settings.number("tracking-table-max-keys") or 0
     if 0 < tracked <= server.number("tracking_total_keys"):
         yield server.finding(
-            NOTICE, "tracking-table", "Clients must drop cached keys that have not changed",
+            NOTICE, TRACKING_TABLE, "Clients must drop cached keys that have not changed",
             f"The table of CLIENT TRACKING is full: tracking-table-max-keys is {tracked}.",
             server.config_set("tracking-table-max-keys", max(2 * tracked, 10**6), "If there is room, raise it"),
         )  # fmt: skip
     name, aof_bytes = "auto-aof-rewrite-percentage", server.number("aof_current_size")
     if server.settings.get(name) == "0" and aof_bytes > server.number("used_memory") * AOF_RATIO:
         yield server.finding(
-            NOTICE, "no-aof-rewrite", "The append-only file grows without a limit",
+            NOTICE, NO_AOF_REWRITE, "The append-only file grows without a limit",
             f"It has {size_text(aof_bytes)}, and {name} is 0.",
             server.config_set(name, 100, "Enable rewrites", loses="the history from which a flush can be undone"),
         )  # fmt: skip

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.sampling.event_channels import EVENT_CHANNELS
 
-KINDS: Final = ("notifications-off",)
+NOTIFICATIONS_OFF: Final = Kind(
+    "notifications-off", "Clients have subscribed to events that `notify-keyspace-events` does not enable."
+)
+
 SETTING: Final = "notify-keyspace-events"
 CLASSES: Final = {"expired": "x", "evicted": "e", "del": "g", "expire": "g", "set": "$", "hset": "h"}
 
@@ -42,7 +45,7 @@ def notifications(server: Server) -> Iterator[Finding]:
     else:
         return
     yield server.finding(
-        severity, "notifications-off", "Keyspace notifications are off",
+        severity, NOTIFICATIONS_OFF, "Keyspace notifications are off",
         f"{why}, but {SETTING} is {flags or 'empty'}.{server.difference(SETTING)}",
         server.config_set(SETTING, flags + added, "If they need these events, enable them"),
         who="; ".join(each.label for each in server.clients.subscribers),

@@ -8,7 +8,7 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import tool_command
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, Finding
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.rules.key_use import changes, shown
 from gossamer.ops.diagnosis.server_view import Server
@@ -16,7 +16,11 @@ from gossamer.ops.diagnosis.steps import PREVENT, Step
 from gossamer.ops.sampling.key_survey import survey_of
 from gossamer.ops.sampling.samples import SENTINEL, NodeSample
 
-KINDS: Final = ("uneven-shards", "wrong-database", "sentinel-clients", "tampered")
+UNEVEN_SHARDS: Final = Kind("uneven-shards", "A primary has several times as many keys as any other.")
+TAMPERED: Final = Kind(
+    "tampered", "`dir` or `dbfilename` names a file that attackers write, such as a crontab."
+)
+
 ATTACKED: Final = re.compile(r"^/(etc|var/spool)/cron|/spool/cron|/cron\.d$|/\.ssh$")
 ATTACK_FILE: Final = re.compile(r"authorized_keys2?|crontab|.*\.(php|jsp|so)")
 SECURE: Final = Step("Close the server's port to strangers, examine its host, and restore dir and dbfilename")
@@ -52,7 +56,7 @@ def imbalance(server: Server, least: int) -> tuple[str, Step] | None:
 @server_rule(rank=360)
 def uneven_shards(server: Server) -> Iterator[Finding]:
     if not survey_of(server.node).keys and (found := imbalance(server, MANY_KEYS)):  # else `memory` tells
-        yield server.finding(NOTICE, "uneven-shards", "One shard has most of the keys", found[0], [found[1]])
+        yield server.finding(NOTICE, UNEVEN_SHARDS, "One shard has most of the keys", found[0], [found[1]])
 
 
 @server_rule(rank=370)
@@ -89,7 +93,7 @@ def tampered(server: Server) -> Iterator[Finding]:
     directory, name = server.settings.get("dir") or "", server.settings.get("dbfilename") or ""
     if ATTACKED.search(directory) or ATTACK_FILE.fullmatch(name):
         yield server.finding(
-            CRITICAL, "tampered", "Snapshots go to a file that attackers use to run their own programs",
+            CRITICAL, TAMPERED, "Snapshots go to a file that attackers use to run their own programs",
             f"dir is {directory or 'deleted or unknown'}, and dbfilename is {name or 'unknown'}.", [SECURE],
             leads_to=["persistence"],
         )  # fmt: skip

@@ -11,11 +11,17 @@ from gossamer.ops.common.commands import (
 )
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.read_commands import is_read
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Place
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.sampling.acl_log import denials
 from gossamer.ops.sampling.samples import NodeSample, Sample
 from gossamer.ops.sampling.standby_view import Status, statuses
+
+STANDBY: Final = Kind(
+    "standby", "`gossamer standby status` finds a problem, or the status of a known site cannot be read."
+)
+STANDBY_RISK: Final = Kind("standby-risk", "`gossamer standby status` has a warning.")
+STANDBY_WRITES: Final = Kind("standby-writes", "Clients try to write to a read-only standby site.")
 
 WRITE_REFUSALS: Final = tuple(f"Commands fail with {code}" for code in ("READONLY", "STANDBY", "NOPERM"))
 
@@ -43,8 +49,8 @@ def with_sites(alerts: Sequence[Finding], sample: Sample) -> list[Finding]:
 def site_alerts(name: str, status: Status) -> Iterator[Finding]:
     steps = (Step("Remove the cause, and check the site again", tool_command("standby status", name)),)
     for severity, kind, text, lines in (
-        (WARNING, "standby", "The standby site is not healthy", status["problems"]),
-        (NOTICE, "standby-risk", "The standby site has a risk", status.get("warnings")),
+        (WARNING, STANDBY, "The standby site is not healthy", status["problems"]),
+        (NOTICE, STANDBY_RISK, "The standby site has a risk", status.get("warnings")),
     ):
         if lines:
             why = printable("; ".join(lines))
@@ -64,7 +70,7 @@ def is_refused_write(alert: Finding, node: NodeSample) -> bool:
 
 def as_refused_write(alert: Finding, status: Status) -> Finding:
     return replace(
-        alert, severity=NOTICE, kind="standby-writes", text="Clients try to write to a standby site",
+        alert, severity=NOTICE, kind=STANDBY_WRITES, text="Clients try to write to a standby site",
         why="The site is read-only, so it refuses their commands.",
         steps=(Step(f"Point the clients at {status['active']}, the active site"),),
     )  # fmt: skip
