@@ -13,6 +13,7 @@ from support.systems.sentinels import read_from
 from support.tools.operator import Operator, shell_words
 
 DEFAULT_SAVES = ["--save", "3600 1 300 100 60 10000"]
+ONLY_LOOKING = ("check-address", "read-log")  # the tasks that change nothing
 
 
 class Ways:
@@ -103,6 +104,18 @@ class ProcessOperator(Operator):
     def holds_has_backup(self, *_):
         return "has-backup" in self.true_conditions
 
+    def holds_script_has_written(self, *_):
+        return "script-has-written" in self.true_conditions
+
+    def holds_script_never_ends(self, *_):
+        return "script-never-ends" in self.true_conditions
+
+    def holds_cannot_wait(self, *_):
+        return "cannot-wait" in self.true_conditions
+
+    def holds_was_stopped(self, *_):
+        return bool({"script-never-ends", "cannot-wait"} & self.true_conditions)
+
     def holds_unseen_replica(self, *_):
         assert self.servers and all(each.answers() for each in self.servers.values() if is_running(each))
         return False
@@ -110,7 +123,7 @@ class ProcessOperator(Operator):
     # -- actions --------------------------------------------------------------------------------------------
 
     def task(self, task, server):
-        raise AssertionError(f"the test does not say how to do the task {task}")
+        assert task in ONLY_LOOKING, f"the test does not say how to do the task {task}"
 
     def add_replicas(self, server):
         raise AssertionError(f"the test does not say how to add replicas to {server}")

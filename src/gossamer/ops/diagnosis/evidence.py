@@ -10,12 +10,24 @@ from gossamer.ops.admin.replication_login import StaleLogin
 from gossamer.ops.common.reports import Report
 from gossamer.ops.common.targets import Address
 from gossamer.ops.diagnosis.legacy_risk import Risk
-from gossamer.ops.sampling.local_host import HostFacts
+from gossamer.ops.sampling.local_host import FileLimit, HostFacts, LogLine
+from gossamer.ops.sampling.samples import NodeSample
+
+
+@dataclass(frozen=True)
+class Overload:
+    """What is known about a server that works, although it has not answered for a sample."""
+
+    is_computing: bool = False
+    connection_holders: str = ""
+    answer: NodeSample | None = None  # to a single pipeline
 
 
 @dataclass
 class Evidence:
     """The keys of the dictionaries are the addresses of servers, unless a comment says otherwise."""
+
+    is_collected: bool = False  # false for `gossamer stat`
 
     settings: dict[str, Report] = field(default_factory=dict)  # if CONFIG GET is allowed
     without_config: list[str] = field(default_factory=list)  # servers that refuse CONFIG GET
@@ -29,10 +41,14 @@ class Evidence:
     twins: list[Risk] = field(default_factory=list)  # TRANSITIONAL: becomes values for a rule
 
     paused: list[str] = field(default_factory=list)  # servers that run, but hold all commands back
-    overloads: Any = None  # TRANSITIONAL: the OverloadWatch; becomes values for a rule
-    hosts: dict[str, HostFacts] = field(default_factory=dict)  # of the servers that run on this host
-    connection_holders: dict[str, str] = field(default_factory=dict)  # of such servers at maxclients
-    file_limits: dict[str, tuple[int, int]] = field(default_factory=dict)  # their process ID and ulimit -n
+    overloads: dict[str, Overload] = field(default_factory=dict)  # of the slow servers that are at work
+
+    # Of the servers on this host.
+    hosts: dict[str, HostFacts] = field(default_factory=dict)  # of those that answer
+    connection_holders: dict[str, str] = field(default_factory=dict)  # of those at maxclients
+    file_limits: dict[str, FileLimit] = field(default_factory=dict)  # of those that have reached it
+    other_listeners: dict[str, list[str]] = field(default_factory=dict)  # where their port is open instead
+    stopped_logs: dict[str, list[LogLine]] = field(default_factory=dict)  # of those that do not run
 
     # By the name of a system: why only its seeds were asked.
     undiscovered: dict[str, Exception] = field(default_factory=dict)

@@ -39,6 +39,14 @@ CLOSINGS: Final = {
     "query-limit": "Closing client that reached max query buffer length",
     "evicted-clients": "Evicting client",
 }
+# The course of a process, for `logged_runs.py`.
+START: Final = r"oO0OoO0OoO0Oo \w+ is starting"
+START_ADVICE: Final = r"oO0|WARNING|Warning: no config|\w+ version=|Configuration loaded|Server initialized"
+PORT: Final = r"(?:Running mode=\w+, port=|Port: )(\d+)"
+LOADED: Final = "DB loaded from"
+READY: Final = "Ready to accept connections|The server is now ready to accept connections"
+SHUTDOWN: Final = r"\w+ is now ready to exit"
+CRASH: Final = r"\w+ \S+ crashed by signal|Out Of Memory allocating|Guru Meditation|=== ASSERTION FAILED ==="
 CLIENT_ADDRESS: Final = re.compile(r"\baddr=([\d.:a-f\[\]]+:\d+)")
 CLASS_NAMES: Final = {"pubsub": "subscriber", "slave": "replica", "normal": "client"}
 

@@ -6,11 +6,8 @@ import re
 from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.diagnosis.causes import causes_first
 from gossamer.ops.diagnosis.finding import Finding, Kind, Place
-from gossamer.ops.diagnosis.rules.availability import as_pause, with_file_limit, with_holders
 from gossamer.ops.diagnosis.rules.limit_risks import limit_risks, with_user_state
-from gossamer.ops.diagnosis.rules.logged_causes import with_logs
 from gossamer.ops.diagnosis.rules.server_risks import server_risks
 from gossamer.ops.diagnosis.rules.system_risks import system_risks
 from gossamer.ops.diagnosis.steps import PROMOTE, Step
@@ -26,18 +23,6 @@ FAILED_START: Final = (
 
 def amended(findings: list[Finding], window: Window) -> list[Finding]:
     evidence, sample = window.evidence, window.latest
-
-    # availability.py, overload.py, logged_causes.py
-    if evidence.overloads is not None:
-        findings = [evidence.overloads.explained(each, sample) for each in findings]
-    findings = with_logs(findings, sample, evidence.hosts)
-    findings = [with_holders(each, evidence.connection_holders.get(each.where, "")) for each in findings]
-    for address, limit in evidence.file_limits.items():
-        findings = [with_file_limit(each, *limit) if each.where == address else each for each in findings]
-    findings = [
-        as_pause(each) if each.kind in ("down", "slow-answers") and each.where in evidence.paused else each
-        for each in causes_first(findings)
-    ]
 
     # recovery/
     findings = [replace(each, steps=tuple(map(with_failed_start, each.steps))) for each in findings]

@@ -19,9 +19,10 @@ from gossamer.ops.admin.group_files import (
 )
 from gossamer.ops.admin.replication_login import refused_by_shards, stale_logins
 from gossamer.ops.common import runtime
-from gossamer.ops.common.channel import TIMED_OUT, TUNNEL_TIMEOUT_S
+from gossamer.ops.common.channel import TUNNEL_TIMEOUT_S
 from gossamer.ops.common.client import Connection, Refused, Unreachable, encode, text_of
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, as_list, nodes_mentioning
+from gossamer.ops.common.errors import TIMEOUTS, ErrorCause
 from gossamer.ops.common.parallel import GrowingPool, in_parallel
 from gossamer.ops.common.passwords import current
 from gossamer.ops.common.refusals import lacks_quorum
@@ -32,7 +33,6 @@ from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.server_info import ACROSS_SHARDS
 from gossamer.ops.diagnosis.acl_users import may_use_all_keys
 from gossamer.ops.diagnosis.evidence import Evidence
-from gossamer.ops.diagnosis.rules.availability import FULL
 from gossamer.ops.doctor.key_evidence import add_surveys
 from gossamer.ops.doctor.overload import OverloadWatch
 from gossamer.ops.doctor.twins import TwinSearch
@@ -40,17 +40,21 @@ from gossamer.ops.sampling.client_list import NEAR_LIMIT
 from gossamer.ops.sampling.followed import FollowedSystem
 from gossamer.ops.sampling.local_host import (
     HostFacts,
+    LogLine,
+    configured_log,
     connection_holders,
     facts_of,
+    other_listeners,
     process_of,
     reached_file_limit,
+    read_log,
     sockets_at,
 )
 from gossamer.ops.sampling.monitor import Monitor
 from gossamer.ops.sampling.monitor_link import MonitorLink, connect_leniently
 from gossamer.ops.sampling.patience import is_stall
 from gossamer.ops.sampling.probes import REFUSAL
-from gossamer.ops.sampling.samples import PATIENCE_S, SENTINEL, SLOW, NodeSample, Sample
+from gossamer.ops.sampling.samples import PATIENCE_S, SENTINEL, SLOW, UNKNOWN, NodeSample, Sample
 from gossamer.ops.sampling.standby_view import STANDBY, store
 from gossamer.ops.sampling.standby_watch import SiteWatch, first_primary, has_copying_client, is_default_user
 from gossamer.ops.standby.acl_rules import is_own
@@ -111,7 +115,7 @@ def collect_evidence(
         indexed = inspect_servers(monitor, sample, evidence, connect)
         check_systems(monitor, sample, evidence, twins, indexed, connect)
         read_sites(monitor, sample, evidence, expects_standby)
-        read_host(monitor, sample, evidence)
+        read_host(monitor, collection)
         return collection
 
 
@@ -150,7 +154,7 @@ def watch(monitor: Monitor, twins: TwinSearch, interval_s: float, overloads: Ove
     paused: dict[str, bool] = {}
     first = patient_sample(monitor, paused, overloads)
     for _ in range(SLOT_ATTEMPTS):
-        if first.nodes and all(FULL in node.problem for node in first.nodes):
+        if first.nodes and all(node.cause is ErrorCause.FULL for node in first.nodes):
             runtime.sleep(SLOT_PAUSE_S)
             first = patient_sample(monitor, paused, overloads)
     samples = [first]
@@ -169,7 +173,8 @@ def watch(monitor: Monitor, twins: TwinSearch, interval_s: float, overloads: Ove
             monitor.wait_for(awaited(sample, paused))  # the next steps need their connections
             add_surveys(monitor, first, sample)
         samples.append(sample)
-    evidence, last = Evidence(overloads=overloads), samples[-1]
+    evidence, last = Evidence(is_collected=True), samples[-1]
+    evidence.overloads = overloads.overloads(last)
     evidence.paused = [node.address for node in last.nodes if paused.get(node.address) and not node.fields]
     earlier = {node.address: node for node in first.nodes if node.fields}
     for node in last.nodes:
@@ -271,7 +276,7 @@ def is_paused(link: MonitorLink) -> bool:
             connection.receive()
         except Unreachable as error:
             is_malformed = isinstance(reply, ErrorReply) and b"number of arguments" in reply.message
-            return is_malformed and TIMED_OUT in error.reason
+            return is_malformed and error.cause in TIMEOUTS
     return False
 
 
@@ -339,8 +344,9 @@ def read_sites(monitor: Monitor, sample: Sample, evidence: Evidence, are_expecte
         store(members[name], fields)
 
 
-def read_host(monitor: Monitor, sample: Sample, evidence: Evidence) -> None:
-    """Add to the evidence what this host knows about the servers that run on it."""
+def read_host(monitor: Monitor, collection: Collection) -> None:
+    """Add to the evidence what this host knows about the servers that run, or should run, on it."""
+    evidence, sample = collection.evidence, collection.samples[-1]
     ports = {str(address): address.port for address, link in monitor.links.items() if not link.access.via}
     nodes = [node for node in sample.nodes if ports.get(node.address)]
     sockets = sockets_at(set(ports.values()))
@@ -350,11 +356,20 @@ def read_host(monitor: Monitor, sample: Sample, evidence: Evidence) -> None:
         if (process := process_of(node, sockets))
     }
     evidence.hosts = in_time(monitor, evidence, "the log", steps) if steps else {}
+    known_systems = {node.system for each in collection.samples for node in each.nodes if node.fields}
+    stopped: dict[str, Callable[[], list[LogLine]]] = {}
     for node in nodes:
-        if FULL in node.problem:
+        if node.cause is ErrorCause.FULL:
             evidence.connection_holders[node.address] = connection_holders(node, sockets)
             if limit := reached_file_limit(node, sockets):
                 evidence.file_limits[node.address] = limit
+        elif node.cause is ErrorCause.REFUSED:
+            # If another server names the address, a listener elsewhere is more likely to be a different one.
+            if node.system not in known_systems and (listeners := other_listeners(node, sockets, ports)):
+                evidence.other_listeners[node.address], node.sign_of_life = listeners, UNKNOWN
+            elif path := configured_log(node):
+                stopped[node.address] = partial(read_log, path)
+    evidence.stopped_logs = in_time(monitor, evidence, "the log", stopped) if stopped else {}
 
 
 def unless_refused(users: Mapping[str, list[str]], connect: Connect) -> Connect:

@@ -1,6 +1,7 @@
 """What Linux's /proc tells about a server that runs on this host. Must not know what its log's lines mean.
 
-Invariant: a file is read only for a process that holds the listening socket at the server's address.
+Invariant: a log is read only if the process that holds the listening socket at the server's address writes it, or if a
+configuration file in /etc names it for that port.
 """
 
 from __future__ import annotations
@@ -12,13 +13,13 @@ import stat
 import struct
 import sys
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from gossamer.ops.common.targets import parse_address
+from gossamer.ops.common.targets import Address, parse_address
 from gossamer.ops.sampling.samples import NodeSample
 from gossamer.ops.sampling.setting_changes import all_settings
 from gossamer.system.kind import IS_WINDOWS
@@ -27,11 +28,16 @@ RESERVED_FILES: Final = 32
 PROC: Final = Path("/proc")
 ESTABLISHED: Final = "01"
 LISTENING: Final = "0A"
-TAIL_BYTES: Final = 128 << 10
+TAIL_BYTES: Final = 256 << 10  # several crash reports
 LINE_MAX: Final = 1500
 NAMED: Final = 3
 TICKS_PER_S: Final = 100
-LOG_LINE: Final = re.compile(r"(\d+):([MSCX]) (\d\d \w{3} \d{4} \d\d:\d\d:\d\d\.\d{3}) [-.*#] (.*)")
+LOG_LINE: Final = re.compile(
+    r"(?P<pid>\d+):(?P<role>[MSCX]) (?P<time>\d\d \w{3} \d{4} \d\d:\d\d:\d\d\.\d{3}) (?P<level>[-.*#]) (?P<text>.*)"
+)
+CONFIG_DIRECTORIES: Final = (Path("/etc/gossamer"), Path("/etc/redis"), Path("/etc/valkey"))
+DIRECTIVE: Final = re.compile(r"""^[ \t]*(port|tls-port|logfile)[ \t]+["']?([^"'\s]*)""", re.MULTILINE)
+DEFAULT_PORT: Final = "6379"
 
 
 class Socket(NamedTuple):
@@ -44,11 +50,23 @@ class Socket(NamedTuple):
 class LogLine(NamedTuple):
     at: float
     text: str
+    process_id: str = ""
+    is_warning: bool = False
+    is_of_child: bool = False  # Redis and Valkey mark their first lines so too
 
 
 class HostFacts(NamedTuple):
-    log: Sequence[LogLine] = ()
+    """The lines of a log have the newest first."""
+
+    log: Sequence[LogLine] = ()  # of the present process and its children
     directory_fault: str = ""  # the error that a new file in its directory would get
+    whole_log: Sequence[LogLine] = ()  # also of earlier processes, and of other servers that share the file
+    running_processes: frozenset[str] = frozenset()  # those of `whole_log` that exist
+
+
+class FileLimit(NamedTuple):
+    process_id: int
+    files: int  # the hard limit
 
 
 def endpoint(text: str) -> tuple[str, int]:
@@ -58,7 +76,7 @@ def endpoint(text: str) -> tuple[str, int]:
 
 
 def sockets_at(ports: set[int]) -> list[Socket]:
-    """Those with one of these ports at either end; none without /proc."""
+    """The TCP sockets with one of these ports at either end; none without /proc."""
     if IS_WINDOWS:
         return []
     found, endings = [], tuple(f":{port:04X}" for port in ports)
@@ -73,7 +91,7 @@ def sockets_at(ports: set[int]) -> list[Socket]:
 
 
 def sockets_of(node: NodeSample, sockets: list[Socket], state: str) -> list[Socket]:
-    """The server's own; none unless its address belongs to this host."""
+    """The server's own sockets in this state; none unless its address belongs to this host."""
     address = parse_address(node.address)
     hosts = {"127.0.0.1", "::1"} if address.host == "localhost" else {address.host}
     ours = [each for each in sockets if each.local[1] == address.port]
@@ -82,6 +100,24 @@ def sockets_of(node: NodeSample, sockets: list[Socket], state: str) -> list[Sock
     if any(each.local[0] in ("0.0.0.0", "::") for each in ours):
         return [each for each in ours if each.state == state]
     return [each for each in ours if each.state == state and each.local[0] in hosts]
+
+
+def is_local(host: str) -> bool:
+    """Whether a host is this one. Of names only `localhost` counts, and of IPv6 addresses only the loopback."""
+    if host in ("localhost", "::1") or re.fullmatch(r"127(\.\d+){3}", host):
+        return True
+    with suppress(OSError):  # this is not Linux
+        routes = (PROC / "net" / "fib_trie").read_text()
+        return bool(re.search(rf"-- {re.escape(host)}\s+/32 host LOCAL", routes))
+    return False
+
+
+def other_listeners(node: NodeSample, sockets: list[Socket], known: Container[str]) -> list[str]:
+    """The addresses, other than the known ones, at which the port of a server on this host is open."""
+    address = parse_address(node.address)
+    listening = (each.local for each in sockets if each.state == LISTENING and each.local[1] == address.port)
+    others = sorted({str(Address(*each)) for each in listening})
+    return [each for each in others if each not in known and is_local(address.host)]
 
 
 def open_files(process: Path) -> set[str]:
@@ -100,14 +136,14 @@ def process_of(node: NodeSample, sockets: list[Socket]) -> Path | None:
 
 
 def listening_process(node: NodeSample, sockets: list[Socket]) -> Path | None:
-    """For a server that has not told its process ID."""
+    """Find the process of a server that has not told its process ID."""
     listeners = {each.name for each in sockets_of(node, sockets, LISTENING)}
     processes = PROC.glob("[0-9]*") if listeners else ()
     return next((each for each in processes if listeners & open_files(each)), None)
 
 
 def cpu_time_s(process: Path) -> float | None:
-    """Of its main thread; None if it is stopped or has ended."""
+    """The CPU time of a process's main thread; None if it is stopped or has ended."""
     with suppress(OSError):
         fields = (process / "task" / process.name / "stat").read_bytes().rpartition(b")")[2].split()
         if fields and fields[0] in (b"R", b"S", b"D"):
@@ -115,18 +151,18 @@ def cpu_time_s(process: Path) -> float | None:
     return None
 
 
-def reached_file_limit(node: NodeSample, sockets: list[Socket]) -> tuple[int, int] | None:
-    """The server's process ID and hard limit of open files, if only its reserve is left."""
+def reached_file_limit(node: NodeSample, sockets: list[Socket]) -> FileLimit | None:
+    """The server's limit of open files, if only its reserve is left."""
     if process := listening_process(node, sockets):
         with suppress(OSError):  # it has ended
             found = re.search(r"Max open files +\d+ +(\d+)", (process / "limits").read_text())
             if found and len(open_files(process)) >= int(found[1]) - RESERVED_FILES:
-                return int(process.name), int(found[1])
+                return FileLimit(int(process.name), int(found[1]))
     return None
 
 
 def connection_holders(node: NodeSample, sockets: list[Socket], without_own: bool = False) -> str:
-    """Such as `98 from 127.0.0.1 (process 4711, python3)`."""
+    """Name the clients that hold most connections, such as `98 from 127.0.0.1 (process 4711, python3)`."""
     peers = {each.remote for each in sockets_of(node, sockets, ESTABLISHED)}
     local = {each.name: each.local for each in sockets if each.local in peers}
     if without_own:  # a local connection then counts only if another process holds it
@@ -144,7 +180,16 @@ def connection_holders(node: NodeSample, sockets: list[Socket], without_own: boo
 
 
 def facts_of(node: NodeSample, process: Path) -> HostFacts:
-    return HostFacts(log_of(node, process), directory_fault(process))
+    lines = read_log(log_path(node, process))
+    running = frozenset(filter(is_running, {line.process_id for line in lines}))
+    return HostFacts(own_lines(lines, process.name), directory_fault(process), lines, running)
+
+
+def is_running(process_id: str) -> bool:
+    """A zombie does not count."""
+    with suppress(OSError):  # it has ended
+        return not (PROC / process_id / "stat").read_bytes().rpartition(b") ")[2].startswith(b"Z")
+    return False
 
 
 def directory_fault(process: Path) -> str:
@@ -164,31 +209,64 @@ def directory_fault(process: Path) -> str:
     return ""
 
 
-def log_of(node: NodeSample, process: Path) -> list[LogLine]:
-    """The last lines of this process and its children, the newest first; none if they are in no readable file."""
-    path = process / "fd" / "1"
+def log_path(node: NodeSample, process: Path) -> Path:
+    """The log of a running server, which is its standard output unless `logfile` is set."""
     if name := all_settings(node).get("logfile"):
-        path = process / ("root" if name.startswith("/") else "cwd") / name.lstrip("/")
-    with suppress(OSError, ValueError):  # the alert then names the log
+        return process / ("root" if name.startswith("/") else "cwd") / name.lstrip("/")
+    return process / "fd" / "1"
+
+
+def configured_log(node: NodeSample) -> Path | None:
+    """The log of a server on this host that does not run, if a configuration file at a usual place names it."""
+    address = parse_address(node.address)
+    for directory in CONFIG_DIRECTORIES if is_local(address.host) else ():
+        for file in sorted(directory.glob("*.conf")):
+            values = dict(DIRECTIVE.findall(read_tail(file)[0]))
+            ports = (values.get("port", DEFAULT_PORT), values.get("tls-port"))
+            if str(address.port) in ports and (path := Path(values.get("logfile", ""))).is_absolute():
+                return path
+    return None
+
+
+def read_tail(path: Path) -> tuple[str, float]:
+    """The end of a file, and the time of its last change. A pipe or a file that cannot be read counts as empty."""
+    with suppress(OSError, ValueError):  # the finding then says where to look
         if stat.S_ISREG(path.stat().st_mode):
             with open(os.open(path, os.O_RDONLY | getattr(os, "O_NONBLOCK", 0)), "rb", buffering=0) as file:
                 status = os.fstat(file.fileno())
                 file.seek(max(0, status.st_size - TAIL_BYTES))
                 tail = file.read(min(status.st_size, TAIL_BYTES)) or b""
-            return lines_in(tail.decode(errors="replace"), process.name, status.st_mtime)
+            return tail.decode(errors="replace"), status.st_mtime
+    return "", 0.0
+
+
+def read_log(path: Path) -> list[LogLine]:
+    """The last lines of a log, the newest first."""
+    with suppress(ValueError):  # a date is invalid, so this is no server's log
+        return lines_in(*read_tail(path))
     return []
 
 
-def lines_in(tail: str, pid: str, changed_at: float) -> list[LogLine]:
-    """The lines have no time zone, so the file's last change dates them. A parent reports after its child."""
-    lines, owner, zone_s = [], "", None
+def lines_in(tail: str, changed_at: float) -> list[LogLine]:
+    """Parse the end of a log, the newest line first. The lines have no time zone, so its last change dates them."""
+    lines, zone_s = [], None
     for text in reversed(tail.split("\n")):
         if found := LOG_LINE.match(text[:LINE_MAX]):
-            at = datetime.strptime(found[3], "%d %b %Y %H:%M:%S.%f").replace(tzinfo=UTC).timestamp()
+            at = datetime.strptime(found["time"], "%d %b %Y %H:%M:%S.%f").replace(tzinfo=UTC).timestamp()
             if zone_s is None:
                 zone_s = (changed_at - at + 60) // 900 * 900
-            if found[2] != "C":
-                owner = found[1]
-            if owner == pid:
-                lines.append(LogLine(at + zone_s, found[4]))
+            lines.append(
+                LogLine(at + zone_s, found["text"], found["pid"], found["level"] == "#", found["role"] == "C")
+            )
     return lines
+
+
+def own_lines(lines: Sequence[LogLine], process_id: str) -> list[LogLine]:
+    """The lines of one process and its children. A parent reports after its child."""
+    own, parent = [], ""
+    for line in lines:
+        if not line.is_of_child:
+            parent = line.process_id
+        if parent == process_id:
+            own.append(line)
+    return own

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.common.commands import (
-    tool_command,
-)
+from gossamer.ops.common.commands import tool_command
+from gossamer.ops.common.errors import ErrorCause
+from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import sample_rule
 from gossamer.ops.diagnosis.steps import Step
@@ -32,12 +32,12 @@ CRITICAL_SHARE: Final = 1 / 20
 @sample_rule(rank=400)
 def expiring_certificates(window: Window) -> Iterator[Finding]:
     for node in window.latest.nodes:
-        if alert := (expiring(node) if node.fields else failed_handshake(node)):
-            yield alert
+        if finding := (expiring_certificate(node) if node.fields else expired_in_handshake(node)):
+            yield finding
 
 
-def expiring(node: NodeSample) -> Finding | None:
-    """The alert for the certificate that expires first."""
+def expiring_certificate(node: NodeSample) -> Finding | None:
+    """The finding for the certificate that expires first."""
     if not (known := expiries(node)):
         return None
     name, expires = min(known.items(), key=lambda item: item[1])
@@ -47,46 +47,54 @@ def expiring(node: NodeSample) -> Finding | None:
     if left_s > min(WARNING_S, lifetime_s * WARNING_SHARE):
         return None
     what, directive = CERTIFICATES[name]
-    is_exact = left_s > 0 or expires == last
     date = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(expires))
     if left_s > 0:
         amount = number_of(left_s / DAY_S, "day") if left_s > 2 * DAY_S else f"{left_s / 3600:.1f} hours"
-        text, why = (
+        return Finding(
+            CRITICAL if left_s <= min(CRITICAL_S, lifetime_s * CRITICAL_SHARE) else WARNING,
+            CERTIFICATE,
+            Place.of(node),
             f"The {what} expires soon",
             f"It is valid for {amount}, until {date}. Then new TLS connections fail.",
+            steps=renewal_steps(node, directive),
+            variant=f"expiring-{directive}",
         )
-    else:
-        text = f"The {what} has expired"
-        why = (
-            f"It was valid until {date}. " * is_exact
-            + "New TLS connections fail; those that are open continue."
-        )
+    why, since = "New TLS connections fail; those that are open continue.", 0.0
+    if expires == last:  # only then is the time exact
+        why, since = f"It was valid until {date}. {why}", expires
     return Finding(
-        CRITICAL if left_s <= min(CRITICAL_S, lifetime_s * CRITICAL_SHARE) else WARNING, CERTIFICATE, Place.of(node), text, why,
-        since=expires if left_s <= 0 and is_exact else 0.0,
-        steps=renewal(node, directive, *["--insecure"] * (left_s <= 0)),
-    )  # fmt: skip
+        CRITICAL,
+        CERTIFICATE,
+        Place.of(node),
+        f"The {what} has expired",
+        why,
+        since=since,
+        steps=renewal_steps(node, directive, "--insecure"),
+        variant=f"expired-{directive}",
+    )
 
 
-def failed_handshake(node: NodeSample) -> Finding | None:
-    """The alert for a server that cannot be asked, because one side finds the other's certificate expired."""
-    if "certificate has expired" in node.problem:
-        text = "The server's certificate has expired"
+def expired_in_handshake(node: NodeSample) -> Finding | None:
+    """The finding for a server that cannot be asked, because one side finds the other's certificate expired."""
+    if node.cause is ErrorCause.SERVER_CERTIFICATE_EXPIRED:
+        title = "The server's certificate has expired"
         why = (
             "Clients that verify it cannot connect. If it is valid itself, its CA's certificate has expired."
         )
-        steps = renewal(node, "tls-cert-file", "--insecure")
-    elif "alert certificate expired" in node.problem:
-        text = "This tool's client certificate has expired"
-        why, steps = (
-            "The server refuses it, so its state is unknown.",
-            (Step("Renew the file that --cert names"),),
-        )
+        steps = renewal_steps(node, "tls-cert-file", "--insecure")
+    elif node.cause is ErrorCause.CLIENT_CERTIFICATE_EXPIRED:
+        title = "This tool's client certificate has expired"
+        why = "The server refuses it, so its state is unknown."
+        steps = [Step("Renew the file that --cert names", Task("renew-client-certificate"))]
     else:
         return None
-    return Finding(CRITICAL, CERTIFICATE, Place.of(node), text, why, steps=steps, leads_to=("down",))
+    return Finding(
+        CRITICAL, CERTIFICATE, Place.of(node), title, why, steps=steps, leads_to=("down",), variant=node.cause
+    )
 
 
-def renewal(node: NodeSample, directive: str, *options: str) -> tuple[Step, ...]:
-    command = tool_command("config set", node.address, directive, "FILE", *options)
-    return Step("Replace the files on the server's host"), Step("Load them, with your TLS options", command)
+def renewal_steps(node: NodeSample, directive: str, *options: str) -> list[Step]:
+    return [
+        Step("Replace the files on the server's host", Task("renew-certificate")),
+        Step("Load them", tool_command("config set", node.address, directive, "FILE", *options)),
+    ]

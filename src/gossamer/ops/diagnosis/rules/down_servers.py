@@ -3,121 +3,177 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
-from gossamer.ops.common.client import LOGIN_REFUSED
-from gossamer.ops.common.discovery import OTHER_SERVER
+from gossamer.ops.common.errors import ErrorCause
+from gossamer.ops.diagnosis.actions import Stop, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.outages import outage_of
 from gossamer.ops.diagnosis.rule import sample_rule
-from gossamer.ops.diagnosis.rules.availability import DOWN, LOGIN, refusal_alert, with_cause_of_hang
+from gossamer.ops.diagnosis.rules.availability import (
+    CANNOT_WAIT,
+    DOWN,
+    PAUSED,
+    RUN_DOCTOR_ON_REPLICA,
+    SLOW_ANSWERS,
+)
+from gossamer.ops.diagnosis.rules.refusals import REFUSALS
 from gossamer.ops.diagnosis.rules.replica_links import unreachable
+from gossamer.ops.diagnosis.silences import absence, delay
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.window import Window
-from gossamer.ops.sampling.followed import NOT_CONNECTED
-from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample, Sample
+from gossamer.ops.sampling.samples import PRIMARY, REPLICA, SLOW, NodeSample, Sample
 
 FAILOVER: Final = Kind("failover", "A replica became the primary. This notice stays visible for ten minutes.")
 REMEMBER_S: Final = 600.0  # how long a failover is shown
 
 
+class Impact(NamedTuple):
+    """What the silence of a server means for its system."""
+
+    severity: str
+    role: str  # as the title names it
+    consequence: str = ""
+
+
 @sample_rule(rank=10)
 def down_servers(window: Window) -> Iterator[Finding]:
-    return window.memory(RoleHistory).findings(window)
-
-
-class RoleHistory:
-    def __init__(self) -> None:
-        self.roles: dict[str, str] = {}
-        self.primaries: dict[tuple[str, int], str] = {}  # shard -> its last primary that answered
-        self.events: list[Finding] = []
-        self.present: set[str] = set()  # the addresses of the last sample
-
-    def findings(self, window: Window) -> Iterator[Finding]:
-        self.window, sample = window, window.latest
-        self.notice_failovers(sample)
-        present = {node.address for node in sample.nodes}
-        self.roles = {address: role for address, role in self.roles.items() if address in present}
-        for node in sample.nodes:
-            # A server that this sample has discovered was not asked yet.
-            was_asked = node.problem != NOT_CONNECTED or node.address in self.present or not self.present
-            if was_asked and not node.fields and node.problem != OTHER_SERVER:  # see addresses.py
-                kind = kind_of(node, sample)
-                alert = refusal_alert(node) or unreachable(node, sample) or self.down(node, kind)
-                yield with_outage(with_cause_of_hang(alert, node, window), node, sample)
-        self.present = present
-        self.events = [alert for alert in self.events if sample.at - alert.since < REMEMBER_S]
-
-    def down(self, node: NodeSample, kind: str) -> Finding:
-        if node.problem.startswith(LOGIN_REFUSED):
-            remedy = "Check the user and the password; for tokens that expire, use password-command"
-            shard = self.window.latest.shards[node.system, node.shard]
-            if other := next((each for each in shard if each.fields), None):
-                remedy = (
-                    f"Give {node.address} the users and passwords of {other.address}, which accepts this login, "
-                    "in addition to those that its clients use"
-                )
-            return Finding(
-                CRITICAL, LOGIN, Place.of(node), "The server refuses the monitor's login",
-                f"{node.problem.partition(': ')[2].rstrip('.')}. The server is running; its state is unknown.",
-                steps=(Step(remedy),),
-            )  # fmt: skip
-        if kind == "cluster" and node.role == PRIMARY and not node.slots:
-            return Finding(
-                WARNING, DOWN, Place.of(node), "This server does not answer", f"{node.problem}. It serves no slots."
-            )  # fmt: skip
-        if not kind and len(self.window.latest.systems) > 1:
-            why = f"{node.problem}. No other server names it, so its role is unknown."
-            return Finding(CRITICAL, DOWN, Place.of(node), "This server does not answer", why)
-        primary = self.primaries.get((node.system, node.shard))
-        if node.role == PRIMARY and (
-            primary in (None, node.address) or self.roles.get(primary or "") == REPLICA
-        ):
-            return Finding(
-                CRITICAL, DOWN, Place.of(node), "The primary does not answer",
-                f"{node.problem}. No replica has taken its place: writes to its keys fail.",
-            )  # fmt: skip
-        return Finding(WARNING, DOWN, Place.of(node), f"This {node.role} does not answer", f"{node.problem}.")
-
-    def notice_failovers(self, sample: Sample) -> None:
-        for node in sample.nodes:
-            if not node.fields or node.role not in (PRIMARY, REPLICA):
-                continue
-            quorum = node.status.quorum
-            if node.role == PRIMARY and quorum.is_self_electing and not quorum.is_leading:
-                continue  # a member that has not found its primary yet, or has not won its election
-            shard = (node.system, node.shard)
-            if node.role == PRIMARY:
-                former = self.primaries.get(shard)
-                if former not in (None, node.address) and self.roles.get(node.address) == REPLICA:
-                    text = "Became the primary by a failover"
-                    why = f"It took the place of {former} in shard {node.shard}."
-                    self.events.append(Finding(NOTICE, FAILOVER, Place.of(node), text, why, sample.at))
-                if former is None or REPLICA in (self.roles.get(node.address), self.roles.get(former)):
-                    self.primaries[shard] = node.address
-            self.roles[node.address] = node.role
-
-
-def kind_of(node: NodeSample, sample: Sample) -> str:
-    """The kind of a server's system. Servers that the user listed, without discovery, count as single."""
-    return next((system.kind for system in sample.systems if system.name == node.system), "single")
+    history = window.memory(RoleHistory)
+    history.add(window.latest)
+    for node in window.latest.nodes:
+        was_asked = node.cause is not ErrorCause.NOT_CONNECTED or node.address not in history.discovered
+        is_reported_elsewhere = node.cause is ErrorCause.OTHER_SERVER  # by addresses.py
+        if was_asked and not node.fields and not is_reported_elsewhere:
+            yield silent_server(node, window)
 
 
 @sample_rule(rank=990)
 def failovers(window: Window) -> list[Finding]:
-    return window.memory(RoleHistory).events
+    return window.memory(RoleHistory).failovers
 
 
-def with_outage(alert: Finding, node: NodeSample, sample: Sample) -> Finding:
-    """TRANSITIONAL: pass the values of `outage_of` to the finding when it is built."""
-    if alert.kind != DOWN:
-        return alert
-    outage = outage_of(node, sample)
-    return replace(
-        alert,
+def silent_server(node: NodeSample, window: Window) -> Finding:
+    """The one finding for a server without an answer."""
+    if refusal := REFUSALS.get(node.cause):
+        return refusal(node, window)
+    if replica := unreachable(node, window.latest):
+        return replica
+    if node.address in window.evidence.paused:
+        return paused_server(node)
+    if node.state == SLOW and not node.is_hung:
+        return slow_server(node, window)
+    return down_server(node, window)
+
+
+def paused_server(node: NodeSample) -> Finding:
+    return Finding(
+        CRITICAL,
+        PAUSED,
+        Place.of(node),
+        "All commands are paused",
+        "The server runs, and refuses a malformed request, but holds valid ones back, as after CLIENT PAUSE. "
+        "That includes CLIENT UNPAUSE.",
+        steps=[
+            Step("Stop the tool that has sent it", Task("stop-client", node.address)),
+            Step("Wait for the timeout of the pause", Task("await-pause", node.address)),
+            Step(
+                "Kill the server with its automatic restart off",
+                Stop((node.address,)),
+                loses="the writes that are neither on its disk nor on a replica",
+                condition=CANNOT_WAIT,
+            ),
+            RUN_DOCTOR_ON_REPLICA,
+        ],
+        variant="all",
+    )
+
+
+def slow_server(node: NodeSample, window: Window) -> Finding:
+    explanation = delay(node, window)
+    return Finding(
+        impact_of(node, window).severity,
+        SLOW_ANSWERS,
+        Place.of(node),
+        "The server runs, but answers late",
+        explanation.why,
+        who=explanation.who,
+        steps=explanation.steps,
+    )
+
+
+def down_server(node: NodeSample, window: Window) -> Finding:
+    """The planner adds the steps that start or replace it."""
+    impact, outage = impact_of(node, window), outage_of(node, window.latest)
+    explanation = absence(node, window, impact.consequence)
+    article = "The" if (impact.severity, impact.role) == (CRITICAL, PRIMARY) else "This"
+    return Finding(
+        impact.severity,
+        DOWN,
+        Place.of(node),
+        f"{article} {impact.role} does not answer",
+        explanation.why,
+        who=explanation.who,
+        steps=explanation.steps,
         since=outage.since,
         is_lower_bound=outage.is_lower_bound,
         explains=outage.explains,
-        leads_to=(*alert.leads_to, *outage.leads_to),
+        leads_to=outage.leads_to,
+        variant=impact.role,
     )
+
+
+def impact_of(node: NodeSample, window: Window) -> Impact:
+    topology = topology_of(node, window.latest)
+    if topology == "cluster" and node.role == PRIMARY and not node.slots:
+        return Impact(WARNING, "server", "It serves no slots.")
+    if not topology and len(window.latest.systems) > 1:
+        return Impact(CRITICAL, "server", "No other server names it, so its role is unknown.")
+    if node.role == PRIMARY and not window.memory(RoleHistory).is_replaced(node):
+        return Impact(CRITICAL, PRIMARY, "No replica has taken its place: writes to its keys fail.")
+    return Impact(WARNING, node.role)
+
+
+def topology_of(node: NodeSample, sample: Sample) -> str:
+    """The topology of a server's system. Servers that the user listed, without discovery, count as single."""
+    return next((system.kind for system in sample.systems if system.name == node.system), "single")
+
+
+class RoleHistory:
+    """Remembers the servers' roles, to tell a failover and a primary that has been replaced."""
+
+    def __init__(self) -> None:
+        self.roles: dict[str, str] = {}
+        self.primaries: dict[tuple[str, int], str] = {}  # by shard: its last primary that answered
+        self.failovers: list[Finding] = []
+        self.present: set[str] = set()  # the addresses of the latest sample
+        self.discovered: set[str] = set()  # those that the sample before it lacks, so they were not asked yet
+
+    def add(self, sample: Sample) -> None:
+        for node in sample.nodes:
+            if node.fields and node.role in (PRIMARY, REPLICA):
+                self.note_role(node, sample.at)
+        present = {node.address for node in sample.nodes}
+        self.discovered = present - self.present if self.present else set()
+        self.present = present
+        self.roles = {address: role for address, role in self.roles.items() if address in present}
+        self.failovers = [each for each in self.failovers if sample.at - each.since < REMEMBER_S]
+
+    def note_role(self, node: NodeSample, now: float) -> None:
+        quorum = node.status.quorum
+        if node.role == PRIMARY and quorum.is_self_electing and not quorum.is_leading:
+            return  # a member that has not found its primary yet, or has not won its election
+        if node.role == PRIMARY:
+            shard = (node.system, node.shard)
+            former = self.primaries.get(shard)
+            if former not in (None, node.address) and self.roles.get(node.address) == REPLICA:
+                title = "Became the primary by a failover"
+                why = f"It took the place of {former} in shard {node.shard}."
+                self.failovers.append(Finding(NOTICE, FAILOVER, Place.of(node), title, why, since=now))
+            if former is None or REPLICA in (self.roles.get(node.address), self.roles.get(former)):
+                self.primaries[shard] = node.address
+        self.roles[node.address] = node.role
+
+    def is_replaced(self, primary: NodeSample) -> bool:
+        """Whether another server has become the primary of its shard, and still is."""
+        latest = self.primaries.get((primary.system, primary.shard), primary.address)
+        return latest != primary.address and self.roles.get(latest) != REPLICA

@@ -1,0 +1,124 @@
+"""Divides a log into the runs of server processes, to tell how the earlier ones have ended.
+
+A killed process logs nothing, so the evidence for a crash is a start that no shutdown precedes. Several servers can
+share a file, and in a container every process has the same ID. `server_log.py` knows the messages.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from gossamer.ops.diagnosis import server_log
+from gossamer.ops.diagnosis.server_log import first_group, matching, quotation
+from gossamer.ops.sampling.local_host import LogLine
+
+PREAMBLE_S: Final = 2.0  # a process can log some warnings before its start
+ERRORS_QUOTED: Final = 2  # the last line of a failed start often says only that it ends
+
+
+@dataclass
+class Run:
+    """The lines of one process, the oldest first. The first ones are missing if it has logged much."""
+
+    process_id: str
+    lines: list[LogLine] = field(default_factory=list)
+
+    @property
+    def began_at(self) -> float:
+        return self.lines[0].at
+
+    @property
+    def ended_at(self) -> float:
+        return self.lines[-1].at
+
+    @property
+    def port(self) -> str:
+        """Empty if its line is missing."""
+        lines = matching(server_log.PORT, self.lines)
+        return first_group(server_log.PORT, lines[0]) if lines else ""
+
+    @property
+    def has_shut_down(self) -> bool:
+        return self.has_line(server_log.SHUTDOWN)
+
+    def has_line(self, pattern: str) -> bool:
+        return bool(matching(pattern, self.lines))
+
+    def is_server(self) -> bool:
+        """Whether it is neither a child that saves the data, nor a start that has failed."""
+        own = [line for line in self.lines if not line.is_of_child]
+        if any(
+            matching(pattern, own) for pattern in (server_log.READY, server_log.CRASH, server_log.SHUTDOWN)
+        ):
+            return True
+        if self.has_line(server_log.START) or self.port:
+            return bool(own) and not own[-1].is_warning  # it has ended while it loaded its data
+        return any(not line.is_warning for line in own)
+
+    def start_errors(self) -> str:
+        """The quoted errors if it has failed to start; otherwise empty."""
+        if self.is_server():
+            return ""
+        warnings = [line for line in self.lines if line.is_warning]
+        harmless = matching(server_log.START_ADVICE, warnings)
+        errors = [line for line in warnings if line not in harmless]
+        return " and ".join(map(quotation, errors[-ERRORS_QUOTED:]))
+
+    def crash_quotation(self) -> str:
+        """The first line of its crash report; empty if it has none."""
+        lines = matching(server_log.CRASH, self.lines)
+        return quotation(lines[0]) if lines else ""
+
+    def ending(self) -> str:
+        """A sentence that says how it has ended."""
+        if self.has_shut_down:
+            return "It was shut down."
+        if crash := self.crash_quotation():
+            return f"Its log says {crash}."
+        return "It has logged neither a shutdown nor a crash, as after SIGKILL, the OOM killer or a host failure."
+
+
+def runs_in(lines: Sequence[LogLine]) -> list[Run]:
+    """The runs in the order of their beginnings, from lines with the newest first."""
+    runs: list[Run] = []
+    latest: dict[str, Run] = {}  # by process ID
+    for line in reversed(lines):
+        run = latest.get(line.process_id)
+        if run is None or (matching(server_log.START, [line]) and not is_preamble(run, line)):
+            run = latest[line.process_id] = Run(line.process_id)
+            runs.append(run)
+        run.lines.append(line)
+    return runs
+
+
+def is_preamble(run: Run, start: LogLine) -> bool:
+    return start.at - run.began_at < PREAMBLE_S and not run.has_line(server_log.START)
+
+
+def runs_of_server(lines: Sequence[LogLine], process_id: str, running: Container[str]) -> list[Run]:
+    """The runs of one server, of which the last is that of this process; none if the log cannot tell.
+
+    `running` has the IDs of the processes that exist.
+    """
+    runs = runs_in(lines)
+    present = next((run for run in reversed(runs) if run.process_id == process_id), None)
+    if present is None:
+        return []
+    others = [run for run in runs if run is not present and run.is_server()]
+    concurrent = [
+        run
+        for run in others
+        if run.process_id != process_id and (run.process_id in running or run.ended_at > present.began_at)
+    ]
+    if any(run.port == present.port for run in concurrent):
+        return []  # servers at different addresses share the port and the file
+    if concurrent or any(run.port not in ("", present.port) for run in others):
+        others = [run for run in others if present.port and run.port == present.port]
+    return [*others, present]
+
+
+def last_run(lines: Sequence[LogLine], port: int) -> Run | None:
+    """The last run of the server with this port."""
+    return next((run for run in reversed(runs_in(lines)) if run.port == str(port)), None)

@@ -1,0 +1,202 @@
+"""Explains why a server does not answer, from its samples and from what the doctor has found on its host."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.errors import TIMEOUTS, ErrorCause
+from gossamer.ops.common.targets import parse_address
+from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.evidence import Overload
+from gossamer.ops.diagnosis.logged_runs import last_run
+from gossamer.ops.diagnosis.rules.costly_counts import COSTS
+from gossamer.ops.diagnosis.rules.latency import advice, costliest, culprit
+from gossamer.ops.diagnosis.server_view import RECENT_S, Server, command_text, duration, of_application
+from gossamer.ops.diagnosis.steps import PREVENT, REPAIR, SAVE, VERIFY, Step
+from gossamer.ops.diagnosis.waits import STALL_US, Waits
+from gossamer.ops.diagnosis.window import Window, part_of
+from gossamer.ops.sampling.samples import SLOW, UNKNOWN, NodeSample, Sample
+from gossamer.ops.sampling.slow_log import SlowCommand, slow_commands
+
+COSTLY_S: Final = 2.0  # a command that has taken less in total does not explain the delay
+REQUIRES_TLS: Final = Condition("requires-tls", "If the server requires TLS")
+
+
+@dataclass(frozen=True)
+class Explanation:
+    """The values for the fields of the same names in the finding for a silent server."""
+
+    why: str
+    steps: Sequence[Step] = ()
+    who: str = ""
+
+
+def absence(node: NodeSample, window: Window, consequence: str) -> Explanation:
+    """Explain a server that is reported as down. `consequence` is a sentence about its role, or empty."""
+    why = f"{node.problem}. {consequence}".rstrip()
+    if node.cause is ErrorCause.RESET:
+        steps = [
+            Step("Add --tls", Task("check-tls", node.address), condition=REQUIRES_TLS),
+            Step("Read why in the log of the server, or of any proxy", Task("read-log", node.address)),
+        ]
+        return Explanation(why, steps)
+    if node.cause is ErrorCause.REFUSED:
+        return closed_port(node, window, why)
+    if node.cause not in TIMEOUTS:
+        return Explanation(why)
+    if node.sign_of_life == UNKNOWN:
+        return Explanation(f"{node.problem}. Other servers still have a link to it, so it may be running.")
+    if node.state != SLOW:
+        return Explanation(
+            f"{why} It accepts no connection, so its host is down or a firewall drops the packets."
+        )
+    return delay(node, window)
+
+
+def has_never_answered(node: NodeSample, window: Window) -> bool:
+    """Whether nothing shows that a server has ever run at this address: no answer, and no server that names it."""
+    is_named = any(each.fields for each in window.latest.nodes if each.system == node.system)
+    return not is_named and node.address not in window.last_answers
+
+
+def closed_port(node: NodeSample, window: Window, why: str) -> Explanation:
+    """The host refuses the connection. The server has ended, cannot start, or never listened at this address."""
+    if listeners := window.evidence.other_listeners.get(node.address):
+        return other_address(node, listeners)
+    if run := last_run(window.evidence.stopped_logs.get(node.address, ()), parse_address(node.address).port):
+        ago = f"{duration(max(1, window.latest.at - run.ended_at))} ago"
+        if errors := run.start_errors():
+            step = Step("Remove the cause of the failed start", Task("fix-start", node.address), phase=VERIFY)
+            return Explanation(f"{why} It failed to start {ago}: its log says {errors}.", [step])
+        return Explanation(f"{why} The last line of its log was written {ago}. {run.ending()}")
+    if has_never_answered(node, window):
+        step = Step(
+            f"Check that {node.address} matches the server's bind and port, and that no firewall rejects it",
+            Task("check-address", node.address),
+            phase=VERIFY,
+        )
+        why = (
+            f"{node.problem}. Either the server's bind, its port or a firewall excludes this address, "
+            "or the server is not running."
+        )
+        return Explanation(why, [step])
+    return Explanation(why)
+
+
+def other_address(node: NodeSample, listeners: Sequence[str]) -> Explanation:
+    """A process on this host has the server's port, but not at the address that was asked."""
+    host, elsewhere = parse_address(node.address).host, " and ".join(listeners)
+    steps = [
+        Step(f"Add {host} to the server's bind", Task("fix-bind", node.address), phase=VERIFY),
+        Step(
+            f"Point the clients at {listeners[0]}", Task("point-clients", node.address), is_alternative=True
+        ),
+    ]
+    why = f"{node.problem}. A process listens at {elsewhere}, so the server probably runs with a bind that lacks {host}."
+    return Explanation(why, steps)
+
+
+def delay(node: NodeSample, window: Window) -> Explanation:
+    """Explain a server that accepts connections, but has not answered."""
+    if overload := window.evidence.overloads.get(node.address):
+        return overload_explanation(node, overload)
+    why = f"It accepts connections, so its process exists, but it has not answered for {node.silent_s:.0f} s."
+    if node.cause is ErrorCause.HANDSHAKE_TIMED_OUT:
+        why = f"{node.problem}."
+    who, steps = "", [check_process_step(node)]
+    if answer := window.last_answers.get(node.address):
+        server = server_of(answer)
+        stalls = [each for each in Waits(server).blocking if each.duration_us >= STALL_US]
+        if suspects := costliest(recent_commands(server, stalls)):
+            who, steps = f"probably {culprit(suspects)}", [advice(server, suspects[0].command)[0]]
+    if node.is_hung:  # these precede the steps that replace it, because it may only be overloaded
+        steps = [*reduce_load_steps(node, SAVE), check_process_step(node, SAVE)]
+    return Explanation(why, steps, who)
+
+
+def overload_explanation(node: NodeSample, overload: Overload) -> Explanation:
+    """Explain a slow server that the doctor has seen at work."""
+    sign = "Its process is computing" if overload.is_computing else "It has answered during this run"
+    why = f"{sign}, but requests wait for many seconds. A restart would lose what is only in its memory."
+    suspects = [f"connections: {overload.connection_holders}"] if overload.connection_holders else []
+    steps = reduce_load_steps(node)
+    costly = costly_command(server_of(overload.answer)) if overload.answer else None
+    if costly is None:
+        return Explanation(why, [*steps, check_process_step(node)], "; ".join(suspects))
+    why = f"{why} {costly.why}"
+    if costly.logged:
+        return Explanation(why, [*steps, costly.step], culprit(costly.logged))
+    who = "; ".join([f"probably {costly.command}", *suspects])
+    return Explanation(why, [*steps, check_process_step(node), costly.step], who)
+
+
+@dataclass(frozen=True)
+class CostlyCommand:
+    command: str
+    why: str
+    step: Step
+    logged: Sequence[SlowCommand]  # its recent entries in the slow log
+
+
+def costly_command(server: Server) -> CostlyCommand | None:
+    """Find the command that overloads a server. One answer has no rates, so the slow log or the totals decide."""
+    totals_us = {
+        name.removeprefix("cmdstat_"): part_of(text, "usec")
+        for name, text in server.node.fields.items()
+        if name.startswith("cmdstat_")
+    }
+    names = {
+        command_text(name): name for name in of_application(totals_us) if totals_us[name] >= COSTLY_S * 1e6
+    }
+    if not names:
+        return None
+    recent = recent_commands(server, slow_commands(server.node) or [])
+    logged = costliest([each for each in recent if each.command in names])
+    name = names[logged[0].command] if logged else max(names.values(), key=totals_us.__getitem__)
+    command = command_text(name)
+    why = f"In total, {number_of(server.total(name), 'call')} of {command} took {duration(totals_us[name] / 1e6)}."
+    repair = advice(server, command)[0].text
+    for cost in COSTS:
+        if name in cost.commands.split() and not cost.needs and server.number(cost.name) >= cost.least:
+            why += f" {cost.name} is {server.number(cost.name):.0f}. {cost.reason}."
+            repair = str(cost.repair)
+    return CostlyCommand(
+        command, why, Step(repair, Task("fix-client", server.node.address), phase=PREVENT), logged
+    )
+
+
+def server_of(answer: NodeSample) -> Server:
+    """A view of one answer that is not in the window."""
+    window = Window()
+    window.add(Sample(answer.at, nodes=[answer]))
+    return Server(window, answer)
+
+
+def recent_commands(server: Server, entries: Sequence[SlowCommand]) -> list[SlowCommand]:
+    return [each for each in entries if server.our_time(each.at) > server.node.at - RECENT_S]
+
+
+def check_process_step(node: NodeSample, phase: int = REPAIR) -> Step:
+    text = (
+        f"Check on its host whether the process of {node.address} is stopped, swaps, or runs a long command"
+    )
+    return Step(text, Task("check-process", node.address), phase=phase)
+
+
+def reduce_load_steps(node: NodeSample, phase: int = REPAIR) -> list[Step]:
+    address = node.address
+    return [
+        Step(
+            f"Stop the busiest clients of {address}, or cut them off with a firewall",
+            Task("stop-busiest-clients", address),
+            phase=phase,
+        ),
+        Step(
+            f"Let {address} finish the requests that it has received",
+            Task("await-requests", address),
+            phase=phase,
+        ),
+    ]
