@@ -66,7 +66,7 @@ def test_the_log_shows_a_disconnection_that_the_server_does_not_count():
 
 def test_plain_text_on_the_tls_port_is_told_from_health_checks():
     start = "Error accepting a client connection: error:0A00010B:SSL routines::"
-    assert "plain text" in logged({}, start + "wrong version number").why
+    assert "plain text" in logged({}, start + "wrong version number").remedy()
     assert not logged({}, start + "unexpected eof while reading")
 
 
@@ -74,7 +74,8 @@ def test_plain_text_on_the_tls_port_is_told_from_health_checks():
 def test_only_the_lines_of_the_process_and_its_children_count(zone_s):
     stamp = time.strftime("%d %b %Y %H:%M:%S.000", time.gmtime(START + zone_s))
     tail = "".join(f"{who} {stamp} # {who}\n" for who in ("4:C", "3:M", "8:C", "7:M"))
-    assert local_host.lines_in(tail, "7", START - 0.004) == [(START, "7:M"), (START, "8:C")]
+    lines = local_host.own_lines(local_host.lines_in(tail, START - 0.004), "7")
+    assert [(line.at, line.text) for line in lines] == [(START, "7:M"), (START, "8:C")]
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
@@ -87,7 +88,7 @@ def test_a_process_counts_only_if_it_listens_at_the_address(tmp_path):
             ours = node(
                 f"127.0.0.1:{port}", process_id=os.getpid(), **settings({"logfile": tmp_path / "pipe"})
             )
-            assert local_host.log_of(ours, local_host.process_of(ours, sockets)) == []
+            assert local_host.facts_of(ours, local_host.process_of(ours, sockets)).whole_log == []
             assert f"1 from 127.0.0.1 (process {os.getpid()}," in local_host.connection_holders(ours, sockets)
             assert not local_host.process_of(node(f"b:{port}", process_id=os.getpid()), sockets)
             assert not local_host.process_of(node(ours.address, process_id=0), sockets)

@@ -6,8 +6,9 @@ import pytest
 
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import parse_address
-from gossamer.ops.diagnosis.finding import Finding
-from gossamer.ops.doctor.overload import SlowServer, with_costly_command
+from gossamer.ops.diagnosis.evidence import Overload
+from gossamer.ops.diagnosis.silences import overload_explanation
+from gossamer.ops.doctor.overload import SlowServer
 from gossamer.ops.sampling import local_host
 from gossamer.ops.sampling.client_list import digest
 from gossamer.ops.sampling.key_survey import Surveyor
@@ -33,17 +34,19 @@ def test_a_server_that_computes_is_waited_for_and_not_stopped(monkeypatch, seed,
         steps = run.json()["plans"][0]["steps"]
         assert not any(step["loses"] for step in steps)
         if seed == 0:
-            assert run.status == 3 and "busiest clients" in steps[0]["text"]
+            assert run.status == 3 and steps[0]["action"]["task"] == "stop-busiest-clients"
 
 
 def test_one_answer_names_the_costly_command():
-    late = Finding("critical", "slow-answers", "a:1", "", "")
+    def explained(**fields):
+        return overload_explanation(node(), Overload(answer=node(**fields)))
+
     totals = {"cmdstat_publish": "calls=9,usec=9000000", "cmdstat_lrem": "calls=5,usec=5000000"}
-    found = with_costly_command(late, node(**totals, pubsub_patterns=30_000))
-    assert found.who == "probably PUBLISH" and "30000" in found.why and "patterns" in found.remedy()
+    found = explained(**totals, pubsub_patterns=30_000)
+    assert found.who == "probably PUBLISH" and "30000" in found.why and "patterns" in found.steps[-1].text
     log = json.dumps([[1, node().at, 20_000, "LREM", "jobs", "c:9", ""]])
-    assert with_costly_command(late, node(**totals, probe_slow_log=log)).who == "LREM on jobs from c:9"
-    assert with_costly_command(late, node(cmdstat_get="calls=5,usec=50")) == late
+    assert explained(**totals, probe_slow_log=log).who == "LREM on jobs from c:9"
+    assert explained(cmdstat_get="calls=5,usec=50") == overload_explanation(node(), Overload())
 
 
 @pytest.mark.parametrize(

@@ -13,9 +13,6 @@ from support.tools.scenes import GOSSAMER, MB, REDIS, VALKEY, Catalogue, Scene
 
 pytestmark = pytest.mark.peers
 INCIDENTS = Catalogue()
-IT_HAS_NOT_WRITTEN = dict.fromkeys(
-    ("If that is refused", "If it never ends", "If you have killed it"), lambda: None
-)
 LARGE = b"x" * MB
 
 
@@ -131,9 +128,7 @@ def a_script_never_ends(scene):
     """https://github.com/taskforcesh/bullmq/issues/265"""
     scene.set(busy_reply_threshold=1)
     scene.client().send("EVAL", "while true do end", 0)
-    return scene.incident(
-        lambda: scene.gets("BUSY", "GET", "k"), "busy-script", "EVAL", by_hand=IT_HAS_NOT_WRITTEN
-    )
+    return scene.incident(lambda: scene.gets("BUSY", "GET", "k"), "busy-script", "EVAL")
 
 
 @INCIDENTS.on()
@@ -144,9 +139,7 @@ def a_function_never_ends(scene):
         "FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() while true do end end)"
     )
     scene.client().send("FCALL", "f", 0)
-    return scene.incident(
-        lambda: scene.gets("BUSY", "GET", "k"), "busy-script", "FCALL", by_hand=IT_HAS_NOT_WRITTEN
-    )
+    return scene.incident(lambda: scene.gets("BUSY", "GET", "k"), "busy-script", "FCALL")
 
 
 @INCIDENTS.on(REDIS, VALKEY)
@@ -156,7 +149,7 @@ def the_data_is_being_loaded(scene):
     scene.client().send("DEBUG", "RELOAD")
     return scene.incident(
         lambda: scene.gets("LOADING", "GET", "k"), "loading", "LOADING",
-        by_hand={"Wait": lambda: scene.set(key_load_delay=0), "in its log": scene.server.log_tail},
+        by_hand=("await-loading", lambda: scene.set(key_load_delay=0)),
     )  # fmt: skip
 
 
@@ -189,7 +182,7 @@ def a_leak_has_used_up_maxclients(scene):
         lambda: is_turned_away(scene),
         "rejected",
         "maxclients",
-        by_hand={"restart the client": restart, "still open": lambda: scene.set(maxclients=100)},
+        by_hand={"restart-client": restart, "raise-maxclients": lambda: scene.set(maxclients=100)},
     )
 
 

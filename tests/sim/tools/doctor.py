@@ -172,9 +172,7 @@ class DoctorsOperator(Operator):
 
     def task(self, task, server):
         """A repair of the host or the network. No client causes a simulated fault."""
-        if task != "stop-busiest-clients" and not task.startswith(
-            "Stop the busiest"
-        ):  # TRANSITIONAL: the second
+        if task not in ("stop-busiest-clients", "await-requests", "check-address"):
             self.scenario.injector.wait_until_over()
 
     def run_doctor(self):

@@ -107,16 +107,19 @@ def runs_of_server(lines: Sequence[LogLine], process_id: str, running: Container
     if present is None:
         return []
     others = [run for run in runs if run is not present and run.is_server()]
-    concurrent = [
-        run
-        for run in others
-        if run.process_id != process_id and (run.process_id in running or run.ended_at > present.began_at)
-    ]
-    if any(run.port == present.port for run in concurrent):
+    concurrent_ports = {run.port for run in others if are_concurrent(run, present, running)}
+    if present.port in concurrent_ports:
         return []  # servers at different addresses share the port and the file
-    if concurrent or any(run.port not in ("", present.port) for run in others):
+    is_shared = concurrent_ports or {run.port for run in others} - {"", present.port}
+    if is_shared:
         others = [run for run in others if present.port and run.port == present.port]
     return [*others, present]
+
+
+def are_concurrent(other: Run, present: Run, running: Container[str]) -> bool:
+    if other.process_id == present.process_id:
+        return False
+    return other.process_id in running or other.ended_at > present.began_at
 
 
 def last_run(lines: Sequence[LogLine], port: int) -> Run | None:

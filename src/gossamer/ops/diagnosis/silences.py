@@ -95,7 +95,7 @@ def other_address(node: NodeSample, listeners: Sequence[str]) -> Explanation:
             f"Point the clients at {listeners[0]}", Task("point-clients", node.address), is_alternative=True
         ),
     ]
-    why = f"{node.problem}. A process listens at {elsewhere}, so the server probably runs with a bind that lacks {host}."
+    why = f"{node.problem}. A process listens at {elsewhere}, so the server probably runs, and its bind lacks {host}."
     return Explanation(why, steps)
 
 

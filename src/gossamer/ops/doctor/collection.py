@@ -41,6 +41,7 @@ from gossamer.ops.sampling.followed import FollowedSystem
 from gossamer.ops.sampling.local_host import (
     HostFacts,
     LogLine,
+    Socket,
     configured_log,
     connection_holders,
     facts_of,
@@ -152,36 +153,57 @@ def patient_sample(monitor: Monitor, paused: dict[str, bool], overloads: Overloa
 def watch(monitor: Monitor, twins: TwinSearch, interval_s: float, overloads: OverloadWatch) -> Collection:
     """Take the samples. The time that is spent waiting for a server that hangs counts towards the interval."""
     paused: dict[str, bool] = {}
-    first = patient_sample(monitor, paused, overloads)
-    for _ in range(SLOT_ATTEMPTS):
-        if first.nodes and all(node.cause is ErrorCause.FULL for node in first.nodes):
-            runtime.sleep(SLOT_PAUSE_S)
-            first = patient_sample(monitor, paused, overloads)
+    first = first_sample(monitor, paused, overloads)
     samples = [first]
     answered_at = max((node.at for node in first.nodes if node.fields), default=0.0)
-    began = runtime.monotonic() - (max(0.0, runtime.unix_time() - answered_at) if answered_at else 0)
-    step_s = interval_s / (PAUSES * LOOKS)
-    for number in range(PAUSES if answered_at or any(each.reached_at for each in first.systems) else 0):
-        monitor.time_round_trips(interval_s / PAUSES / 2)
-        looks_until = runtime.monotonic() + STEP_S
-        for look in range(LOOKS):
-            if runtime.monotonic() < looks_until:
-                twins.look()
-            pause(began + (number * LOOKS + look + 1) * step_s - runtime.monotonic())
+    waited_s = max(0.0, runtime.unix_time() - answered_at) if answered_at else 0
+    began, pause_s = runtime.monotonic() - waited_s, interval_s / PAUSES
+    is_reachable = answered_at or any(each.reached_at for each in first.systems)
+    for number in range(PAUSES if is_reachable else 0):
+        monitor.time_round_trips(pause_s / 2)
+        look_for_twins(twins, began + number * pause_s, pause_s)
         sample = patient_sample(monitor, paused, overloads)
         if number == PAUSES - 1:
             monitor.wait_for(awaited(sample, paused))  # the next steps need their connections
             add_surveys(monitor, first, sample)
         samples.append(sample)
-    evidence, last = Evidence(is_collected=True), samples[-1]
-    evidence.overloads = overloads.overloads(last)
-    evidence.paused = [node.address for node in last.nodes if paused.get(node.address) and not node.fields]
-    earlier = {node.address: node for node in first.nodes if node.fields}
+    last = samples[-1]
+    evidence = Evidence(
+        is_collected=True,
+        written_bytes=write_rates(first, last),
+        paused=[node.address for node in last.nodes if paused.get(node.address) and not node.fields],
+        overloads=overloads.overloads(last),
+    )
+    return Collection(samples, evidence)
+
+
+def first_sample(monitor: Monitor, paused: dict[str, bool], overloads: OverloadWatch) -> Sample:
+    """Take a sample, and a few more while all servers are at maxclients."""
+    sample = patient_sample(monitor, paused, overloads)
+    for _ in range(SLOT_ATTEMPTS):
+        if sample.nodes and all(node.cause is ErrorCause.FULL for node in sample.nodes):
+            runtime.sleep(SLOT_PAUSE_S)
+            sample = patient_sample(monitor, paused, overloads)
+    return sample
+
+
+def look_for_twins(twins: TwinSearch, began: float, pause_s: float) -> None:
+    """Spread the looks over the pause between two samples."""
+    looks_until = runtime.monotonic() + STEP_S
+    for look in range(LOOKS):
+        if runtime.monotonic() < looks_until:
+            twins.look()
+        pause(began + (look + 1) * pause_s / LOOKS - runtime.monotonic())
+
+
+def write_rates(first: Sample, last: Sample) -> dict[str, float]:
+    """The bytes per second by which each server's replication stream has grown."""
+    rates, earlier = {}, {node.address: node for node in first.nodes if node.fields}
     for node in last.nodes:
         if (before := earlier.get(node.address)) is not None and node.fields and node.at > before.at:
             if (written := node.growth_since(before, "master_repl_offset")) is not None:
-                evidence.written_bytes[node.address] = max(0.0, written) / (node.at - before.at)
-    return Collection(samples, evidence)
+                rates[node.address] = max(0.0, written) / (node.at - before.at)
+    return rates
 
 
 def in_time(
@@ -203,7 +225,7 @@ def in_time(
 
 
 def inspect_servers(monitor: Monitor, sample: Sample, evidence: Evidence, connect: Connect) -> set[str]:
-    """Returns the cluster nodes that have search indexes."""
+    """Ask each server for its settings and users. Returns the cluster nodes that have search indexes."""
     nodes = {node.address: node for node in sample.nodes}
     in_clusters = monitor.cluster_addresses()
     steps: dict[str, Callable[[], Inspection]] = {
@@ -217,20 +239,24 @@ def inspect_servers(monitor: Monitor, sample: Sample, evidence: Evidence, connec
     )
     inspections = in_time(monitor, evidence, "the settings and the users", steps, limit_s)
     for address, found in inspections.items():
-        if found.settings is not None:
-            evidence.settings[address] = found.settings
-        if found.users is not None:
-            evidence.users[address] = found.users
-        if found.open_slots is not None:
-            evidence.open_slots[address] = found.open_slots
-        evidence.files |= found.files
-        if found.is_open:
-            evidence.passwordless.append(address)
-        if found.refuses_config:
-            evidence.without_config.append(address)
-        if found.is_open is None:
-            evidence.unanswered.append((address, "access without a password"))
+        add_inspection(evidence, address, found)
     return {address for address, found in inspections.items() if found.has_shared_indexes}
+
+
+def add_inspection(evidence: Evidence, address: str, found: Inspection) -> None:
+    if found.settings is not None:
+        evidence.settings[address] = found.settings
+    if found.users is not None:
+        evidence.users[address] = found.users
+    if found.open_slots is not None:
+        evidence.open_slots[address] = found.open_slots
+    evidence.files |= found.files
+    if found.is_open:
+        evidence.passwordless.append(address)
+    if found.refuses_config:
+        evidence.without_config.append(address)
+    if found.is_open is None:
+        evidence.unanswered.append((address, "access without a password"))
 
 
 def inspect(link: MonitorLink, node: NodeSample, is_in_cluster: bool, connect: Connect) -> Inspection:
@@ -263,7 +289,7 @@ def inspect(link: MonitorLink, node: NodeSample, is_in_cluster: bool, connect: C
 
 
 def is_paused(link: MonitorLink) -> bool:
-    """A paused server refuses a malformed request at once, and holds a valid one back. A hung one answers neither."""
+    """Tell a paused server from a hung one: it refuses a malformed request at once, and holds a valid one back."""
     if link.access.via:  # a tunnel opens with a valid request
         return False
     with (
@@ -325,51 +351,70 @@ def read_sites(monitor: Monitor, sample: Sample, evidence: Evidence, are_expecte
     members = {each.name: [n for n in sample.nodes if n.system == each.name] for each in monitor.systems}
     for system in monitor.systems:
         nodes, target = members[system.name], system.target
-        users = [line for node in nodes for line in evidence.users.get(node.address, [])]
         primary = first_primary(system, nodes)
         listed = evidence.users.get(str(primary))
         may_run = partial(may_use_all_keys, listed or [], target.access.user or "default")
-        is_site = has_copying_client(nodes) or any(
-            is_own(line.removeprefix("user ").partition(" ")[0]) for line in users
-        )
+        is_site = is_standby_site(nodes, evidence)
         if are_expected or (is_site and (not listed or may_run("hgetall"))):
             steps[system.name] = partial(read, target, None)
         elif is_site:
             store(nodes, {REFUSAL + STANDBY.name: "use the user that `gossamer acl doctor --standby` prints"})
-        elif primary and (
-            may_run("memory|usage") and may_run("hgetall") if listed else is_default_user(target)
-        ):
+        elif primary and may_look_for_site(target, listed):
             steps[system.name] = partial(read, target, primary)
     for name, fields in in_time(monitor, evidence, STANDBY.subject, steps, SITE_S).items():
         store(members[name], fields)
 
 
+def is_standby_site(nodes: list[NodeSample], evidence: Evidence) -> bool:
+    """Whether a system has a client or a user of `gossamer standby`."""
+    users = [line for node in nodes for line in evidence.users.get(node.address, [])]
+    return has_copying_client(nodes) or any(
+        is_own(line.removeprefix("user ").partition(" ")[0]) for line in users
+    )
+
+
+def may_look_for_site(target: Target, users: list[str] | None) -> bool:
+    """Whether our user can look for the state of `gossamer standby` without being denied."""
+    if not users:
+        return is_default_user(target)
+    user = target.access.user or "default"
+    return may_use_all_keys(users, user, "memory|usage") and may_use_all_keys(users, user, "hgetall")
+
+
 def read_host(monitor: Monitor, collection: Collection) -> None:
     """Add to the evidence what this host knows about the servers that run, or should run, on it."""
-    evidence, sample = collection.evidence, collection.samples[-1]
+    evidence = collection.evidence
     ports = {str(address): address.port for address, link in monitor.links.items() if not link.access.via}
-    nodes = [node for node in sample.nodes if ports.get(node.address)]
+    nodes = [node for node in collection.samples[-1].nodes if ports.get(node.address)]
     sockets = sockets_at(set(ports.values()))
-    steps: dict[str, Callable[[], HostFacts]] = {
-        node.address: partial(facts_of, node, process)
-        for node in nodes
-        if (process := process_of(node, sockets))
-    }
-    evidence.hosts = in_time(monitor, evidence, "the log", steps) if steps else {}
-    known_systems = {node.system for each in collection.samples for node in each.nodes if node.fields}
-    stopped: dict[str, Callable[[], list[LogLine]]] = {}
+    steps: dict[str, Callable[[], HostFacts]] = {}
     for node in nodes:
-        if node.cause is ErrorCause.FULL:
+        if process := process_of(node, sockets):
+            steps[node.address] = partial(facts_of, node, process)
+        elif node.cause is ErrorCause.FULL:
             evidence.connection_holders[node.address] = connection_holders(node, sockets)
             if limit := reached_file_limit(node, sockets):
                 evidence.file_limits[node.address] = limit
-        elif node.cause is ErrorCause.REFUSED:
-            # If another server names the address, a listener elsewhere is more likely to be a different one.
-            if node.system not in known_systems and (listeners := other_listeners(node, sockets, ports)):
-                evidence.other_listeners[node.address], node.sign_of_life = listeners, UNKNOWN
-            elif path := configured_log(node):
-                stopped[node.address] = partial(read_log, path)
-    evidence.stopped_logs = in_time(monitor, evidence, "the log", stopped) if stopped else {}
+    evidence.hosts = in_time(monitor, evidence, "the log", steps) if steps else {}
+    read_closed_ports(
+        monitor, collection, [node for node in nodes if node.cause is ErrorCause.REFUSED], sockets
+    )
+
+
+def read_closed_ports(
+    monitor: Monitor, collection: Collection, nodes: list[NodeSample], sockets: list[Socket]
+) -> None:
+    """Find out whether the servers that refuse connections listen at another address, or else read their logs."""
+    evidence, known = collection.evidence, set(map(str, monitor.links))
+    # If a server has answered for an address, a listener elsewhere is more likely to be a different one.
+    answering = {node.system for sample in collection.samples for node in sample.nodes if node.fields}
+    steps: dict[str, Callable[[], list[LogLine]]] = {}
+    for node in nodes:
+        if node.system not in answering and (listeners := other_listeners(node, sockets, known)):
+            evidence.other_listeners[node.address], node.sign_of_life = listeners, UNKNOWN
+        elif path := configured_log(node):
+            steps[node.address] = partial(read_log, path)
+    evidence.stopped_logs = in_time(monitor, evidence, "the log", steps) if steps else {}
 
 
 def unless_refused(users: Mapping[str, list[str]], connect: Connect) -> Connect:
