@@ -103,16 +103,16 @@ def runs_of_server(lines: Sequence[LogLine], process_id: str, running: Container
     `running` has the IDs of the processes that exist.
     """
     runs = runs_in(lines)
-    present = next((run for run in reversed(runs) if run.process_id == process_id), None)
+    present = {run.process_id: run for run in runs}.get(process_id)
     if present is None:
         return []
     others = [run for run in runs if run is not present and run.is_server()]
     concurrent_ports = {run.port for run in others if are_concurrent(run, present, running)}
-    if present.port in concurrent_ports:
-        return []  # servers at different addresses share the port and the file
     is_shared = concurrent_ports or {run.port for run in others} - {"", present.port}
+    if present.port in concurrent_ports or (is_shared and not present.port):
+        return []  # the port does not tell this server from the others
     if is_shared:
-        others = [run for run in others if present.port and run.port == present.port]
+        others = [run for run in others if run.port == present.port]
     return [*others, present]
 
 
