@@ -16,7 +16,7 @@ from gossamer.cli.signals import event_on
 from gossamer.cli.stat import port
 from gossamer.cli.subcommand import Json, Subcommand, Writes
 from gossamer.cli.values import not_empty, number
-from gossamer.ops.admin import failover
+from gossamer.ops.admin.failover.runner import FAILOVER_COMMANDS
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.key_names import pattern_in
@@ -159,7 +159,7 @@ OPTIONS: Final = (
     flag(
         "--allow-actions",
         help="allow changes: edit, rename, delete, restore, writes in the console, failovers",
-        needs=f"{WRITE_COMMANDS} @write watch multi exec publish {failover.COMMANDS} {FIND_SENTINELS}",
+        needs=f"{WRITE_COMMANDS} @write watch multi exec publish {FAILOVER_COMMANDS} {FIND_SENTINELS}",
     ),
     Option(
         "--backup",

@@ -1,4 +1,4 @@
-"""Declares `gossamer failover`. The work is done in `ops/admin/failover.py`."""
+"""Declares `gossamer failover`. The work is done in `ops/admin/failover/`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from gossamer.cli.connection import DISCOVERY, TARGET_HELP, node_address, target
 from gossamer.cli.options import Arguments, Means, Option, UsageError, flag
 from gossamer.cli.session import WAIT, session_of
 from gossamer.cli.subcommand import Subcommand, Writes
-from gossamer.ops.admin.failover import COMMANDS, FailoverRequest, run_failover
+from gossamer.ops.admin.failover.plan import FailoverRequest
+from gossamer.ops.admin.failover.runner import FAILOVER_COMMANDS, run_failover
 
 
 def failover(arguments: Arguments) -> int:
@@ -55,7 +56,7 @@ SUBCOMMANDS: Final = (
         ["gossamer failover @orders --to 10.0.0.2:6379", "gossamer failover 10.0.0.1:7000 --step-down --yes"],
         if_interrupted="The roles may have changed. `gossamer doctor` shows them; if the failover is unfinished, "
         "run the same command again.",
-        needs=f"{DISCOVERY} {COMMANDS}",
+        needs=f"{DISCOVERY} {FAILOVER_COMMANDS}",
         details="Works with plain replication, group-members, Sentinel and Cluster. The other replicas follow the new "
         "primary.",
     ),

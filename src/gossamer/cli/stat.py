@@ -25,7 +25,7 @@ from gossamer.cli.options import Arguments, Means, Option, UsageError, flag
 from gossamer.cli.runner import run
 from gossamer.cli.subcommand import Json, Subcommand, Writes
 from gossamer.cli.values import DECIMAL, DURATION_PART, duration_s, number
-from gossamer.ops.admin import failover
+from gossamer.ops.admin.failover.runner import FAILOVER_COMMANDS
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.libraries import needs_library
 from gossamer.ops.common.targets import TargetError, is_port, port_hint
@@ -290,7 +290,7 @@ OPTIONS: Final = (
         help="allow failovers and the tracking of hot keys from the screen and the page",
         not_with="--replay",
         harmless=True,
-        needs=failover.COMMANDS,
+        needs=FAILOVER_COMMANDS,
     ),
     Option("--es", metavar="URL", help="not supported: scrape /metrics, or use --csv", overridable=True),
     flag("--version", help="print the version"),

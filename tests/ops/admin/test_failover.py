@@ -1,6 +1,7 @@
 """`gossamer failover` in special situations, and the advice to use it. The sweep has the ordinary ones."""
 
 import json
+import re
 
 import pytest
 
@@ -346,3 +347,18 @@ def test_a_refused_switch_to_quorum_is_removed_from_the_primarys_file():
         primary.restart()
         assert system.wait_until_ok().call("SET", "key", 1) == b"OK"
         assert {each.value("CONFIG", "GET", "durability")[1] for each in system.servers} == {b"async"}
+
+
+@pytest.mark.slow
+def test_the_advice_to_force_a_failover_works_as_printed_on_servers_with_a_password(tmp_path):
+    password_file = tmp_path / "password"
+    password_file.write_text("secret")
+    with KitWorld() as world:
+        primary, *replicas = Replicated(world, 2).servers
+        primary.kill()
+        for replica in replicas:
+            replica.value("CONFIG", "SET", "masterauth", "secret", "requirepass", "secret")
+        world.sleep(1)
+        refusal = world.run(f"failover {replicas[0]},{replicas[1]} --password-file {password_file}")
+        (advice,) = re.findall(r"`gossamer ([^`]+)`", refusal.text)
+        assert "follows it" in world.succeed(advice, "yes\n").text

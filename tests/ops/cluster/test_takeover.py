@@ -56,7 +56,7 @@ def test_a_delay_beyond_the_time_limit_is_reported_without_an_attempt(is_dead, m
         if is_dead:
             old.crash()
         with monkeypatch.context() as patch:  # as if other shards could vote
-            patch.setattr("gossamer.ops.admin.failover.lacks_voters", lambda *_: False)
+            patch.setattr("gossamer.ops.admin.failover.cluster.lacks_voters", lambda *_: False)
             assert "too recent" in fails("failover", heir, "--to", heir, "--yes", *["--force"] * is_dead)
         assert (do(heir, "ROLE")[0], pauses_of(old)) == (b"slave", 1)
         if is_dead:  # without any voter there is no election to wait for

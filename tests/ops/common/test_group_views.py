@@ -4,7 +4,9 @@ from contextlib import AbstractContextManager
 
 import pytest
 
-from gossamer.ops.admin import failover, quorum
+from gossamer.ops.admin import quorum
+from gossamer.ops.admin.failover.plan import FailoverRequest
+from gossamer.ops.admin.failover.runner import run_failover
 from gossamer.ops.common import membership, runtime
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.discovery import discover
@@ -95,5 +97,5 @@ def test_a_primary_that_only_this_host_cannot_resolve_is_not_given_up(capsys, tm
 def test_failover_knows_the_seed_by_its_listed_name(tmp_path):
     target, connect = network([member("a")], b=[member("b")], c=[member("c")])
     session = Session(SessionOptions(target.seeds, journal=str(tmp_path)), connect)
-    assert failover.run_failover(session, target, failover.FailoverRequest(to=Address("a", 1))) == 0
+    assert run_failover(session, target, FailoverRequest(to=Address("a", 1))) == 0
     assert session.document["primary"] == f"{HERE}:1"

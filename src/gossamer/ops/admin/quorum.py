@@ -12,7 +12,8 @@ from dataclasses import asdict
 from typing import Final
 
 from gossamer.config.group import MEMBERS_MIN
-from gossamer.ops.admin.failover import agreed, declined, save_role
+from gossamer.ops.admin.confirmation import confirm_plan, unconfirmed_status
+from gossamer.ops.admin.failover.roles import save_role
 from gossamer.ops.admin.group_members import (
     GROUP_MEMBERS,
     GROUP_NAME,
@@ -218,8 +219,8 @@ def run_add(session: Session, target: Target, address: Address) -> int:
         if address not in listed:
             listed.append(address)
         server = connect_member(session, target, opened, primary.server, address)
-        if not agreed(session, f"{address} joins; group-members becomes {','.join(map(str, listed))}"):
-            return declined(session)
+        if not confirm_plan(session, f"{address} joins; group-members becomes {','.join(map(str, listed))}"):
+            return unconfirmed_status(session)
         # After an interrupted run, it would forward the change to a primary that may not list it yet.
         if server.settings(GROUP_NAME).get(GROUP_NAME) != primary.status.group_name:
             server.call("CONFIG", "SET", GROUP_NAME, primary.status.group_name)
@@ -256,8 +257,8 @@ def run_remove(session: Session, target: Target, name: str) -> int:
         is_listed = any(is_at(each, name) for server in opened.servers for each in quorum_of(server).listed())
         if not named and listed and (begun or is_listed):
             # It never joined, a forced group left it behind, or an earlier run was killed.
-            if not agreed(session, f"{name} is no member, and is removed from group-members"):
-                return declined(session)
+            if not confirm_plan(session, f"{name} is no member, and is removed from group-members"):
+                return unconfirmed_status(session)
             journal.write({"address": begun or name})
             set_list(session, opened, kept)
             journal.end()
@@ -284,11 +285,11 @@ def run_remove(session: Session, target: Target, name: str) -> int:
         if left < MEMBERS_MIN:
             step = "run `gossamer quorum add`" if listed else "start another replica"
             raise Stop(f"[ERR] Three members must remain: {step} first.")
-        if not agreed(
+        if not confirm_plan(
             session,
             f"{primary.server} removes {member.address}; {number_of(left, 'member remains', 'members remain')}",
         ):
-            return declined(session)
+            return unconfirmed_status(session)
         journal.write({"address": member.address})
         primary.server.call("REPLCONF", "QUORUM", "REMOVE", member.member_id)
         offset = quorum_of(primary.server).position[1]
@@ -326,8 +327,8 @@ def run_force(session: Session, target: Target) -> int:
             if group.best().status.group and not group.best().status.is_serving and not group.has_majority()
         ]
         if forced and not groups:
-            if not agreed(session, f"An earlier run has founded the quorum of {forced.best().server}"):
-                return declined(session)
+            if not confirm_plan(session, f"An earlier run has founded the quorum of {forced.best().server}"):
+                return unconfirmed_status(session)
             finish_force(session, forced, forced.best().server, is_cluster)
             journal.end()
             return 0
@@ -397,8 +398,8 @@ def force_group(session: Session, group: QuorumGroup, is_cluster: bool, journal:
         + f"Acknowledged writes after that are LOST. Only these members can have any: {', '.join(missing)}."
     )
     session.print_line("*** They must stay down: if they still run, they go on accepting writes.")
-    if not agreed(session, f"{survivor} founds a new quorum with that log"):
-        return declined(session)
+    if not confirm_plan(session, f"{survivor} founds a new quorum with that log"):
+        return unconfirmed_status(session)
     holder = str(group.best().server)
     if journal.read().get("holder") != holder:  # or the next run would not recognize an earlier run's group
         journal.write({"group": longest.group, "holder": holder})

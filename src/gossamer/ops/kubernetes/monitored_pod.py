@@ -10,7 +10,8 @@ import io
 import threading
 from typing import Final
 
-from gossamer.ops.admin.failover import FailoverRequest, run_failover
+from gossamer.ops.admin.failover.plan import FailoverRequest
+from gossamer.ops.admin.failover.runner import run_failover
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Unreachable

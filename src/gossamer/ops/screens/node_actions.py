@@ -13,7 +13,8 @@ import time
 from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.admin.failover import FailoverRequest, run_failover
+from gossamer.ops.admin.failover.plan import FailoverRequest
+from gossamer.ops.admin.failover.runner import run_failover
 from gossamer.ops.common import runtime
 from gossamer.ops.common.advice import CommandPrinter, connection_words
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of

@@ -5,12 +5,11 @@ Must not know which replica is the best (`successor.py`), or what the user has a
 
 from __future__ import annotations
 
-import errno
-import os
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Literal
 
 from gossamer.ops.common.client import Refused, Unreachable, Word, text_of
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.inquiries import ServerInfo
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.server_work import await_small_lag
@@ -24,7 +23,10 @@ GRACE_S: Final = 1.0  # for a server to notice that its FAILOVER has timed out
 
 
 def promote_alone(replica: ServerInfo) -> None:
-    """Outside a cluster, and without the primary. Unless a quorum has them, the writes that it lacks are lost."""
+    """Promote a replica outside a cluster, without its primary.
+
+    Unless a quorum has them, the writes that it lacks are lost.
+    """
     replica.call("REPLICAOF", "NO", "ONE")
 
 
@@ -39,12 +41,12 @@ def call_extended(server: ServerInfo, words: Sequence[Word], extended: Sequence[
 
 
 def address_for_peers(server: InspectedServer) -> Address:
-    """A group's member may be known to the others by an address that does not lead to it from here."""
+    """The address by which the other servers reach it. That of a group's member may not lead to it from here."""
     return status_of(server, "replication").quorum.own_address or server.address
 
 
 def hand_over_directly(session: Session, primary: InspectedServer, successor: InspectedServer) -> None:
-    """FAILOVER: the primary pauses writes until the successor has them all, and then follows it. Raises Stop."""
+    """Send FAILOVER: the primary pauses writes until the successor has them all, and then follows it. Raises Stop."""
     await_small_lag(session, primary, successor)
     address, wait_s = address_for_peers(successor), session.options.wait_s
     words: list[Word] = ["FAILOVER", "TO", address.host, address.port, "TIMEOUT", int(wait_s * 1000)]
@@ -61,11 +63,15 @@ def hand_over_directly(session: Session, primary: InspectedServer, successor: In
 
 
 def has_stopped(session: Session, address: Address, access: Access) -> bool:
-    """Only a refused connection shows that. A server that is silent may be slow, or in another part of the network."""
+    """Whether a server is known to have stopped. Only a refused direct connection shows that.
+
+    A server that is silent may be slow, or in another part of the network.
+    """
     try:
         session.connect(address, access.without_login()).close()
     except Unreachable as error:
-        return error.reason == os.strerror(errno.ECONNREFUSED)
+        is_direct = bool(address.path) or not access.via
+        return is_direct and error.cause is ErrorCause.REFUSED
     return False
 
 
@@ -100,7 +106,7 @@ def force_quorum(session: Session, survivor: InspectedServer) -> str:
 
 
 def promote_in_cluster(replica: ServerInfo, mode: Literal["", "FORCE", "TAKEOVER"] = "") -> None:
-    """Begin one attempt; `ops/cluster/takeover.py` repeats it until all nodes agree. Raises Refused.
+    """Begin one attempt to promote a replica. Raises Refused. `ops/cluster/takeover.py` repeats it until all agree.
 
     By default, the primary pauses writes until the replica has them all, and the other primaries vote. FORCE does
     without the primary. TAKEOVER also does without the votes, and is complete when this returns.

@@ -38,6 +38,7 @@ PriorityChanges = Mapping[Address, tuple[int, int]]  # a replica's own priority,
 
 
 def primary_by(sentinel: Connection, name: str) -> Address:
+    """The primary according to this Sentinel. Raises Stop."""
     reply = sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
     if not isinstance(reply, list):
         raise Stop(f"[ERR] {sentinel.address} does not monitor {name}.")
@@ -45,6 +46,7 @@ def primary_by(sentinel: Connection, name: str) -> Address:
 
 
 def monitored_primary(opened: OpenSystem, address: Address) -> InspectedServer:
+    """The Sentinels' primary, if it can hand over. Raises Stop."""
     primary = opened.find(address)
     if primary is None or status_of(primary).guard == "outdated":
         problem = "is outdated (safe-start-guard)" if primary else "does not answer"
@@ -54,8 +56,8 @@ def monitored_primary(opened: OpenSystem, address: Address) -> InspectedServer:
     return primary
 
 
-def preferring(successor: Address, priorities: Mapping[Address, int]) -> PriorityChanges:
-    """The changes that make Sentinels choose it. No replica gets 0, so automatic failover still works."""
+def changes_to_prefer(successor: Address, priorities: Mapping[Address, int]) -> PriorityChanges:
+    """The changes that make Sentinels choose the successor. No replica gets 0, so automatic failover still works."""
     own = priorities[successor]
     rivals = {address: value for address, value in priorities.items() if value and address != successor}
     if own and all(value > own for value in rivals.values()):
@@ -64,7 +66,7 @@ def preferring(successor: Address, priorities: Mapping[Address, int]) -> Priorit
 
 
 class SentinelPromotion:
-    """The target's seeds are Sentinels; the first one performs the failover."""
+    """The requests of one failover. The target's seeds are Sentinels; the first one performs it."""
 
     def __init__(self, session: Session, target: Target) -> None:
         self.session = session
@@ -112,14 +114,17 @@ class SentinelPromotion:
             raise Stop(f"[ERR] {self.sentinel} has not read the replicas' priorities in time (--wait).")
 
     def restore_priority(self, address: Address, own: int, temporary: int) -> None:
-        """A priority that someone else has set since is kept."""
+        """Give a replica its own priority back, unless someone else has set another one since."""
         with suppress(Refused):  # the user may lack permission for CONFIG GET
             reply = self.on(address, lambda server: server.call("CONFIG", "GET", "replica-priority"))
             if any(text_of(value) not in (str(own), str(temporary)) for value in as_list(reply)[1:]):
                 return
 
         def set_and_save(server: Connection) -> None:
-            """Repeated as a whole: a restart in between loads the temporary priority, which a Sentinel has saved."""
+            """Set and save the priority.
+
+            This is repeated as a whole: a restart in between loads the temporary one, which a Sentinel has saved.
+            """
             server.call("CONFIG", "SET", "replica-priority", own)
             with suppress(Refused):  # then the temporary priority cannot be in the file either
                 server.call("CONFIG", "REWRITE")
@@ -129,7 +134,7 @@ class SentinelPromotion:
     # -- the failover ---------------------------------------------------------------------------------------
 
     def replace(self, old: Address) -> Address:
-        """Returns the new primary. Raises Stop, Refused and Unreachable."""
+        """Replace a running primary. Returns the new one. Raises Stop, Refused and Unreachable."""
         new = retry_refused(
             partial(self.attempt, old), lambda error: error.code() in NOT_YET, self.wait_s, RETRY_S
         )
@@ -138,7 +143,7 @@ class SentinelPromotion:
         return new
 
     def replace_dead(self, old: Address, successor: Address) -> Address:
-        """Returns the new primary. It needs no majority of the Sentinels. Raises Stop, Refused and Unreachable.
+        """Replace a dead primary, even without a majority. Returns the new one. Raises Stop, Refused and Unreachable.
 
         The successor is promoted first. A Sentinel then accepts it even if its link was down for too long, or it
         denies the Sentinel's commands. Unlike SENTINEL REMOVE and MONITOR, the failover keeps the Sentinels' options,
@@ -182,6 +187,7 @@ class SentinelPromotion:
         )
 
     def attempt(self, old: Address) -> Address:
+        """Pause the primary, and request one failover. Returns the primary afterwards."""
         if (current := self.primary()) != old:
             return current
         with open_system(self.target, self.session.connect) as opened:
@@ -215,11 +221,15 @@ class SentinelPromotion:
             linked = [each for each, status in statuses if status.is_in_sync]
             if linked and (not ranks or min(ranks)[1]):
                 return linked
-        which = "The preferred replica of {} is not" if linked else "No replica of {} is"
-        raise Stop(f"[ERR] {which.format(primary)} in sync: nothing has changed.")
+        if linked:
+            raise Stop(f"[ERR] The preferred replica of {primary} is not in sync: nothing has changed.")
+        raise Stop(f"[ERR] No replica of {primary} is in sync: nothing has changed.")
 
     def request(self, old: Address, deadline_s: float) -> None:
-        """`deadline_s`: the last moment at which a failover can begin, and still end during the pause."""
+        """Send SENTINEL FAILOVER, unless `old` is replaced already.
+
+        `deadline_s` is the last moment at which a failover can begin, and still end during the pause.
+        """
         with self.session.connect(self.sentinel, self.target.access) as sentinel:
             fields, view = info_of(sentinel, "server"), read_sentinel(sentinel, self.name)
             if primary_by(sentinel, self.name) != old:

@@ -3,7 +3,9 @@
 import re
 from copy import copy
 
-from gossamer.ops.admin import failover, named_servers
+from gossamer.ops.admin import named_servers
+from gossamer.ops.admin.failover import interrupted
+from gossamer.ops.admin.failover.journal import FailoverJournal
 from gossamer.ops.topology import sentinel_promotion, successor
 from gossamer.ops.topology.sentinel_promotion import SentinelPromotion
 from gossamer.server.cluster.restart import Restart
@@ -399,8 +401,8 @@ MUTANTS = [
     ),
     Mutant(
         "failover leaves the roles of an interrupted run unsaved",
-        edit(failover.FailoverJournal, "read", "self.file.read()", "{}")
-        + edit(failover, "finish_without_journal", "not has_been_promoted(primary)", "True"),
+        edit(FailoverJournal, "read", "self.file.read()", "{}")
+        + [(interrupted, "has_been_promoted", lambda _: lambda primary: False)],
         Case("failover", ("kill-tool-after@s0 FAILOVER#1",)),
         "unhealthy",
     ),

@@ -15,7 +15,7 @@ def has_sentinels(server: ServerInfo) -> bool:
 
 
 def is_watched(server: ServerInfo) -> bool:
-    """`has_sentinels`, but False if the server does not tell."""
+    """Whether a Sentinel is known to be connected; False if the server does not tell."""
     with unless_denied():
         return has_sentinels(server)
     return False

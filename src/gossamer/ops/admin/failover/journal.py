@@ -20,19 +20,20 @@ from gossamer.ops.topology.successor import candidate_of, lacks_writes
 
 @dataclass(frozen=True)
 class Attempt:
+    """A failover that a run has begun."""
+
     history: str | None  # the replication ID before the failover, or the ID of a quorum
     primary: Address
     successor: Address
-    followers: list[Address] = field(
-        default_factory=list
-    )  # without Sentinels: the successor's future replicas
+    # Without Sentinels: the successor's future replicas.
+    followers: list[Address] = field(default_factory=list)
     priorities: PriorityChanges = field(default_factory=dict)
     run_ids: list[str] = field(default_factory=list)  # a server forgets `history` after two more promotions
     # The successor's new replication ID, and its last offset of `history`. At a restart, it forgets that link.
     promotion: tuple[str, int] = ("", 0)
 
     def concerns(self, status: ReplicationStatus) -> bool:
-        """False for another system at the same addresses."""
+        """Whether a server belongs to the system of this failover, and not to another one at the same addresses."""
         if status.info.run_id in self.run_ids or self.promotion[0] in status.history_ids:
             return True
         return bool(self.history) and self.history in (*status.history_ids, status.quorum.group)
@@ -51,7 +52,7 @@ class FailoverJournal:
         self.end = self.file.end
 
     def read(self) -> Attempt | None:
-        """None if there is no journal, or it is damaged."""
+        """The failover of an interrupted run; None if there is no journal, or it is damaged."""
         content: dict[str, Any] = self.file.read()
         try:
             primary, successor, *followers = map(parse_address, content["servers"])
@@ -81,6 +82,7 @@ class FailoverJournal:
         )
 
     def record_promotion(self, successor: InspectedServer) -> None:
+        """Record where the successor's new replication history branches off."""
         attempt, copy = self.read(), successor.info("replication").history()
         if attempt and copy.previous_id == attempt.history:
             self.write(replace(attempt, promotion=(copy.replication_id, copy.previous_offset)))
