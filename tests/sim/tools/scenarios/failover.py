@@ -139,6 +139,10 @@ class Failover(Administration):
         for _ in range(ROUNDS_OF_ADVICE - 1 if self.injector.down and type(self.system) is Replicated else 0):
             super().recover()
 
+    def advice_in(self, run):
+        """Without `quorum force`, which is for a majority that is gone for good. Here every server returns."""
+        return [words for words in super().advice_in(run) if words[:2] != ["quorum", "force"]]
+
     def check_choice(self, sock, data):
         if self.marked and "--to" not in sock.process.words and sock.process.words[0] == "failover":
             is_told = sock.server is self.marked and re.search(rb"\nONE\r|CLUSTER\r\n\$8\r\nFAILOVER", data)
