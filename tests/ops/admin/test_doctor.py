@@ -68,12 +68,30 @@ def test_only_a_server_that_always_forks_needs_room_for_a_second_copy(method):
     assert ("no-room-to-fork" in found) == (method == "fork")
 
 
+@pytest.mark.parametrize(("method", "needs_room"), [("auto", False), ("fork", True), (None, True)])
+def test_a_memory_limit_leaves_room_for_a_fork_only_if_the_server_needs_it(method, needs_room):
+    settings = {"bgsave-default-method": method} if method else {}
+    found = findings(node("a:1", PRIMARY, maxmemory=0), settings=settings)
+    assert ("fork" in found["no-maxmemory"].remedy()) == needs_room
+
+
+@pytest.mark.parametrize("config_file", ["", "/etc/redis.conf"])
+def test_a_risk_of_all_servers_has_one_command_that_also_works_without_a_file(config_file):
+    nodes = node("a:1", PRIMARY, config_file="/etc/redis.conf"), node("b:1", REPLICA, config_file=config_file)
+    found = findings(*nodes, is_open=True)["no-password"]
+    command = 'gossamer config set a:1 masterauth "${NEW_PASSWORD:?}" requirepass "${NEW_PASSWORD:?}"'
+    assert found.where == "a:1, b:1"
+    assert found.steps[0].command.line() == command + ("" if config_file else " --allow-unsaved")
+    assert ("command line" in found.remedy()) == (not config_file)
+
+
 def test_a_backlog_is_measured_in_seconds() -> None:
     pair = node("a:1", PRIMARY), node("b:1", REPLICA)
     assert "short-backlog" not in findings(*pair, written_bytes=1 * MB)
     found = findings(*pair, written_bytes=8 * MB)["short-backlog"]
-    assert found.text == "The backlog lasts 8 s" and "maxmemory (100.0 MiB) has no room" in found.remedy()
-    for limit, advice in ((0, "2400mb` lasts 5 min"), (4000 * MB, "1000mb` lasts 2 min")):
+    assert found.text == "The backlog lasts 8 s" and "maxmemory (100.0 MiB) has no room" in found.why
+    for limit, minutes, size in ((0, 5, "2400mb"), (4000 * MB, 2, "1000mb")):
+        advice = f"last {minutes} min: `gossamer config set a:1 repl-backlog-size {size}`"
         roomy = node("a:1", PRIMARY, maxmemory=limit)
         assert advice in findings(roomy, pair[1], written_bytes=8 * MB)["short-backlog"].remedy()
 
@@ -115,7 +133,7 @@ def on_nodes(machines: str, members: int = 0) -> dict[str, Finding]:
     sample = Sample(1.0, [SystemSample("s", "sentinel")], nodes)
     return {
         each.kind: each
-        for each in examine(Collection([sample], Evidence(settings))).findings
+        for each in examine(Collection([sample], Evidence(settings=settings))).findings
         if "same-host" in each.kind
     }
 

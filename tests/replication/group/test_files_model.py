@@ -14,6 +14,7 @@ from gossamer.ops.admin.group_files import member_files
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.targets import Address
+from gossamer.ops.diagnosis.finding import Place
 from gossamer.ops.diagnosis.rules.group_file_risks import file_findings
 from support.systems.group_files import CLOSED, GroupWithFiles
 
@@ -194,7 +195,8 @@ class Run:
             server = InspectedServer(
                 DiscoveredNode(address), SimpleNamespace(call=node.execute, address=address)
             )
-            text = " ".join(each.text for each in file_findings(member_files([server])))
+            found = file_findings(Place("group"), member_files([server])[str(server)], str(server))
+            text = " ".join(each.text for each in found)
             differing = [key for key in KEYS if file[key] != group[key]]
             assert [key for key in KEYS if key in text] == differing and bool(text) == bool(differing), text
 

@@ -58,9 +58,12 @@ class Risk:
         share = f"All {self.total}" if self.is_total() else f"{len(self.lost)} of the {self.total}"
         return f"{share} {what} are on {'the node ' if first.is_pod else ''}{first.machine}: {names}."
 
+    def server_to_move(self) -> Place:
+        """The server that should leave the machine. It is never the first, whatever the order of the others."""
+        return max(self.lost[1:], key=lambda place: place.name)
+
     def remedy(self) -> str:
-        """It spares the first, and does not depend on the order of the others."""
-        last = max(self.lost[1:], key=lambda place: place.name)
+        last = self.server_to_move()
         if last.is_pod:
             return f"Once another node has room for it, delete the pod {last.name}."
         return f"Move {last.name} to another host."

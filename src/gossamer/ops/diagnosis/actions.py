@@ -74,6 +74,30 @@ class EditConfiguration(Action):
 
 
 @dataclass(frozen=True)
+class Upgrade(Action):
+    """Replace the release of the finding's servers, so that it matches the others."""
+
+    name = "upgrade"
+
+
+@dataclass(frozen=True)
+class MoveServer(Action):
+    """Run a server on another machine. A pod is named by its name."""
+
+    name = "move-server"
+    server: str
+
+
+@dataclass(frozen=True)
+class DeleteFiles(Action):
+    """Delete files that belong to a server."""
+
+    name = "delete-files"
+    server: str
+    files: str  # a path, or a pattern within its data directory
+
+
+@dataclass(frozen=True)
 class AwaitFailover(Action):
     """Wait until another server has replaced this primary."""
 

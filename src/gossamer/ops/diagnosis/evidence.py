@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any
 
 from gossamer.ops.admin.group_files import MemberFiles
 from gossamer.ops.admin.replication_login import StaleLogin
+from gossamer.ops.common.membership import NotAMember
 from gossamer.ops.common.reports import Report
 from gossamer.ops.common.targets import Address
-from gossamer.ops.diagnosis.legacy_risk import Risk
 from gossamer.ops.sampling.local_host import FileLimit, HostFacts, LogLine
 from gossamer.ops.sampling.samples import NodeSample
 
@@ -21,6 +20,15 @@ class Overload:
     is_computing: bool = False
     connection_holders: str = ""
     answer: NodeSample | None = None  # to a single pipeline
+
+
+@dataclass(frozen=True)
+class Twins:
+    """Different processes with one ID: cluster nodes, or Sentinels."""
+
+    identifier: str
+    addresses: tuple[Address, ...]
+    are_sentinels: bool
 
 
 @dataclass
@@ -38,7 +46,8 @@ class Evidence:
     stale_logins: list[StaleLogin] = field(default_factory=list)
     unable_to_search: list[Address] = field(default_factory=list)  # other shards refuse their login
     files: dict[str, MemberFiles] = field(default_factory=dict)  # of a group's members
-    twins: list[Risk] = field(default_factory=list)  # TRANSITIONAL: becomes values for a rule
+    twins: list[Twins] = field(default_factory=list)
+    outsiders: list[NotAMember] = field(default_factory=list)  # targets that their own system does not know
 
     paused: list[str] = field(default_factory=list)  # servers that run, but hold all commands back
     overloads: dict[str, Overload] = field(default_factory=dict)  # of the slow servers that are at work
@@ -54,6 +63,3 @@ class Evidence:
     undiscovered: dict[str, Exception] = field(default_factory=dict)
     # A server or a system that has not answered in time, and what it was asked for.
     unanswered: list[tuple[str, str]] = field(default_factory=list)
-
-    sample: Any = None  # TRANSITIONAL: for the legacy risks
-    findings: Any = None  # TRANSITIONAL: for the legacy risks

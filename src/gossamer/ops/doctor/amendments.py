@@ -8,10 +8,7 @@ from typing import Final
 
 from gossamer.ops.diagnosis.finding import Finding, Kind, Place
 from gossamer.ops.diagnosis.rules.limit_risks import limit_risks, with_user_state
-from gossamer.ops.diagnosis.rules.server_risks import server_risks
-from gossamer.ops.diagnosis.rules.system_risks import system_risks
 from gossamer.ops.diagnosis.steps import PROMOTE, Step
-from gossamer.ops.diagnosis.unsaved_settings import adapted_risk
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.samples import SENTINEL
 
@@ -39,17 +36,11 @@ def with_failed_start(step: Step) -> Step:
 
 
 def legacy_risks(window: Window) -> list[Finding]:
-    evidence = window.evidence
     nodes = [node for node in window.latest.nodes if node.fields and node.role != SENTINEL]
-    discovered = [node for node in nodes if node.system not in evidence.undiscovered]
-    evidence.sample, evidence.findings = window.latest, window.findings
-    risks = [*server_risks(nodes, evidence), *system_risks(discovered, evidence)]
-
-    risks += limit_risks(nodes, window)
 
     systems = {node.address: node.system for node in window.latest.nodes}
     found = []
-    for risk in (adapted_risk(each, nodes) for each in risks):
+    for risk in limit_risks(nodes, window):
         servers = tuple(risk.where.split(", "))
         place = Place(systems.get(servers[0], servers[0]), servers)
         steps = [Step(risk.remedy.removesuffix("."))]

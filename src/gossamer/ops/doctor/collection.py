@@ -13,10 +13,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final, TypeVar
 
-from gossamer.ops.admin.group_files import (
-    MemberFiles,
-    member_files,
-)
+from gossamer.ops.admin.group_files import MemberFiles, member_files
 from gossamer.ops.admin.replication_login import refused_by_shards, stale_logins
 from gossamer.ops.common import runtime
 from gossamer.ops.common.channel import TUNNEL_TIMEOUT_S
@@ -332,11 +329,12 @@ def check_systems(
         return found
 
     steps: dict[str, Callable[[], Evidence]] = {each.name: partial(check, each) for each in monitor.systems}
-    steps["all systems"] = lambda: Evidence(twins=list(twins.findings()))
+    steps["all systems"] = lambda: Evidence(twins=list(twins.confirmed_twins()))
     for found in in_time(monitor, evidence, "masterauth, or twins", steps).values():
         evidence.stale_logins += found.stale_logins
         evidence.unable_to_search += found.unable_to_search
         evidence.twins += found.twins
+    evidence.outsiders += monitor.copies
 
 
 def read_sites(monitor: Monitor, sample: Sample, evidence: Evidence, are_expected: bool) -> None:

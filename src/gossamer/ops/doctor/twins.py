@@ -1,4 +1,4 @@
-"""`gossamer doctor`: finds twins, two running cluster nodes or Sentinels with one ID, and targets that are copies.
+"""`gossamer doctor`: finds twins, two running cluster nodes or Sentinels with one ID.
 
 Redis's protocols take a copy for its original at a new address, so the others list the ID now at one address and now at
 the other. An ID that was seen at several addresses counts only if different processes answer there with it.
@@ -15,36 +15,17 @@ from gossamer.ops.common.client import Connection, Refused, Unreachable, address
 from gossamer.ops.common.discovery import Connect, as_list, parse_nodes
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.system_nodes import ConnectedServer
-from gossamer.ops.common.targets import Access, Address
-from gossamer.ops.diagnosis.finding import CRITICAL
-from gossamer.ops.diagnosis.legacy_risk import Risk
+from gossamer.ops.common.targets import Access, Address, Target
+from gossamer.ops.diagnosis.evidence import Twins
 from gossamer.ops.sampling.monitor import Monitor
 
-TWIN: Final = "twin"
 WITNESSES: Final = 5  # the servers of a system whose views are read repeatedly
 CLUSTER_NODE: Final = "cluster node"
 SENTINEL: Final = "Sentinel"
-EFFECTS: Final = {
-    CLUSTER_NODE: "The others switch between them: writes go to either, and replicas can load the copy's data.",
-    SENTINEL: "They count as one but vote separately, and the copy can reconfigure the original's replicas.",
-}
-REMEDIES: Final = {
-    CLUSTER_NODE: "Save the data of both, because each may have writes that the other lacks. Stop the copy, delete its "
-    "nodes.conf, and check the shard with `gossamer compare`.",
-    SENTINEL: "Stop the copy, and delete its lines `sentinel myid`, `sentinel known-*` and `sentinel *-epoch`.",
-}
-COPY_REMEDY: Final = (
-    "If it runs on a copy, stop it. For a new group, run `gossamer quorum clone DIR` and change the addresses; for "
-    "a new cluster node, delete its nodes.conf. If it is a member that has moved, list its address on the others."
-)
-UNPLACED_REMEDY: Final = (
-    "Check that its entry in group-members leads to it from the other members: the name, its bind and the firewall. "
-    "Before release 0.7.0, the entry must also lead to it from its own host. If it runs on a copy, stop it."
-)
 
 
 class TwinSearch:
-    """Call `look` at several moments, then `findings`."""
+    """Call `look` at several moments, then `confirmed_twins`."""
 
     def __init__(self, monitor: Monitor, connect: Connect) -> None:
         self.monitor = monitor
@@ -53,6 +34,7 @@ class TwinSearch:
         self.has_asked_seeds = False
 
     def look(self) -> None:
+        """Note the addresses at which each ID is listed at this moment."""
         for system in self.monitor.systems:
             kind = CLUSTER_NODE if system.kind == "cluster" else SENTINEL
             access = system.target.access
@@ -63,17 +45,18 @@ class TwinSearch:
             for connection, listed in zip(witnesses, in_parallel(ask, witnesses, access), strict=True):
                 for identifier, address in listed:
                     self.seen.setdefault((kind, identifier), {})[address] = connection.access
-            # The user may have named the copy, which the others do not list at this moment.
-            seeds = [
-                seed
-                for seed in (system.target.seeds if addresses and not self.has_asked_seeds else ())
-                if seed not in self.monitor.links or self.monitor.links[seed].connection is not None
-            ]
-            identities = in_parallel(partial(self.identity_at, access=access, kind=kind), seeds, access)
-            for seed, identity in zip(seeds, identities, strict=True):
-                if identity:
-                    self.seen.setdefault((kind, identity[0]), {})[seed] = access
+            if addresses and not self.has_asked_seeds:
+                self.ask_seeds(system.target, kind)
         self.has_asked_seeds = True
+
+    def ask_seeds(self, target: Target, kind: str) -> None:
+        """Note the IDs of the servers that the user has named. One may be the copy, which the others do not list."""
+        links, access = self.monitor.links, target.access
+        seeds = [seed for seed in target.seeds if seed not in links or links[seed].connection is not None]
+        identities = in_parallel(partial(self.identity_at, access=access, kind=kind), seeds, access)
+        for seed, identity in zip(seeds, identities, strict=True):
+            if identity:
+                self.seen.setdefault((kind, identity[0]), {})[seed] = access
 
     def identity_at(self, address: Address, access: Access, kind: str) -> tuple[str, str] | None:
         """The ID and the run ID, which differs for each process."""
@@ -84,18 +67,8 @@ class TwinSearch:
                 return own_id(connection, kind), run_id
         return None
 
-    def findings(self) -> Iterator[Risk]:
-        for copy in self.monitor.copies:
-            if not copy.is_copy:
-                yield Risk(
-                    CRITICAL, "quorum-isolated", str(copy.address), "This server has not found its place in its group",
-                    f"The tools do not go on to that group, because {copy.evidence}.", UNPLACED_REMEDY,
-                )  # fmt: skip
-                continue
-            yield Risk(
-                CRITICAL, TWIN, str(copy.address), "This server is no member of the system whose addresses it has",
-                f"The tools do not go on to that system, because {copy.evidence}.", COPY_REMEDY,
-            )  # fmt: skip
+    def confirmed_twins(self) -> Iterator[Twins]:
+        """Ask the addresses that were seen with one ID, and yield those at which different processes have it."""
         for (kind, identifier), addresses in self.seen.items():
             processes: dict[str, Address] = {}
             for address, access in addresses.items() if len(addresses) > 1 else ():
@@ -103,11 +76,7 @@ class TwinSearch:
                 if identity is not None and identity[0] == identifier:
                     processes.setdefault(identity[1], address)
             if len(processes) > 1:
-                yield Risk(
-                    CRITICAL, TWIN, ", ".join(map(str, sorted(processes.values()))),
-                    f"A {kind} runs on a copy of another's files", f"Both have the ID {identifier}. {EFFECTS[kind]}",
-                    REMEDIES[kind],
-                )  # fmt: skip
+                yield Twins(identifier, tuple(sorted(processes.values())), are_sentinels=kind == SENTINEL)
 
 
 def own_id(connection: Connection, kind: str) -> str:

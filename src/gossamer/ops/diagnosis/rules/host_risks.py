@@ -1,18 +1,22 @@
-"""The rules of `gossamer doctor` for servers that share a machine.
+"""The risks of servers that share a machine.
 
 A pod announces its Kubernetes node. For any other server, the host in its address stands for the machine.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
-from gossamer.ops.cluster.host_loss import ELECTION_REMEDY, NODE_NAME, Place, election_risks, place_in, risks
-from gossamer.ops.common.reports import NO_SETTINGS, Report
+from gossamer.ops.cluster import host_loss
+from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.targets import parse_address
-from gossamer.ops.diagnosis.finding import WARNING, Kind
-from gossamer.ops.diagnosis.legacy_risk import Risk
+from gossamer.ops.diagnosis.actions import Condition, MoveServer
+from gossamer.ops.diagnosis.finding import WARNING, Finding, Kind, Place
+from gossamer.ops.diagnosis.risks import entry_server, reported_settings, system_risk
+from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.diagnosis.system_view import SystemWindow
+from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample
 
 SAME_HOST: Final = Kind("same-host", "A primary and all its replicas are on one machine.")
@@ -24,49 +28,75 @@ PRIMARIES_SAME_HOST: Final = Kind(
 )
 
 
-def place_of(node: NodeSample, settings: Mapping[str, Report]) -> Place:
-    announced = place_in(settings.get(node.address, NO_SETTINGS).get(NODE_NAME) or "")
-    return announced if announced.machine else Place(node.address, parse_address(node.address).host)
+def location_of(window: Window, node: NodeSample) -> host_loss.Place:
+    announced = host_loss.place_in(reported_settings(window, node).get(host_loss.NODE_NAME) or "")
+    return announced if announced.machine else host_loss.Place(node.address, parse_address(node.address).host)
 
 
-def shared_hosts(
-    primary: NodeSample, replicas: Sequence[NodeSample], settings: Mapping[str, Report]
-) -> Iterator[Risk]:
+def shared_hosts(window: Window, primary: NodeSample, replicas: Sequence[NodeSample]) -> Iterator[Finding]:
     """Find a machine that has all copies of a shard, or so many members of its quorum that the rest is no majority."""
     nodes = [primary, *replicas]
-    places = [place_of(node, settings) for node in nodes]
-    for risk in risks(places, needs_majority=False):
-        yield Risk(
-            WARNING, "same-host", primary.address, "All replicas are on their primary's host",
-            f"{risk.describe('servers')} If it fails, all copies of these keys are lost.", risk.remedy(),
-        )  # fmt: skip
+    locations = [location_of(window, node) for node in nodes]
+    for risk in host_loss.risks(locations, needs_majority=False):
+        yield Finding(
+            WARNING,
+            SAME_HOST,
+            Place.of(primary),
+            "All replicas are on their primary's host",
+            f"{risk.describe('servers')} If it fails, all copies of these keys are lost.",
+            steps=[move_step(risk)],
+        )
     pods = {
-        node.status.quorum.member_id: place for node, place in zip(nodes, places, strict=True) if place.is_pod
+        node.status.quorum.member_id: location
+        for node, location in zip(nodes, locations, strict=True)
+        if location.is_pod
     }
     status = primary.status.quorum
     members = [
-        pods.get(member.member_id) or Place(member.address, member.address.rpartition(":")[0])
+        pods.get(member.member_id) or host_loss.Place(member.address, member.address.rpartition(":")[0])
         for member in sorted(status.members, key=lambda member: member.member_id != status.member_id)
     ]
-    for risk in risks(members, needs_majority=True):
-        if not risk.is_total() or len({place.machine for place in places}) > 1:  # else it is `same-host`
-            yield Risk(
-                WARNING, "quorum-same-host", primary.address, "The failure of one host stops writes",
-                risk.describe("members"), risk.remedy(),
-            )  # fmt: skip
+    for risk in host_loss.risks(members, needs_majority=True):
+        if not risk.is_total() or len({each.machine for each in locations}) > 1:  # else it is `same-host`
+            yield Finding(
+                WARNING,
+                QUORUM_SAME_HOST,
+                Place.of(primary),
+                "The failure of one host stops writes",
+                risk.describe("members"),
+                steps=[move_step(risk)],
+            )
 
 
-def crowded_primaries(nodes: Sequence[NodeSample], settings: Mapping[str, Report]) -> Iterator[Risk]:
+def move_step(risk: host_loss.Risk) -> Step:
+    moved = risk.server_to_move()
+    if moved.is_pod:
+        condition = Condition("node-has-room", "Once another node has room for it")
+        return Step(f"Delete the pod {moved.name}", MoveServer(moved.name), condition=condition)
+    return Step(f"Move {moved.name} to another host", MoveServer(moved.name))
+
+
+@system_risk(rank=81)
+def crowded_primaries(system: SystemWindow) -> Iterator[Finding]:
     """Find a machine that has so many of a cluster's primaries that the others cannot elect replacements."""
-    for system in dict.fromkeys(node.system for node in nodes):
-        own = [node for node in nodes if node.system == system]
-        shards = [
-            [primary, *(node for node in own if node.shard == primary.shard and node.role == REPLICA)]
-            for primary in own
-            if primary.role == PRIMARY and primary.slots
-        ]
-        for risk in election_risks([[place_of(node, settings) for node in shard] for shard in shards]):
-            yield Risk(
-                WARNING, "primaries-same-host", system, "No failover follows the failure of one host",
-                risk.describe("primaries"), ELECTION_REMEDY,
-            )  # fmt: skip
+    shards = [
+        [primary, *(node for node in system.servers if node.shard == primary.shard and node.role == REPLICA)]
+        for primary in system.servers
+        if primary.role == PRIMARY and primary.slots
+    ]
+    locations = [[location_of(system.window, node) for node in shard] for shard in shards]
+    for risk in host_loss.election_risks(locations):
+        why = risk.describe("primaries")
+        if risk.lost[0].is_pod:
+            why += " The chart's agent spreads them by itself."
+        command = tool_command(
+            "failover", entry_server(system.window, system.name).address, "--to", "REPLICA"
+        )
+        yield Finding(
+            WARNING,
+            PRIMARIES_SAME_HOST,
+            system.place(),
+            "No failover follows the failure of one host",
+            why,
+            steps=[Step("Fail one of them over to a replica elsewhere", command)],
+        )

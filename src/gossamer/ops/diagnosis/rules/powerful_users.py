@@ -1,15 +1,18 @@
-"""The doctor's check for restricted users who can make others send a password to an address of their choice."""
+"""The risk of restricted users who can make others send a password to an address of their choice."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator
 from typing import Final
 
 from gossamer.base.peers import restricts_hellos
-from gossamer.ops.common.reports import NO_SETTINGS, Report
 from gossamer.ops.diagnosis.acl_users import restricted_users
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Kind
-from gossamer.ops.diagnosis.legacy_risk import Risk
+from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
+from gossamer.ops.diagnosis.risks import reported_settings
+from gossamer.ops.diagnosis.rule import sample_rule
+from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.samples import SENTINEL, NodeSample
 
 POWERFUL_USER: Final = Kind(
@@ -19,33 +22,61 @@ POWERFUL_USER: Final = Kind(
 )
 
 
-def powerful_users(
-    nodes: Sequence[NodeSample], users: Mapping[str, list[str]], settings: Mapping[str, Report]
-) -> Iterator[Risk]:
-    """`users` and `settings` are ACL LIST and CONFIG GET by address. The replicas' own user is a member."""
-    members = {each.get("masteruser") or each.get("primaryuser") for each in settings.values()}
-    monitored = {node.system for node in nodes if node.role == SENTINEL}
-    for node in nodes:
-        is_checked = restricts_hellos(node.info.get("gossamer_version") or "")
-        has_list = bool(settings.get(node.address, NO_SETTINGS).get("allowed-peers"))
-        # Unless the target names the Sentinels, only a subscription hints at them.
-        may_be_monitored = node.system in monitored or (
-            node.status.connected_replicas
-            and node.number("pubsub_channels") != 0
-            and not node.number("cluster_enabled")
-        )
-        for user in restricted_users(users.get(node.address, [])):
-            if user.name not in members and not has_list and user.may_announce_replica(is_checked):
-                yield Risk(
-                    WARNING if user.is_tool_user() else NOTICE, "powerful-user", node.address,
-                    f"The user {user.name} can announce a replica",
-                    "Sentinels and tools send their passwords to the address that a replica announces.",
-                    f"Unless replicas log in with it: `ACL SETUSER {user.name} -replconf +replconf|ack`.",
-                )  # fmt: skip
-            if may_be_monitored and not is_checked and user.may_publish_hello():
-                yield Risk(
-                    WARNING if node.system in monitored else NOTICE, "powerful-user", node.address,
-                    f"The user {user.name} can publish Sentinel's hello messages",
-                    "Redis and Valkey Sentinels believe them: they switch the primary, and send their passwords there.",
-                    f"Allow only its own channels: `ACL SETUSER {user.name} resetchannels &PREFIX*`.",
-                )  # fmt: skip
+@sample_rule(rank=70, is_risk=True)
+def powerful_users(window: Window) -> Iterator[Finding]:
+    settings = window.evidence.settings.values()
+    replication_users = {each.get("masteruser") or each.get("primaryuser") for each in settings}
+    monitored = {node.system for node in window.latest.nodes if node.role == SENTINEL}
+    for node in window.latest.nodes:
+        yield from risky_users(window, node, replication_users, node.system in monitored)
+
+
+def risky_users(
+    window: Window, node: NodeSample, replication_users: Container[str | None], is_monitored: bool
+) -> Iterator[Finding]:
+    is_checked = restricts_hellos(node.info.get("gossamer_version") or "")
+    has_list = bool(reported_settings(window, node).get("allowed-peers"))
+    believes_hellos = not is_checked and (is_monitored or may_have_sentinels(node))
+    for user in restricted_users(window.evidence.users.get(node.address, [])):
+        if user.name not in replication_users and not has_list and user.may_announce_replica(is_checked):
+            yield announcing_user(node, user.name, WARNING if user.is_tool_user() else NOTICE)
+        if believes_hellos and user.may_publish_hello():
+            yield publishing_user(node, user.name, WARNING if is_monitored else NOTICE)
+
+
+def may_have_sentinels(node: NodeSample) -> bool:
+    """Whether a subscription hints at Sentinels that the target does not name."""
+    has_subscribers = node.number("pubsub_channels") != 0
+    return bool(node.status.connected_replicas) and has_subscribers and not node.number("cluster_enabled")
+
+
+def announcing_user(node: NodeSample, name: str, severity: str) -> Finding:
+    step = Step(
+        f"Send `ACL SETUSER {name} -replconf +replconf|ack`",
+        Task("edit-users"),
+        condition=Condition("no-replication-user", "Unless replicas log in with it"),
+    )
+    return Finding(
+        severity,
+        POWERFUL_USER,
+        Place.of(node),
+        f"The user {name} can announce a replica",
+        "Sentinels and tools send their passwords to the address that a replica announces.",
+        steps=[step],
+        variant=f"replica {name}",
+    )
+
+
+def publishing_user(node: NodeSample, name: str, severity: str) -> Finding:
+    step = Step(
+        f"Allow only its own channels: `ACL SETUSER {name} resetchannels &PREFIX*`", Task("edit-users")
+    )
+    return Finding(
+        severity,
+        POWERFUL_USER,
+        Place.of(node),
+        f"The user {name} can publish Sentinel's hello messages",
+        "Redis and Valkey Sentinels believe them: they switch the primary, and send their passwords there.",
+        steps=[step],
+        variant=f"hello {name}",
+    )

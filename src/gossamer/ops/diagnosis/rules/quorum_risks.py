@@ -1,6 +1,6 @@
-"""The rules of `gossamer doctor` for the settings of a shard with `durability quorum`.
+"""The risks in the settings and members of a shard with `durability quorum`.
 
-Current problems, such as a lost majority, are found by `ops/diagnosis/evaluator.py`.
+Current problems, such as a lost majority, are found by `quorums.py`.
 """
 
 from __future__ import annotations
@@ -10,9 +10,20 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.common.reports import NO_SETTINGS, Report
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Kind
-from gossamer.ops.diagnosis.legacy_risk import Risk
+from gossamer.ops.common.commands import file_command, tool_command
+from gossamer.ops.diagnosis.actions import (
+    AddReplicas,
+    Condition,
+    CopyDirectory,
+    DeleteFiles,
+    Start,
+    Stop,
+    Task,
+)
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
+from gossamer.ops.diagnosis.risks import ignore_step, reported_settings, setting_steps, system_risk
+from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.diagnosis.system_view import SystemWindow
 from gossamer.ops.sampling.samples import PRIMARY, NodeSample
 
 QUORUM_OFF: Final = Kind(
@@ -40,27 +51,23 @@ GROUP_REFUSED: Final = Kind(
     "address](groups.md#access-and-tls). It may run on a copy of a member's disk.",
 )
 
+IS_COPY: Final = Condition("copy", "If it is a copy")
 
-def quorum_findings(nodes: Sequence[NodeSample], settings: Mapping[str, Report]) -> Iterator[Risk]:
-    shards: dict[tuple[str, int], list[NodeSample]] = {}
-    for node in nodes:
-        shards.setdefault((node.system, node.shard), []).append(node)
+
+@system_risk(rank=80)
+def quorum_risks(system: SystemWindow) -> Iterator[Finding]:
+    shards: dict[int, list[NodeSample]] = {}
+    for node in system.servers:
+        shards.setdefault(node.shard, []).append(node)
     for shard in shards.values():
         if any(node.status.quorum.is_self_electing for node in shard):
-            yield from self_electing(shard)
+            yield from group_risks(system, shard)
         if any(node.status.quorum.state for node in shard):
             for node in shard:
-                if node.status.is_starting:
-                    continue
-                if not node.status.quorum.state:
-                    yield from without_directive(node, settings.get(node.address, NO_SETTINGS))
-                    continue
-                yield from with_directive(node)
-                if node.role == PRIMARY:
-                    yield from membership(node)
+                yield from server_risks(system, node)
 
 
-def self_electing(shard: Sequence[NodeSample]) -> Iterator[Risk]:
+def group_risks(system: SystemWindow, shard: Sequence[NodeSample]) -> Iterator[Finding]:
     """Compare the views of the members. One that the doctor cannot reach either is reported as `down`."""
     members = {
         node.address: status
@@ -69,100 +76,217 @@ def self_electing(shard: Sequence[NodeSample]) -> Iterator[Risk]:
     }
     lists = {address: ",".join(sorted(map(str, status.listed()))) for address, status in members.items()}
     names = {address: status.group_name for address, status in members.items() if status.is_self_electing}
-    for directive, values, why in (
-        ("group-members", lists, "After a failover or a lost disk, a member may not find the others."),
-        ("group-name", names, "Sentinel clients find the primary only through some of them."),
-    ):
-        if len(set(values.values())) > 1:
-            counts = Counter(values.values())
-            odd = min((counts[value], address) for address, value in values.items())[1]
-            shown = "; ".join(f"{address} has {value or 'none'}" for address, value in values.items())
-            yield Risk(
-                WARNING, "group-differs", odd, f"The members differ in {directive}",
-                f"{why} {shown}.", f"`gossamer config set TARGET {directive} ...`",
-            )  # fmt: skip
+    yield from differing_directive(
+        system,
+        "group-members",
+        "ADDRESSES",
+        lists,
+        "After a failover or a lost disk, a member may not find the others.",
+    )
+    yield from differing_directive(
+        system, "group-name", "NAME", names, "Sentinel clients find the primary only through some of them."
+    )
     for differing, address in {status.differing: address for address, status in members.items()}.items():
         if differing:
-            yield Risk(
-                WARNING, "group-differs", address, f"The members differ in {differing}",
+            text = "Choose for the group: send ACL SETUSER, ACL DELUSER or CONFIG SET to any member"
+            yield Finding(
+                WARNING,
+                GROUP_DIFFERS,
+                system.place(address),
+                f"The members differ in {differing}",
                 "They differed when they began to share users and settings, so each has kept its own.",
-                "Choose for the group: send ACL SETUSER, ACL DELUSER or CONFIG SET to any member.",
-            )  # fmt: skip
+                steps=[Step(text, Task("choose-shared-values"))],
+                variant=differing,
+            )
     for address, status in members.items():
         for host in status.refused_hosts:
-            yield Risk(
-                WARNING, "group-refused", address, f"A server on {host} keeps connecting as a member, and is refused",
-                "It does not answer at a member's address: it runs on a copy of a member's files, is not in "
-                "group-members, or cannot be reached.",
-                "If it is a copy, stop it and run `gossamer quorum clone` on its directory. If it is a member, check "
-                "group-members and the network.",
-            )  # fmt: skip
+            yield refused_member(system.place(address), host)
 
 
-def without_directive(node: NodeSample, settings: Report) -> Iterator[Risk]:
-    if node.role == PRIMARY:
-        yield Risk(
-            CRITICAL, "quorum-off", node.address, "The primary lacks durability quorum, which its replicas have",
-            "It acknowledges writes that a failover can lose.", "`gossamer config set TARGET durability quorum`",
-        )  # fmt: skip
+def differing_directive(
+    system: SystemWindow, directive: str, placeholder: str, values: Mapping[str, str], effect: str
+) -> Iterator[Finding]:
+    """Report a member with the rarest value, if they differ. `values` are by address."""
+    counts = Counter(values.values())
+    if len(counts) > 1:
+        _, rarest = min((counts[value], address) for address, value in values.items())
+        shown = "; ".join(f"{address} has {value or 'none'}" for address, value in values.items())
+        yield Finding(
+            WARNING,
+            GROUP_DIFFERS,
+            system.place(rarest),
+            f"The members differ in {directive}",
+            f"{effect} {shown}.",
+            steps=setting_steps(
+                system.window, system.name, "Give all the same value", directive, placeholder
+            ),
+            variant=directive,
+        )
+
+
+def refused_member(place: Place, host: str) -> Finding:
+    return Finding(
+        WARNING,
+        GROUP_REFUSED,
+        place,
+        f"A server on {host} keeps connecting as a member, and is refused",
+        "It does not answer at a member's address: it runs on a copy of a member's files, is not in "
+        "group-members, or cannot be reached.",
+        steps=[
+            Step("Stop it", Stop((f"{host}:PORT",)), condition=IS_COPY),
+            Step("Separate its files from the group", file_command("quorum clone", "DIR"), condition=IS_COPY),
+            Step(
+                "Check group-members and the network",
+                Task("check-network"),
+                condition=Condition("member", "If it is a member"),
+            ),
+        ],
+    )
+
+
+def server_risks(system: SystemWindow, node: NodeSample) -> Iterator[Finding]:
+    """The risks of one server in a shard that has a quorum."""
+    if node.status.is_starting:
         return
-    if "gossamer_version" in node.fields:
-        yield Risk(
-            WARNING, "quorum-off", node.address, "This replica lacks durability quorum",
-            "It receives the writes, but does not count as a member.",
-            "`gossamer config set TARGET durability quorum`; for a mere read replica --ignore quorum-off.",
-        )  # fmt: skip
-    if node.fields.get("cluster_enabled") == "1":
-        is_promotable, remedy = (
-            settings.get("cluster-replica-no-failover") == "no",
-            "cluster-replica-no-failover yes",
+    if node.status.quorum.state:
+        yield from member_risks(system, node)
+        if node.role == PRIMARY:
+            yield from membership_risks(node)
+    elif node.role == PRIMARY:
+        yield Finding(
+            CRITICAL,
+            QUORUM_OFF,
+            Place.of(node),
+            "The primary lacks durability quorum, which its replicas have",
+            "It acknowledges writes that a failover can lose.",
+            steps=setting_steps(system.window, system.name, "Turn it on", "durability", "quorum"),
         )
     else:
-        is_promotable, remedy = node.info.number("slave_priority") not in (None, 0), "replica-priority 0"
+        yield from nonmember_risks(system, node)
+
+
+def nonmember_risks(system: SystemWindow, replica: NodeSample) -> Iterator[Finding]:
+    if "gossamer_version" in replica.fields:
+        ignore = ignore_step(QUORUM_OFF, Condition("read-replica", "If it is only a read replica"))
+        yield Finding(
+            WARNING,
+            QUORUM_OFF,
+            Place.of(replica),
+            "This replica lacks durability quorum",
+            "It receives the writes, but does not count as a member.",
+            steps=setting_steps(
+                system.window, system.name, "Turn it on", "durability", "quorum", alternative=ignore
+            ),
+        )
+    if replica.fields.get("cluster_enabled") == "1":
+        is_promotable = reported_settings(system.window, replica).get("cluster-replica-no-failover") == "no"
+        setting = "cluster-replica-no-failover yes"
+    else:
+        is_promotable = replica.info.number("slave_priority") not in (None, 0)
+        setting = "replica-priority 0"
     if is_promotable:
-        yield Risk(
-            CRITICAL, "quorum-promotable", node.address, "A replica that is no member can be promoted",
+        yield Finding(
+            CRITICAL,
+            QUORUM_PROMOTABLE,
+            Place.of(replica),
+            "A replica that is no member can be promoted",
             "It may lack acknowledged writes, and the members would refuse to follow it.",
-            f"Set `{remedy}` on this server.",
-        )  # fmt: skip
+            steps=[Step(f"Set `{setting}` on this server", Task("forbid-promotion"))],
+        )
 
 
-def with_directive(node: NodeSample) -> Iterator[Risk]:
+def member_risks(system: SystemWindow, node: NodeSample) -> Iterator[Finding]:
     if node.status.quorum.is_unsaved:
-        yield Risk(
-            WARNING, "quorum-unsaved", node.address, "durability quorum is not in the configuration file",
+        yield Finding(
+            WARNING,
+            QUORUM_UNSAVED,
+            Place.of(node),
+            "durability quorum is not in the configuration file",
             "It was set by CONFIG SET only. After a restart this server is no member.",
-            "Run CONFIG REWRITE, or add the directive to the server's command line.",
-        )  # fmt: skip
+            steps=[
+                Step("Run CONFIG REWRITE", Task("rewrite-configuration")),
+                Step(
+                    "Add the directive to the server's command line",
+                    Task("edit-command-line"),
+                    is_alternative=True,
+                ),
+            ],
+        )
     if files := node.status.quorum.damaged_files:
-        yield Risk(
-            WARNING, "quorum-damaged", node.address, "This member has found its log damaged",
+        all_online = Condition("members-online", "Once all members are online")
+        yield Finding(
+            WARNING,
+            QUORUM_DAMAGED,
+            Place.of(node),
+            "This member has found its log damaged",
             f"It keeps the files in {files}, and takes the data from the other members.",
-            "Check its disk. Delete these files once `gossamer quorum status` shows all members online.",
-        )  # fmt: skip
+            steps=[
+                Step("Check its disk", Task("check-disk", node.address)),
+                Step("Show the state of the members", tool_command("quorum status", node.address)),
+                Step("Delete these files", DeleteFiles(node.address, files), condition=all_online),
+            ],
+        )
     policy = node.info.get("maxmemory_policy")
     if policy not in (None, "noeviction") and node.number("maxmemory"):
-        yield Risk(
-            WARNING, "quorum-eviction", node.address, "Acknowledged writes can be evicted",
+        yield Finding(
+            WARNING,
+            QUORUM_EVICTION,
+            Place.of(node),
+            "Acknowledged writes can be evicted",
             f"At maxmemory, the policy {policy} deletes keys on all members.",
-            "`gossamer config set TARGET maxmemory-policy noeviction`",
-        )  # fmt: skip
+            steps=setting_steps(
+                system.window, system.name, "Refuse writes instead", "maxmemory-policy", "noeviction"
+            ),
+        )
 
 
-def membership(primary: NodeSample) -> Iterator[Risk]:
+def membership_risks(primary: NodeSample) -> Iterator[Finding]:
     status = primary.status.quorum
     for twin in status.twins:
-        yield Risk(
-            CRITICAL if twin.is_refused else NOTICE, "quorum-twin", primary.address,
-            "A server runs on a copy of a member's directory", f"{twin}.",
-            "Stop it, and copy its directory if it has writes of its own, which it will lose. Then delete its "
-            "*.quorum file, and start it again." if twin.is_refused
-            else "If it is not meant to be a member, stop it and run `gossamer quorum remove`.",
-        )  # fmt: skip
+        yield Finding(
+            CRITICAL if twin.is_refused else NOTICE,
+            QUORUM_TWIN,
+            Place.of(primary),
+            "A server runs on a copy of a member's directory",
+            f"{twin}.",
+            steps=rejoin_steps(twin.address) if twin.is_refused else removal_steps(primary, twin.address),
+        )
     count = len(status.members)
     if count > 2 and count % 2 == 0:
-        yield Risk(
-            NOTICE, "quorum-even", primary.address, f"The quorum has {number_of(count, 'member')}",
+        is_unneeded = Condition("smaller-quorum", "If you want fewer members instead")
+        yield Finding(
+            NOTICE,
+            QUORUM_EVEN,
+            Place.of(primary),
+            f"The quorum has {number_of(count, 'member')}",
             f"They tolerate no more failures than {count - 1}, and each write waits for one more.",
-            "Add a replica, or stop one and run `gossamer quorum remove`.",
-        )  # fmt: skip
+            steps=[
+                Step("Add a replica", AddReplicas(primary.address)),
+                Step("Stop one", Stop(("MEMBER",)), condition=is_unneeded),
+                Step(
+                    "Remove that one",
+                    tool_command("quorum remove", primary.address, "MEMBER"),
+                    condition=is_unneeded,
+                ),
+            ],
+        )
+
+
+def rejoin_steps(twin: str) -> list[Step]:
+    """The steps that give a twin a member ID of its own."""
+    has_own_writes = Condition("own-writes", "If it has writes of its own", (twin,))
+    return [
+        Step(f"Stop {twin}", Stop((twin,))),
+        Step("Copy its directory", CopyDirectory(twin), condition=has_own_writes),
+        Step("Delete its *.quorum file", DeleteFiles(twin, "*.quorum")),
+        Step("Start it again", Start((twin,)), loses="its own writes"),
+    ]
+
+
+def removal_steps(primary: NodeSample, twin: str) -> list[Step]:
+    """The steps that remove a twin that has become a member."""
+    is_unwanted = Condition("unwanted", f"Unless {twin} is meant to be a member", (twin,))
+    return [
+        Step("Stop it", Stop((twin,)), condition=is_unwanted),
+        Step("Remove it", tool_command("quorum remove", primary.address, twin), condition=is_unwanted),
+    ]

@@ -1,22 +1,23 @@
-"""The doctor's checks of one server's settings, and of its host."""
+"""The risks in one server's settings, and on its host."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
 from gossamer.ops.common.amounts import size_text
-from gossamer.ops.common.commands import (
-    tool_command,
-)
-from gossamer.ops.common.reports import NO_SETTINGS
+from gossamer.ops.common.commands import NEW_PASSWORD, file_command
 from gossamer.ops.common.targets import parse_address
-from gossamer.ops.diagnosis.evidence import Evidence
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Kind
-from gossamer.ops.diagnosis.legacy_risk import Risk
+from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.recovery.role_steps import is_in_cluster
-from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample
+from gossamer.ops.diagnosis.risks import USE_DOCTOR_USER, ignore_step, reported_settings, setting_steps
+from gossamer.ops.diagnosis.rule import sample_rule, server_rule
+from gossamer.ops.diagnosis.server_view import Server
+from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.diagnosis.window import Window
+from gossamer.ops.sampling.samples import PRIMARY, REPLICA, SENTINEL, NodeSample
 
 NO_MAXMEMORY: Final = Kind("no-maxmemory", "`maxmemory` is not set.")
 PERSISTENCE_OFF: Final = Kind(
@@ -46,6 +47,7 @@ NO_ROOM_TO_FORK: Final = Kind(
 )
 
 SLOW_FORK_US: Final = 500_000
+LOOPBACK: Final = frozenset(("127.0.0.1", "::1", "localhost"))
 # The fields of INFO that each check needs.
 CHECKED_FIELDS: Final = {
     "the memory limit": ("maxmemory", "used_memory"),
@@ -55,157 +57,218 @@ CHECKED_FIELDS: Final = {
 }
 
 
-def host_of(node: NodeSample) -> str:
-    return parse_address(node.address).host
+@server_rule(rank=10, is_risk=True)
+def memory_limit(server: Server) -> Iterator[Finding]:
+    if server.node.number("maxmemory") != 0:
+        return
+    needs = "a fork and for clients" if always_forks(server.window, server.node) else "clients"
+    yield server.finding(
+        WARNING,
+        NO_MAXMEMORY,
+        "Memory has no limit",
+        "When the host runs out of memory, the server is killed or stalls in swap.",
+        setting_steps(
+            server.window, server.node.system, f"Set a limit, with room left for {needs}", "maxmemory", "SIZE"
+        ),
+    )
 
 
-def unchecked(node: NodeSample, evidence: Evidence) -> Iterator[Risk]:
-    if node.address in evidence.without_config:
-        yield Risk(
-            NOTICE, "no-config", node.address, "The configuration was not checked",
-            "CONFIG GET is disabled or denied, so persistence and network settings are unknown.",
-            "Use the user that `gossamer acl doctor` prints, or check the settings with your provider.",
-        )  # fmt: skip
-    needed = dict(CHECKED_FIELDS)
-    if node.role == REPLICA and not node.status.is_starting:
-        needed["the link to its primary"] = ("master_link_status",)
-    missing = {check: [name for name in names if name not in node.info] for check, names in needed.items()}
-    if node.address in evidence.settings and persists(node, evidence) is None:
-        missing["persistence"] = [
-            name for name in ("save", "appendonly") if name not in evidence.settings[node.address]
-        ]
-    if checks := [check for check, names in missing.items() if names]:
-        yield Risk(
-            NOTICE, "unreported", node.address, f"Not checked: {', '.join(checks)}",
-            f"The server does not report {', '.join(chain(*missing.values()))}.",
-            "Check these with your provider.",
-        )  # fmt: skip
+def always_forks(window: Window, node: NodeSample) -> bool:
+    """Whether a server forks to save even if a second copy of its data does not fit. By default, Gossamer does not."""
+    if node.address not in window.evidence.settings:
+        return "gossamer_version" not in node.info
+    return reported_settings(window, node).get("bgsave-default-method") in (None, "fork")
 
 
-def system_address(node: NodeSample, evidence: Evidence) -> str:
-    """The same address for all servers of a system, so that equal findings stay equal."""
-    return next(each.address for each in evidence.sample.nodes if each.system == node.system and each.fields)
-
-
-def config_set(node: NodeSample, evidence: Evidence, *words: str) -> str:
-    return str(tool_command("config set", system_address(node, evidence), *words))
-
-
-def limits(node: NodeSample, evidence: Evidence) -> Iterator[Risk]:
-    if node.number("maxmemory") == 0:
-        yield Risk(
-            WARNING, "no-maxmemory", node.address, "Memory has no limit",
-            "When the host runs out of memory, the server is killed or stalls in swap.",
-            config_set(node, evidence, "maxmemory", "SIZE") + ", with room left for a fork and for clients.",
-        )  # fmt: skip
-
-
-def persists(node: NodeSample, evidence: Evidence) -> bool | None:
+def persists(server: Server) -> bool | None:
     """Whether a server has save points or an AOF; None if it does not tell."""
-    settings = evidence.settings.get(node.address, NO_SETTINGS)
-    aof = settings.get("appendonly") or node.info.get("aof_enabled")
+    settings = reported_settings(server.window, server.node)
+    aof = settings.get("appendonly") or server.node.info.get("aof_enabled")
     if settings.get("save") or aof in ("yes", "1"):
         return True
     return None if aof is None or "save" not in settings else False
 
 
-def persistence(node: NodeSample, evidence: Evidence) -> Iterator[Risk]:
-    if persists(node, evidence) is not False:
+@server_rule(rank=11, is_risk=True)
+def persistence_off(server: Server) -> Iterator[Finding]:
+    if persists(server) is not False:
         return
+    node = server.node
     has_replicas = node.status.connected_replicas > node.status.stream_readers
     # A Gossamer cluster node always has a replica with more data promoted.
     is_guarded = node.status.guard or (is_in_cluster(node) and "gossamer_version" in node.fields)
     if node.role == PRIMARY and has_replicas and not is_guarded:
-        yield Risk(
-            CRITICAL, "persistence-off", node.address, "A restart of this primary empties its replicas too",
-            "Persistence is off: it restarts without data, and its replicas copy that.",
-            config_set(node, evidence, "appendonly", "yes") + ", or disable automatic restarts.",
-        )  # fmt: skip
+        severity, text = CRITICAL, "A restart of this primary empties its replicas too"
+        why = "Persistence is off: it restarts without data, and its replicas copy that."
+        alternative = Step("Disable automatic restarts", Task("disable-restarts"), is_alternative=True)
     else:
-        yield Risk(
-            WARNING, "persistence-off", node.address, "Persistence is off",
-            "A restart loses all keys that no other server has.",
-            config_set(node, evidence, "appendonly", "yes") + "; for a cache --ignore persistence-off.",
-        )  # fmt: skip
+        severity, text = WARNING, "Persistence is off"
+        why = "A restart loses all keys that no other server has."
+        alternative = ignore_step(PERSISTENCE_OFF, Condition("cache", "If it is a cache"))
+    steps = setting_steps(
+        server.window, node.system, "Turn the AOF on", "appendonly", "yes", alternative=alternative
+    )
+    yield server.finding(severity, PERSISTENCE_OFF, text, why, steps)
 
 
-def unusable_indexes(node: NodeSample) -> Iterator[Risk]:
-    if names := node.info.get("rdb_unusable_indexes"):
-        yield Risk(
-            WARNING, "unusable-index", node.address, f"These search indexes cannot be queried: {names}",
-            "The server keeps their definitions in its files, but cannot use them; `rdb_last_load_warning` in INFO "
-            "says why. The documents are intact.",
-            "If that names a missing extra or builtin-modules, correct it and restart. Otherwise, run your "
-            "application's FT.CREATE for each index on the primary. If you do not need them: --ignore unusable-index.",
-        )  # fmt: skip
-
-
-def exposure(node: NodeSample, evidence: Evidence) -> Iterator[Risk]:
-    if node.address not in evidence.passwordless:
+@server_rule(rank=12, is_risk=True)
+def missing_password(server: Server) -> Iterator[Finding]:
+    window, node = server.window, server.node
+    if node.address not in window.evidence.passwordless:
         return
-    settings = evidence.settings.get(node.address, NO_SETTINGS)
+    settings = reported_settings(window, node)
     bound = set((settings.get("bind") or "").replace("-", " ").split())
-    is_local = bool(bound) and bound <= {"127.0.0.1", "::1", "localhost"}
-    is_closed = is_local or settings.get("protected-mode") == "yes"
-    if not is_closed and ("bind" not in settings or "protected-mode" not in settings):
-        yield Risk(
-            WARNING, "no-password", node.address, "No password is required",
-            "Without CONFIG GET, doctor cannot tell whether other hosts can connect.",
-            "Check `bind` and `protected-mode`, or set `requirepass`.",
-        )  # fmt: skip
-        return
-    set_password = config_set(node, evidence, "masterauth", "PASSWORD", "requirepass", "PASSWORD")
-    if is_closed:
-        yield Risk(
-            NOTICE, "no-password", node.address, "Every local user has full access",
+    is_local = bool(bound) and bound <= LOOPBACK
+    words = ("masterauth", NEW_PASSWORD, "requirepass", NEW_PASSWORD)
+    if is_local or settings.get("protected-mode") == "yes":
+        create_users = Step("Create ACL users", file_command("acl", "SUBCOMMAND"), is_alternative=True)
+        yield server.finding(
+            NOTICE,
+            NO_PASSWORD,
+            "Every local user has full access",
             "No password is required. Other hosts cannot connect.",
-            f"{set_password}, or create ACL users: `gossamer acl SUBCOMMAND`.",
-        )  # fmt: skip
-    else:
-        yield Risk(
-            CRITICAL, "no-password", node.address, "Anyone who can reach the server has full access",
+            setting_steps(window, node.system, "Set a password", *words, alternative=create_users),
+        )
+    elif "bind" in settings and "protected-mode" in settings:
+        yield server.finding(
+            CRITICAL,
+            NO_PASSWORD,
+            "Anyone who can reach the server has full access",
             "No password is required, and other hosts can connect. Attackers scan for such servers.",
-            f"{set_password}, and a firewall.",
-        )  # fmt: skip
+            [
+                *setting_steps(window, node.system, "Set a password", *words),
+                Step("Put the port behind a firewall", Task("close-port")),
+            ],
+        )
+    else:
+        yield server.finding(
+            WARNING,
+            NO_PASSWORD,
+            "No password is required",
+            "Without CONFIG GET, doctor cannot tell whether other hosts can connect.",
+            [
+                Step("Check `bind` and `protected-mode`", Task("check-settings")),
+                Step("Set `requirepass`", Task("set-without-config"), is_alternative=True),
+            ],
+        )
 
 
-def at_least(node: NodeSample, *names: str) -> float:
-    """A lower bound: the largest of these numbers that the server reports."""
-    return max(filter(None, map(node.number, names)), default=0.0)
+@server_rule(rank=13, is_risk=True)
+def unusable_indexes(server: Server) -> Iterator[Finding]:
+    if not (names := server.node.info.get("rdb_unusable_indexes")):
+        return
+    steps = [
+        Step(
+            "Correct that for the next start",
+            Task("enable-search"),
+            condition=Condition("search-missing", "If that names a missing extra or builtin-modules"),
+        ),
+        Step(
+            "Run your application's FT.CREATE for each index on the primary",
+            Task("create-indexes"),
+            is_alternative=True,
+        ),
+        ignore_step(UNUSABLE_INDEX, Condition("unused", "If you do not need them")),
+    ]
+    yield server.finding(
+        WARNING,
+        UNUSABLE_INDEX,
+        f"These search indexes cannot be queried: {names}",
+        "The server keeps their definitions in its files, and tries them at each start. The documents are intact. "
+        "`rdb_last_load_warning` in INFO says why it cannot use them.",
+        steps,
+        variant=names,
+    )
 
 
-def room_to_fork(nodes: Sequence[NodeSample], evidence: Evidence) -> Iterator[Risk]:
-    """Check whether a host has enough memory for its servers while their child processes save."""
-    hosts: dict[str, list[NodeSample]] = {}
-    for node in nodes:
-        hosts.setdefault(host_of(node), []).append(node)
-        if (fork_us := node.number("latest_fork_usec")) is not None and fork_us > SLOW_FORK_US:
-            yield Risk(
-                WARNING, "slow-fork", node.address, "The server stalls whenever it saves",
-                f"The last fork took {fork_us / 1000:.0f} ms.",
-                "Use more, smaller servers. On Linux, turn huge pages off (transparent_hugepage=madvise).",
-            )  # fmt: skip
-    for host, members in hosts.items():
-        whole = max(at_least(node, "total_system_memory") for node in members)
-        used = sum(at_least(node, "used_memory_rss", "maxmemory") for node in members)
-        forking = [
-            node
-            for node in members
-            if evidence.settings.get(node.address, NO_SETTINGS).get("bgsave-default-method") in (None, "fork")
+@server_rule(rank=14, is_risk=True)
+def refused_config(server: Server) -> Iterator[Finding]:
+    if server.node.address in server.window.evidence.without_config:
+        ask_provider = Step(
+            "Check the settings with your provider", Task("ask-provider"), is_alternative=True
+        )
+        yield server.finding(
+            NOTICE,
+            NO_CONFIG,
+            "The configuration was not checked",
+            "CONFIG GET is disabled or denied, so persistence and network settings are unknown.",
+            [USE_DOCTOR_USER, ask_provider],
+        )
+
+
+@server_rule(rank=15, is_risk=True)
+def unreported(server: Server) -> Iterator[Finding]:
+    if missing := {check: names for check, names in missing_figures(server).items() if names}:
+        checks = ", ".join(missing)
+        yield server.finding(
+            NOTICE,
+            UNREPORTED,
+            f"Not checked: {checks}",
+            f"The server does not report {', '.join(chain(*missing.values()))}.",
+            [Step("Check these with your provider", Task("ask-provider"))],
+            variant=checks,
+        )
+
+
+def missing_figures(server: Server) -> dict[str, list[str]]:
+    """By check: the fields and settings that it needs, and that the server leaves out."""
+    node, needed = server.node, dict(CHECKED_FIELDS)
+    if node.role == REPLICA and not node.status.is_starting:
+        needed["the link to its primary"] = ("master_link_status",)
+    missing = {check: [name for name in names if name not in node.info] for check, names in needed.items()}
+    settings = server.window.evidence.settings.get(node.address)
+    if settings is not None and persists(server) is None:
+        missing["persistence"] = [name for name in ("save", "appendonly") if name not in settings]
+    return missing
+
+
+@server_rule(rank=16, is_risk=True)
+def slow_fork(server: Server) -> Iterator[Finding]:
+    if (fork_us := server.number("latest_fork_usec")) > SLOW_FORK_US:
+        steps = [
+            Step("Use more, smaller servers", Task("add-shards")),
+            Step(
+                "Turn huge pages off (transparent_hugepage=madvise)",
+                Task("disable-huge-pages"),
+                condition=Condition("linux", "If the host runs Linux"),
+            ),
         ]
-        largest = max((at_least(node, "used_memory", "maxmemory") for node in forking), default=0)
-        if whole and forking and used + largest > whole:
-            yield Risk(
-                WARNING, "no-room-to-fork", host, "There is no room for a fork",
-                f"The servers may take {size_text(used)} of {size_text(whole)}; while one saves, "
-                f"each page that is written is copied: up to {size_text(largest)} more.",
-                "Lower maxmemory, or add memory.",
-            )  # fmt: skip
+        yield server.finding(
+            WARNING,
+            SLOW_FORK,
+            "The server stalls whenever it saves",
+            f"The last fork took {fork_us / 1000:.0f} ms.",
+            steps,
+        )
 
 
-def server_risks(nodes: Sequence[NodeSample], evidence: Evidence) -> Iterator[Risk]:
-    """`nodes` are the servers with data that answer."""
-    for node in nodes:
-        yield from chain(limits(node, evidence), persistence(node, evidence), exposure(node, evidence))
-        yield from chain(unusable_indexes(node), unchecked(node, evidence))
-    yield from room_to_fork(nodes, evidence)
+@sample_rule(rank=20, is_risk=True)
+def room_to_fork(window: Window) -> Iterator[Finding]:
+    """Check whether each host has enough memory for its servers while their child processes save."""
+    hosts: dict[str, list[NodeSample]] = {}
+    for node in window.latest.nodes:
+        if node.fields and node.role != SENTINEL:
+            hosts.setdefault(parse_address(node.address).host, []).append(node)
+    for host, nodes in hosts.items():
+        host_bytes = max(largest_figure(node, "total_system_memory") for node in nodes)
+        used_bytes = sum(largest_figure(node, "used_memory_rss", "maxmemory") for node in nodes)
+        forking = [node for node in nodes if always_forks(window, node)]
+        copied_bytes = max((largest_figure(node, "used_memory", "maxmemory") for node in forking), default=0)
+        if host_bytes and forking and used_bytes + copied_bytes > host_bytes:
+            yield Finding(
+                WARNING,
+                NO_ROOM_TO_FORK,
+                Place(forking[0].system, host=host),
+                "There is no room for a fork",
+                f"The servers may take {size_text(used_bytes)} of {size_text(host_bytes)}; while one saves, "
+                f"each page that is written is copied: up to {size_text(copied_bytes)} more.",
+                steps=[
+                    Step("Lower maxmemory", Task("lower-maxmemory")),
+                    Step("Add memory to the host", Task("add-memory"), is_alternative=True),
+                ],
+            )
+
+
+def largest_figure(node: NodeSample, *names: str) -> float:
+    """The largest of these numbers that the server reports; 0 if it reports none."""
+    return max(filter(None, map(node.number, names)), default=0.0)

@@ -1,30 +1,27 @@
-"""The doctor's checks of the settings that concern several servers: replication, Sentinel and Cluster."""
+"""The risks of replication and failover: in a primary's replicas, in Sentinels and in a cluster."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import chain
 from typing import Final
 
 from gossamer.config.group import MEMBERS_MAX, MEMBERS_MIN
-from gossamer.ops.admin.config import differences
 from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.common.amounts import number_of, size_text
-from gossamer.ops.common.commands import (
-    tool_command,
-)
+from gossamer.ops.common.commands import Secret, file_command, restore_command, tool_command
 from gossamer.ops.data import mixed_releases
-from gossamer.ops.diagnosis.best_copy import RESTART_RISK
-from gossamer.ops.diagnosis.evidence import Evidence
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Kind
-from gossamer.ops.diagnosis.legacy_risk import Risk
-from gossamer.ops.diagnosis.rules.group_file_risks import file_findings
-from gossamer.ops.diagnosis.rules.host_risks import crowded_primaries, shared_hosts
-from gossamer.ops.diagnosis.rules.powerful_users import powerful_users
-from gossamer.ops.diagnosis.rules.quorum_risks import quorum_findings
-from gossamer.ops.diagnosis.rules.server_risks import at_least, system_address
+from gossamer.ops.diagnosis.actions import AddReplicas, Condition, Start, Task, Upgrade
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
+from gossamer.ops.diagnosis.risks import entry_server, ignore_step, place_at, setting_steps, system_risk
+from gossamer.ops.diagnosis.rule import sample_rule
+from gossamer.ops.diagnosis.rules.cluster_requests import OPEN_SLOTS, RESHARDING
+from gossamer.ops.diagnosis.rules.host_risks import shared_hosts
+from gossamer.ops.diagnosis.rules.replica_links import MASTERAUTH
+from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.diagnosis.system_view import SystemWindow
+from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.rows import total
-from gossamer.ops.sampling.samples import ANSWERED, DEAD, PRIMARY, REPLICA, SENTINEL, NodeSample, version_of
+from gossamer.ops.sampling.samples import ANSWERED, DEAD, PRIMARY, REPLICA, SENTINEL, NodeSample
 
 SHORT_BACKLOG: Final = Kind(
     "short-backlog",
@@ -41,249 +38,264 @@ CLOCK_SKEW: Final = Kind(
     "Two servers' clocks differ, or clients use absolute times on a server whose clock is far from the "
     "tool's.",
 )
-USERS_DIFFER: Final = Kind("users-differ", "The servers have different ACL users.")
 NO_FAILOVER: Final = Kind(
     "no-failover",
     "The cluster has only [one or two shards](cluster.md#one-or-two-shards), and its nodes do not share a"
     " `cluster-voters` list.",
-)
-VERSIONS: Final = Kind("versions", "The servers run different versions.")
-CONFIG_DIFFERS: Final = Kind(
-    "config-differs", "The servers are configured differently. `gossamer config diff` shows how."
 )
 
 BACKLOG_MIN_S: Final = 60.0  # enough for a replica that restarts, or a network switch that reboots
 BACKLOG_MAX_SHARE: Final = 0.25  # of maxmemory
 SENTINELS_MIN: Final = 3
 CLOCK_SKEW_S: Final = 1.0
+NEW_SERVER: Final = "NEW_HOST:PORT"
+PRIMARY_PASSWORD: Final = Secret("PRIMARY_PASSWORD")
 
 
-def open_slots(node: NodeSample, evidence: Evidence) -> Iterator[Risk]:
-    """In a large cluster, the monitor's rule has not seen every node's view."""
-    is_judged = any(alert.kind in ("open-slots", "resharding") for alert in evidence.findings)
-    if (slots := evidence.open_slots.get(node.address)) and not is_judged:
-        yield Risk(
-            WARNING, "open-slots", node.address, f"Open slots: {ranges_text(slots)}",
+@system_risk(rank=30)
+def shard_risks(system: SystemWindow) -> Iterator[Finding]:
+    # In a large cluster, the rule for migrations has not seen every node's view.
+    are_slots_reported = any(
+        each.kind in (OPEN_SLOTS, RESHARDING) and each.place.system == system.name
+        for each in system.window.findings
+    )
+    for node in system.servers:
+        if not are_slots_reported:
+            yield from open_slots(system, node)
+        if node.role == PRIMARY:
+            yield from short_backlog(system, node)
+            yield from replica_risks(system, node)
+
+
+def open_slots(system: SystemWindow, node: NodeSample) -> Iterator[Finding]:
+    if slots := system.window.evidence.open_slots.get(node.address):
+        condition = Condition("no-reshard", "Unless a reshard is still running")
+        yield Finding(
+            WARNING,
+            OPEN_SLOTS,
+            Place.of(node),
+            f"Open slots: {ranges_text(slots)}",
             "A slot migration is running or was interrupted; multi-key commands on these slots may fail.",
-            f"Wait for the reshard to finish, or run {tool_command('cluster fix', node.address)}.",
-        )  # fmt: skip
+            steps=[Step("Close the slots", tool_command("cluster fix", node.address), condition=condition)],
+        )
 
 
-def backlog(node: NodeSample, evidence: Evidence) -> Iterator[Risk]:
-    """Check how long a replica may be absent before it needs a full synchronisation."""
+def written_bytes_per_s(window: Window, node: NodeSample) -> float:
+    """The rate of a primary's replication stream: now, or on average since its start if that is higher."""
     uptime_s, offset = node.number("uptime_in_seconds"), node.status.known_offset
     # The offset outlives restarts and failovers, so it can be far more than this process has seen.
     seen = total(node.number(f"total_net_repl_{way}_bytes") for way in ("input", "output"))
     average = 0.0 if uptime_s is None or offset is None else min(offset, seen or offset) / max(1.0, uptime_s)
-    rate = max(average, evidence.written_bytes.get(node.address, 0.0))
-    shard = [n for n in evidence.sample.nodes if (n.system, n.shard) == (node.system, node.shard)]
-    statuses = [each.status for each in shard if each.role == REPLICA]
-    kept = node.status.kept_bytes_for(*statuses)
-    if not node.status.connected_replicas or not kept or rate * BACKLOG_MIN_S <= kept:
+    return max(average, window.evidence.written_bytes.get(node.address, 0.0))
+
+
+def short_backlog(system: SystemWindow, primary: NodeSample) -> Iterator[Finding]:
+    """Check how long a replica may be absent before it needs a full synchronization."""
+    rate = written_bytes_per_s(system.window, primary)
+    statuses = [each.status for each in system.shards[primary.shard] if each.role == REPLICA]
+    kept = primary.status.kept_bytes_for(*statuses)
+    if not primary.status.connected_replicas or not kept or rate * BACKLOG_MIN_S <= kept:
         return
+    why = (
+        f"It keeps {size_text(kept)}, and {size_text(rate)} are written a second: "
+        "a replica that is away for longer copies everything again."
+    )
     wanted = int(rate * BACKLOG_MIN_S * 5)
-    limit = node.number("maxmemory") or 0
-    is_on_disk = node.status.disk_bytes_for(*statuses) > 0
-    setting = node.status.backlog_directive_for(*statuses)
-    if limit and not is_on_disk:
+    limit = primary.number("maxmemory") or 0
+    if limit and not primary.status.disk_bytes_for(*statuses):
         wanted = min(wanted, int(limit * BACKLOG_MAX_SHARE))
     if wanted < rate * BACKLOG_MIN_S:
-        remedy = f"Write less, or accept that: maxmemory ({size_text(limit)}) has no room for a sufficient backlog."
+        why += f" Its maxmemory ({size_text(limit)}) has no room for a sufficient backlog."
+        steps = [
+            Step("Write less", Task("write-less")),
+            ignore_step(SHORT_BACKLOG, Condition("acceptable", "If that is acceptable")),
+        ]
     else:
-        minutes = round(wanted / rate / 60)
-        remedy = f"`gossamer config set TARGET {setting} {wanted >> 20 or 1}mb` lasts {minutes} min."
-    yield Risk(
-        WARNING, "short-backlog", node.address, f"The backlog lasts {kept / rate:.0f} s",
-        f"It keeps {size_text(kept)}, and {size_text(rate)} are written a second: "
-        "a replica that is away for longer copies everything again.", remedy,
-    )  # fmt: skip
+        text = f"Make the backlog last {round(wanted / rate / 60)} min"
+        directive = primary.status.backlog_directive_for(*statuses)
+        steps = setting_steps(system.window, system.name, text, directive, f"{wanted >> 20 or 1}mb")
+    yield Finding(
+        WARNING, SHORT_BACKLOG, Place.of(primary), f"The backlog lasts {kept / rate:.0f} s", why, steps=steps
+    )
 
 
-def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) -> Iterator[Risk]:
-    kind = next((s.kind for s in evidence.sample.systems if s.name == node.system), "single")
-    mine = [n for n in nodes if (n.system, n.shard, n.role) == (node.system, node.shard, REPLICA)]
-    yield from shared_hosts(node, mine, evidence.settings)
-    if not mine:
-        if any(node.status.hears_from(address) for address in node.status.entries):
-            return  # `unreachable` reports them
-        shard = evidence.sample.shards[node.system, node.shard]
-        if any(each.state not in (ANSWERED, DEAD) for each in shard):
-            return
-        if (kind == "cluster" and not node.slots) or node.status.guard_refuses_replicas:
-            return
-        serious = kind == "cluster"
-        add = tool_command("cluster add-node", "NEW_HOST:PORT", system_address(node, evidence), "--replica")
-        yield Risk(
-            WARNING if serious else NOTICE, "no-replica", node.address, "No replica could take over",
-            "If this server fails, you lose its keys" + (" and its slots." if serious else "."),
-            f"Start an empty cluster node, and run {add}." if serious
-            else "Start a new, empty server with `replicaof`.",
-        )  # fmt: skip
+def replica_risks(system: SystemWindow, primary: NodeSample) -> Iterator[Finding]:
+    replicas = [node for node in system.servers if node.shard == primary.shard and node.role == REPLICA]
+    yield from shared_hosts(system.window, primary, replicas)
+    if not replicas:
+        yield from missing_replica(system, primary)
         return
-    for replica in mine:
-        if mixed_releases.are_incompatible(node.info, replica.info):
-            yield Risk(
-                WARNING, "encodings", replica.address, "Some values of its primary can crash this replica",
-                mixed_releases.REASON, mixed_releases.REMEDY,
-            )  # fmt: skip
-    if kind == "replication" and not node.status.quorum.is_self_electing:
-        command = "gossamer failover" if node.status.quorum.group else "gossamer failover --force"
-        yield Risk(
-            NOTICE, "no-sentinel", node.address, "There is no automatic failover",
-            f"Without Sentinel or Cluster, an operator has to run `{command}`.",
-            f"{failover_advice(node, mine)} If Sentinels watch them: `gossamer doctor sentinel://HOST/NAME`.",
-        )  # fmt: skip
+    for replica in replicas:
+        if mixed_releases.are_incompatible(primary.info, replica.info):
+            move_data = restore_command(primary.address, NEW_SERVER, "--follow")
+            yield Finding(
+                WARNING,
+                ENCODINGS,
+                Place.of(replica),
+                "Some values of its primary can crash this replica",
+                mixed_releases.REASON,
+                steps=[
+                    Step("Run one release on both", Upgrade()),
+                    Step("Move the data with a tool that converts it", move_data, is_alternative=True),
+                ],
+            )
+    if system.kind == "replication" and not primary.status.quorum.is_self_electing:
+        yield manual_failover(system, primary, replicas)
 
 
-def failover_advice(primary: NodeSample, replicas: Sequence[NodeSample]) -> str:
-    """Say how these servers get automatic failover: as a group, if they all run Gossamer."""
-    servers = [primary, *replicas]
+def missing_replica(system: SystemWindow, primary: NodeSample) -> Iterator[Finding]:
+    if any(primary.status.hears_from(address) for address in primary.status.entries):
+        return  # `unreachable` reports them
+    if any(each.state not in (ANSWERED, DEAD) for each in system.shards[primary.shard]):
+        return
+    if (system.kind == "cluster" and not primary.slots) or primary.status.guard_refuses_replicas:
+        return
+    if system.kind == "cluster":
+        entry = entry_server(system.window, system.name).address
+        severity, why = WARNING, "If this server fails, you lose its keys and its slots."
+        steps = [
+            Step("Start an empty cluster node", Start((NEW_SERVER,), is_empty=True)),
+            Step("Add it as a replica", tool_command("cluster add-node", NEW_SERVER, entry, "--replica")),
+        ]
+    else:
+        severity, why = NOTICE, "If this server fails, you lose its keys."
+        steps = [Step("Start a new, empty server with `replicaof`", AddReplicas(primary.address))]
+    yield Finding(severity, NO_REPLICA, Place.of(primary), "No replica could take over", why, steps=steps)
+
+
+def manual_failover(system: SystemWindow, primary: NodeSample, replicas: Sequence[NodeSample]) -> Finding:
+    command = "gossamer failover" if primary.status.quorum.group else "gossamer failover --force"
+    name_sentinels = Step(
+        "Name them to the doctor",
+        tool_command("doctor", "sentinel://HOST/NAME"),
+        condition=Condition("has-sentinels", "If Sentinels already watch the servers"),
+    )
+    return Finding(
+        NOTICE,
+        NO_SENTINEL,
+        Place.of(primary),
+        "There is no automatic failover",
+        f"Without Sentinel or Cluster, an operator has to run `{command}`.",
+        steps=[*automatic_failover_steps(system, [primary, *replicas]), name_sentinels],
+    )
+
+
+def automatic_failover_steps(system: SystemWindow, servers: Sequence[NodeSample]) -> list[Step]:
+    """The steps that give these servers automatic failover: as a group, if they all run Gossamer."""
     if not all("gossamer_version" in each.info for each in servers):
-        return "Start three Sentinels: `gossamer sentinel`."
+        return [Step("Start three Sentinels", file_command("sentinel", "FILE"))]
     members = [each.address for each in servers][:MEMBERS_MAX]
-    action = "Make the servers a group"
+    steps = []
     if len(members) < MEMBERS_MIN:
-        members.append("NEW_HOST:PORT")
-        action = "Start a third, empty server with the same password, and make the three a group"
-    return f"{action}: {tool_command('config set', primary.address, 'group-members', ','.join(members))}."
+        members.append(NEW_SERVER)
+        steps.append(
+            Step("Start a third, empty server with the same password", Start((NEW_SERVER,), is_empty=True))
+        )
+    return steps + setting_steps(
+        system.window, system.name, "Make the servers a group", "group-members", ",".join(members)
+    )
 
 
-def sentinels(evidence: Evidence) -> Iterator[Risk]:
-    addresses = [node.address for node in evidence.sample.nodes if node.role == SENTINEL]
-    if 0 < (count := len(addresses)) < SENTINELS_MIN and evidence.sample.nodes[0].role != SENTINEL:
-        yield Risk(
-            WARNING, "few-sentinels", ", ".join(addresses),
+@sample_rule(rank=40, is_risk=True)
+def few_sentinels(window: Window) -> Iterator[Finding]:
+    sentinels = [node for node in window.latest.nodes if node.role == SENTINEL]
+    if 0 < (count := len(sentinels)) < SENTINELS_MIN and window.latest.nodes[0].role != SENTINEL:
+        yield Finding(
+            WARNING,
+            FEW_SENTINELS,
+            Place.of(*sentinels),
             f"There {'is' if count == 1 else 'are'} only {number_of(count, 'Sentinel')}",
             "If one fails, the rest have no majority for a failover.",
-            "Run three, on separate hosts.",
-        )  # fmt: skip
+            steps=[Step("Run three, on separate hosts", Start((NEW_SERVER,) * (SENTINELS_MIN - count)))],
+        )
 
 
-def unlike(nodes: Sequence[NodeSample], evidence: Evidence) -> Iterator[Risk]:
-    """Find differences between the servers of one system."""
-    systems: dict[str, list[NodeSample]] = {}
-    for node in nodes:
-        systems.setdefault(node.system, []).append(node)
-    for name, members in systems.items():
-        yield from chain(clock_skew(members), differing_users(members, evidence), voters(name, evidence))
-        versions = sorted({version_of(node) for node in members if "redis_version" in node.info})
-        if len(versions) > 1:
-            advice = "Update the older ones, replicas first"
-            if len({version.split()[0] for version in versions}) > 1:
-                advice = "Unless a migration is under way, run one product on all servers"
-            elif any(node.slots for node in members):
-                advice += ": `gossamer cluster rolling`"
-            yield Risk(
-                NOTICE, "versions", name, "The servers have different versions", ", ".join(versions),
-                f"{advice}. {RESTART_RISK}",
-            )  # fmt: skip
-            continue
-        settings = {
-            n.address: evidence.settings[n.address] for n in members if n.address in evidence.settings
-        }
-        if differing := differences(settings):
-            yield Risk(
-                NOTICE, "config-differs", name, "The servers are configured differently",
-                ", ".join(differing), "`gossamer config diff TARGET` shows the differences.",
-            )  # fmt: skip
-
-
-def clock_skew(members: Sequence[NodeSample]) -> Iterator[Risk]:
+@system_risk(rank=50)
+def clock_skew(system: SystemWindow) -> Iterator[Finding]:
     def lead_s(node: NodeSample) -> float:
         """How far a clock is ahead of ours at least. It may be further ahead by the time that the reply took."""
-        return at_least(node, "server_time_usec") / 1e6 - node.at
+        return (node.number("server_time_usec") or 0) / 1e6 - node.at
 
-    timed = [node for node in members if node.number("server_time_usec")]
+    timed = [node for node in system.servers if node.number("server_time_usec")]
     if not timed:
         return
     fast, slow = max(timed, key=lead_s), min(timed, key=lambda node: lead_s(node) + node.answer_ms / 1000)
     skew_s = lead_s(fast) - lead_s(slow) - slow.answer_ms / 1000
-    if skew_s < CLOCK_SKEW_S:
-        return
-    yield Risk(
-        WARNING, "clock-skew", fast.address, f"Its clock is {skew_s:.0f} s ahead of that of {slow.address}",
-        "After a failover or a slot move, keys expire that much early or late, so a lock can be granted twice.",
-        "Synchronize the hosts' clocks with NTP.",
-    )  # fmt: skip
+    if skew_s >= CLOCK_SKEW_S:
+        yield Finding(
+            WARNING,
+            CLOCK_SKEW,
+            Place.of(fast),
+            f"Its clock is {skew_s:.0f} s ahead of that of {slow.address}",
+            "After a failover or a slot move, keys expire that much early or late, so a lock can be granted twice.",
+            steps=[Step("Synchronize the hosts' clocks with NTP", Task("synchronize-clocks"))],
+        )
 
 
-def differing_users(members: Sequence[NodeSample], evidence: Evidence) -> Iterator[Risk]:
-    """Compare the ACL users. Releases print the same rules differently, so between them only logins are compared."""
-    if len(members) > 1 and (refusing := [n.address for n in members if evidence.users.get(n.address) == []]):
-        yield Risk(
-            NOTICE, "no-config", ", ".join(refusing), "The ACL users were not compared",
-            "ACL LIST is disabled or denied.", "Use the user that `gossamer acl doctor` prints.",
-        )  # fmt: skip
-        return
-    members = [node for node in members if node.address in evidence.users]
-    is_one_release = len({(version_of(node), node.fields.get("redis_version")) for node in members}) == 1
-    holders: dict[tuple[str, frozenset[str]], list[NodeSample]] = {}
-    for node in members:
-        for line in evidence.users.get(node.address, []):
-            sort, _, rest = line.partition(" ")
-            name, *rules = rest.split(" ")
-            name = name if sort == "user" else f"the {sort} {name}"
-            compared = {rule for rule in rules if is_one_release or rule.startswith(("#", "on", "nopass"))}
-            holders.setdefault((name, frozenset(compared - {"sanitize-payload"})), []).append(node)
-    differing = [
-        (name, node) for (name, _), nodes in holders.items() if len(nodes) < len(members) for node in nodes
-    ]
-    if not differing or all(
-        node.status.quorum.differing for node in members
-    ):  # `group-differs` has the remedy
-        return
-    names = ", ".join(sorted({name for name, _ in differing}))
-    severity = WARNING if any(node.role == PRIMARY for _, node in differing) else NOTICE
-    yield Risk(
-        severity, "users-differ", members[0].system, f"These ACL users differ between the servers: {names}",
-        "Users are not replicated: after a failover, a client may be refused or have other rights.",
-        "Run the same ACL SETUSER on every server, then ACL SAVE or CONFIG REWRITE.",
-    )  # fmt: skip
-
-
-def voters(system: str, evidence: Evidence) -> Iterator[Risk]:
+@system_risk(rank=52)
+def few_voters(system: SystemWindow) -> Iterator[Finding]:
     """Check that a cluster with replicas keeps a majority when one primary fails."""
-    nodes = [node for node in evidence.sample.nodes if node.system == system]
-    if sum(bool(node.slots) for node in nodes) not in (1, 2) or all(node.role != REPLICA for node in nodes):
+    nodes, known = system.nodes.values(), system.window.evidence.settings
+    if not system.servers or len([node for node in nodes if node.slots]) not in (1, 2):
         return
-    settings = [evidence.settings[node.address] for node in nodes if node.address in evidence.settings]
-    lists = {frozenset((each.get("cluster-voters") or "").replace(",", " ").split()) for each in settings}
+    if all(node.role != REPLICA for node in nodes):
+        return
+    values = [known[address].get("cluster-voters") or "" for address in system.nodes if address in known]
+    lists = {frozenset(value.replace(",", " ").split()) for value in values}
     if len(lists) <= 1 and all(lists):
         return
-    yield Risk(
-        WARNING, "no-failover", system, "The cluster cannot replace a dead primary",
+    name_voters = setting_steps(
+        system.window,
+        system.name,
+        "Name three nodes as voters",
+        "cluster-voters",
+        "ID,ID,ID",
+        condition=Condition("gossamer", "If the nodes run Gossamer"),
+        is_alternative=True,
+    )
+    yield Finding(
+        WARNING,
+        NO_FAILOVER,
+        system.place(),
+        "The cluster cannot replace a dead primary",
         "A failover needs the votes of most primaries, and one or two shards have no majority left.",
-        "Use three shards, or on Gossamer `gossamer config set TARGET cluster-voters ID,ID,ID`.",
-    )  # fmt: skip
+        steps=[Step("Use three shards", Task("add-shards")), *name_voters],
+    )
 
 
-def system_risks(nodes: Sequence[NodeSample], evidence: Evidence) -> list[Risk]:
-    """`nodes` are the servers with data that answer."""
-    findings: list[Risk] = []
-    happening = {(alert.kind, alert.where) for alert in evidence.findings}
-    for node in nodes:
-        findings += open_slots(node, evidence)
-        if node.role == PRIMARY:
-            findings += [*backlog(node, evidence), *replicas(node, nodes, evidence)]
-    findings += [*sentinels(evidence), *unlike(nodes, evidence)]
-    findings += file_findings(evidence.files)
-    findings += evidence.twins
-    findings += powerful_users(evidence.sample.nodes, evidence.users, evidence.settings)
-    findings += [*quorum_findings(nodes, evidence.settings), *crowded_primaries(nodes, evidence.settings)]
-    findings += [
-        Risk(
-            WARNING, "masterauth", str(stale.server), "Its masterauth is missing or out of date", str(stale),
-            "`gossamer config set TARGET masterauth ...`",
-        )
-        for stale in evidence.stale_logins
-        if ("masterauth", str(stale.server)) not in happening
-    ]  # fmt: skip
-    findings += [
-        Risk(
-            WARNING, "masterauth", str(address), "Its search queries cannot reach the other shards",
+@sample_rule(rank=90, is_risk=True)
+def stale_masterauth(window: Window) -> Iterator[Finding]:
+    failing = {each.place.server for each in window.findings if each.kind == MASTERAUTH}
+    for stale in window.evidence.stale_logins:
+        if str(stale.server) not in failing:
+            place = place_at(window, stale.server)
+            yield Finding(
+                WARNING,
+                MASTERAUTH,
+                place,
+                "Its masterauth is missing or out of date",
+                str(stale),
+                steps=masterauth_steps(window, place),
+                variant="stale",
+            )
+    for address in window.evidence.unable_to_search:
+        place = place_at(window, address)
+        yield Finding(
+            WARNING,
+            MASTERAUTH,
+            place,
+            "Its search queries cannot reach the other shards",
             "A query logs in to every primary with masterauth, which is missing or out of date.",
-            "`gossamer config set TARGET masterauth ...`",
+            steps=masterauth_steps(window, place),
+            variant="search",
         )
-        for address in evidence.unable_to_search
-    ]  # fmt: skip
-    return findings
+
+
+def masterauth_steps(window: Window, place: Place) -> list[Step]:
+    return setting_steps(
+        window,
+        place.system,
+        "Set it to the password that the servers require",
+        "masterauth",
+        PRIMARY_PASSWORD,
+    )
