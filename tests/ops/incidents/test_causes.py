@@ -13,7 +13,7 @@ from gossamer.ops.doctor.examination import examine
 from gossamer.ops.sampling import local_host
 from gossamer.ops.sampling.key_survey import Prefix
 from gossamer.ops.sampling.local_host import HostFacts, LogLine
-from gossamer.ops.sampling.samples import REPLICA, SENTINEL
+from gossamer.ops.sampling.samples import REPLICA
 from gossamer.ops.screens.readings import Readings
 from support.tools.made_fields import FULL, alerts, calls, denied, examined, reading_of, settings, surveyed
 from support.tools.made_samples import START, down, node, sample
@@ -144,18 +144,9 @@ def test_why_one_shard_is_full(last, cause):
     assert cause in over_time(lambda _: (full, other))["memory"].why
 
 
-def test_requests_and_files_in_the_wrong_place():
-    idle = {
-        "db3": "keys=5,expires=0",
-        "rdb_changes_since_last_save": 0,
-        "keyspace_misses": 0,
-        "keyspace_hits": 0,
-    }
-    assert "5 in database 3" in alerts(idle, idle | {"keyspace_misses": 20})["wrong-database"].why
-    assert not alerts(idle, idle | {"keyspace_misses": 20, "keyspace_hits": 1})
+def test_a_snapshot_in_a_file_of_attackers():
     assert "tampered" in alerts(settings({"dir": "/var/www", "dbfilename": "x.php"}))
     assert not alerts(settings({"dir": "/var/www", "dbfilename": "dump.rdb"}))
-    assert "sentinel-clients" in over_time(lambda at: [node("s:1", SENTINEL, 0, total_error_replies=9 * at)])
 
 
 @pytest.mark.parametrize(("rules", "severity"), [("&x", "notice"), ("&y", "warning")])

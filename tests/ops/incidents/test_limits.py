@@ -28,6 +28,7 @@ JOB = b"x" * 2000
 @pytest.fixture(autouse=True)
 def without_time_limits(monkeypatch):
     monkeypatch.setattr("gossamer.ops.sampling.key_survey.SEARCH_S", 60)
+    monkeypatch.setattr("gossamer.ops.sampling.key_survey.QUEUE_SEARCH_S", 60)
     monkeypatch.setattr("gossamer.ops.doctor.key_evidence.SURVEY_S", 60)
 
 
@@ -111,7 +112,7 @@ def the_workers_wait_for_another_queue(scene):
     scene.client("worker").send("BRPOP", "default", 0)
     return scene.incident(
         lambda: scene.app.call("LPUSH", "mail", 1).plain() > 1000, "queue", "list mail", "LPUSH",
-        by_hand=("consumers for mail", lambda: scene.do("RPOP", "mail", 1500)),
+        by_hand=("run-consumers", lambda: scene.do("RPOP", "mail", 1500)),
     )  # fmt: skip
 
 
@@ -122,7 +123,7 @@ def consumers_never_acknowledge(scene):
     read_events(scene, 200)
     return scene.incident(
         lambda: read_events(scene, 1) and scene.do("XPENDING", "events", "billing")[0] > 100,
-        "consumer-group", "billing", "events", "no XACK", by_hand=("send XACK", lambda: acknowledge(scene)),
+        "consumer-group", "billing", "events", "no XACK", by_hand=("send-xack", lambda: acknowledge(scene)),
     )  # fmt: skip
 
 
@@ -154,40 +155,7 @@ def one_entry_always_fails(scene):
         lambda: claim(scene),
         "consumer-group",
         "again and again",
-        by_hand=("XACK it", lambda: acknowledge(scene)),
-    )
-
-
-@INCIDENTS.on()
-def a_crashed_client_has_left_its_lock(scene):
-    scene.do("SET", "lock:it's é", 1)
-    options = []
-
-    def is_hurt():
-        is_taken = not scene.app.call("SET", "lock:it's é", 1, "NX", *options).is_null
-        return not (is_taken and scene.do("DEL", "lock:it's é"))
-
-    return scene.incident(
-        is_hurt,
-        "stuck-lock",
-        "lock:it's",
-        by_hand=("NX and PX", lambda: options.extend(["PX", 600_000])),
-        keys=0,
-    )
-
-
-@INCIDENTS.on()
-def all_clients_watch_one_key(scene):
-    clients, watching = [scene.client() for _ in range(4)], [True]
-
-    def is_hurt():
-        for client in clients if watching else ():
-            client.call("WATCH", "stock")
-        replies = [client.pipeline([["MULTI"], ["DECR", "stock"], ["EXEC"]])[-1] for client in clients]
-        return replies[-1].is_null
-
-    return scene.incident(
-        is_hurt, "aborted-transactions", "WATCH", by_hand=("atomic command", watching.clear)
+        by_hand=("send-xack", lambda: acknowledge(scene)),
     )
 
 

@@ -11,7 +11,7 @@ from gossamer.ops.diagnosis.silences import overload_explanation
 from gossamer.ops.doctor.overload import SlowServer
 from gossamer.ops.sampling import local_host
 from gossamer.ops.sampling.client_list import digest
-from gossamer.ops.sampling.key_survey import Surveyor
+from gossamer.ops.sampling.key_survey import ANY_TYPE, Surveyor
 from gossamer.ops.screens.readings import Readings
 from sim.tools.kit import KitWorld
 from sim.tools.systems import Replicated
@@ -66,7 +66,7 @@ def test_the_process_tells_its_cpu_time_and_its_limit(tmp_path, monkeypatch, sta
 def test_the_survey_goes_on_only_while_memory_is_unexplained():
     with KitWorld() as world, Connection(parse_address(str(Replicated(world, 0).servers[0]))) as connection:
         connection.call("MSET", *(word for each in range(700) for word in (f"user:{each}", "x")))
-        last = Surveyor(connection).search([()], 700)[-1]
+        last = Surveyor(connection).search([ANY_TYPE], 700)[-1]
         connection.call("SETBIT", last, 8 * 2 * MB, 1)
         assert Surveyor(connection).run({0: 700}, 2 * MB).keys[0].name == last.decode()
         assert Surveyor(connection).run({0: 700}, 50_000).keys[0].size < MB

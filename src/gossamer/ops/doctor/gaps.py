@@ -7,23 +7,32 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.common.channel import TIMED_OUT
+from gossamer.ops.common.console import printable
 from gossamer.ops.common.errors import ErrorCause
-from gossamer.ops.common.reports import NO_SETTINGS
+from gossamer.ops.common.reports import NO_SETTINGS, Report
+from gossamer.ops.diagnosis.error_causes import BULK_DEFAULT, BULK_LIMIT
+from gossamer.ops.diagnosis.evidence import Evidence
 from gossamer.ops.diagnosis.finding import NOTICE
 from gossamer.ops.diagnosis.key_counts import successes
 from gossamer.ops.diagnosis.past_losses import FLUSHED
+from gossamer.ops.diagnosis.rules.clients import POOL_TIMEOUT_S
 from gossamer.ops.diagnosis.rules.errors import EXPECTED, NORMAL_ERRORS, SHARED
-from gossamer.ops.diagnosis.rules.limit_risks import uncounted_limits
+from gossamer.ops.diagnosis.rules.key_use import has_group_symptom, has_queue_symptom
+from gossamer.ops.diagnosis.rules.limit_risks import tls_demands
 from gossamer.ops.diagnosis.rules.server_risks import CHECKED_FIELDS
+from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.waits import STALL_US
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.all_probes import PROBES
 from gossamer.ops.sampling.client_list import CLIENT_LIST, FEW_CLIENTS, FLUSHES
+from gossamer.ops.sampling.key_survey import survey_of
 from gossamer.ops.sampling.latency_events import LATENCY_EVENTS
 from gossamer.ops.sampling.samples import SENTINEL, NodeSample
+from gossamer.ops.sampling.setting_changes import all_settings
 from gossamer.ops.sampling.slow_log import SLOW_LOG
 
 CODES_SHOWN: Final = 5
+LOOPBACK: Final = frozenset(("127.0.0.1", "::1", "localhost"))
 # These replies have several sentences of advice, so a gap does not quote them.
 LONG_REFUSALS: Final[Mapping[ErrorCause | None, str]] = {
     ErrorCause.BUSY: "it answers BUSY",
@@ -34,6 +43,8 @@ SYMPTOM_FIELDS: Final = {
     "disconnections for full buffers": ("client_output_buffer_limit_disconnections",),
     "the use of the CPU": ("used_cpu_user_main_thread",),
 }
+
+Unchecked = tuple[str, str]  # what was not checked, and why
 
 
 @dataclass(frozen=True)
@@ -59,43 +70,81 @@ def gaps(window: Window) -> list[Gap]:
     return [Gap(what, why, tuple(dict.fromkeys(names))) for (what, why), names in places.items()]
 
 
-def gaps_of(node: NodeSample, window: Window) -> Iterator[tuple[str, str]]:
-    evidence = window.evidence
+def gaps_of(node: NodeSample, window: Window) -> Iterator[Unchecked]:
     if not node.fields:
         yield "everything", LONG_REFUSALS.get(node.cause, node.problem)
         return
     for probe in PROBES:
         if refusal := probe.refusal(node):
             yield probe.subject, refusal
-    if node.role == SENTINEL:
-        return
+    if node.role != SENTINEL:
+        yield from missing_fields(node)
+        yield from uncounted_limits(node)
+        yield from undated_counters(node, window)
+        yield from unfinished_searches(Server(window, node))
+        yield from unanswered_requests(node, window.evidence)
+        yield from disabled_logs(window.evidence.settings.get(node.address, NO_SETTINGS))
+
+
+def missing_fields(node: NodeSample) -> Iterator[Unchecked]:
     for what, names in {**CHECKED_FIELDS, **SYMPTOM_FIELDS}.items():
         if missing := [name for name in names if name not in node.info]:
             yield what, f"INFO has no {', '.join(missing)}"
-    yield from uncounted_limits(node)
-    if successes(node, FLUSHES) and all(alert.kind != FLUSHED for alert in window.findings):
-        yield (
-            "flushes before this run",
-            "the server has counted some, but nothing shows a recent loss of keys",
-        )
+
+
+def uncounted_limits(node: NodeSample) -> Iterator[Unchecked]:
+    """The limits that a server enforces without counting the clients that they affect."""
+    if not (settings := all_settings(node)):
+        return
+    bound = set((settings.get("bind") or "").replace("-", " ").split())
+    has_low_bulk_limit = (settings.number(BULK_LIMIT) or BULK_DEFAULT) < BULK_DEFAULT
+    applies = {
+        "tcp-backlog": True,
+        "tcp-keepalive": bool(settings.number("tcp-keepalive")),
+        "timeout": (settings.number("timeout") or 0) >= POOL_TIMEOUT_S,
+        "bind": bool(bound) and bound <= LOOPBACK,
+        "unixsocketperm": bool(settings.get("unixsocket")),
+        BULK_LIMIT: "gossamer_version" in node.info and has_low_bulk_limit,
+    }
+    if limits := [f"{name} {settings[name]}" for name in applies if applies[name] and name in settings]:
+        yield f"connections that fail at {printable(', '.join(limits))}", "the server does not count them"
+    if settings.number("tls-port"):
+        yield "which clients fail the TLS handshake", f"only the server's log tells; {tls_demands(node)}"
+
+
+def undated_counters(node: NodeSample, window: Window) -> Iterator[Unchecked]:
+    if successes(node, FLUSHES) and all(finding.kind != FLUSHED for finding in window.findings):
+        why = "the server has counted some, but nothing shows a recent loss of keys"
+        yield "flushes before this run", why
     counted = {name.removeprefix("errorstat_") for name in node.fields if name.startswith("errorstat_")}
     codes = sorted(counted - EXPECTED - {*SHARED, *NORMAL_ERRORS, "NOSCRIPT"})
-    if codes and all(alert.severity == NOTICE for alert in window.findings):
-        yield (
-            "errors before this run",
-            f"the server has counted {', '.join(codes[:CODES_SHOWN])}, but not when",
-        )
+    if codes and all(finding.severity == NOTICE for finding in window.findings):
+        why = f"the server has counted {', '.join(codes[:CODES_SHOWN])}, but not when"
+        yield "errors before this run", why
+
+
+def unfinished_searches(server: Server) -> Iterator[Unchecked]:
+    """The searches for the key behind a symptom that have ended early."""
+    unfinished = survey_of(server.node).unfinished
+    why = "the search among the keys has reached its limit"
+    if "list" in unfinished and has_queue_symptom(server):
+        yield "some lists, which may be stalled queues", why
+    if "stream" in unfinished and has_group_symptom(server):
+        yield "the consumer groups of some streams", why
+
+
+def unanswered_requests(node: NodeSample, evidence: Evidence) -> Iterator[Unchecked]:
     if (node.number("connected_clients") or 0) > FEW_CLIENTS and CLIENT_LIST.result(node) is None:
-        yield (
-            "single clients",
-            f"with more than {FEW_CLIENTS} clients, they are listed only to explain a symptom",
-        )
+        why = f"with more than {FEW_CLIENTS} clients, they are listed only to explain a symptom"
+        yield "single clients", why
     if node.address not in evidence.settings:
         outcome = "is refused" if node.address in evidence.without_config else "was not answered"
         yield "the settings", f"CONFIG GET {outcome}"
     if node.address not in evidence.users:
         yield "the users", "ACL LIST was not answered"
-    settings = evidence.settings.get(node.address, NO_SETTINGS)
+
+
+def disabled_logs(settings: Report) -> Iterator[Unchecked]:
     threshold = settings.get("slowlog-log-slower-than") or ""
     if threshold.startswith("-") or settings.get("slowlog-max-len") == "0":
         yield SLOW_LOG.subject, "the slow log is off"

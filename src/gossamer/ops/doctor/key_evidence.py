@@ -10,7 +10,7 @@ from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.diagnosis.acl_users import may_use_all_keys
-from gossamer.ops.diagnosis.rules.key_use import has_key_symptom
+from gossamer.ops.diagnosis.rules.key_use import has_group_symptom, has_queue_symptom
 from gossamer.ops.diagnosis.rules.memory import lacks_memory
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.window import Window
@@ -26,31 +26,41 @@ SKIPPED: Final = REFUSAL + KEY_SURVEY.name
 
 
 def add_surveys(monitor: Monitor, first: Sample, last: Sample) -> None:
-    """They come after the last sample, so that no rule takes their requests for those of an application."""
+    """Survey the primaries with a symptom, and store the results in the last sample.
+
+    They come after that sample, so that no rule takes their requests for those of an application.
+    """
     window = Window()
     window.add(first)
     window.add(last)
     servers = [Server(window, node) for node in last.nodes if node.fields and node.role == PRIMARY]
     servers.sort(key=lambda server: -server.number("used_memory"))
     links = {str(address): link for address, link in monitor.links.items()}
-    nodes = [each.node for each in servers if lacks_memory(each) or has_key_symptom(each)]
-    nodes = [node for node in nodes if node.address in links and node.info.known_key_count()]
-    futures = [monitor.pool.submit(survey, links[node.address], node) for node in nodes[:SERVERS]]
+    servers = [each for each in servers if each.node.address in links and needs_survey(each)]
+    futures = [
+        monitor.pool.submit(survey, links[each.node.address], each.node, has_queue_symptom(each))
+        for each in servers[:SERVERS]
+    ]
     done = runtime.wait_for_futures(futures, SURVEY_S)
-    for node, future in zip(nodes, futures, strict=False):
-        node.fields.update(future.result() if future in done else {SKIPPED: TIMED_OUT})
-    for node in nodes[SERVERS:]:
-        node.fields[SKIPPED] = f"only the {SERVERS} largest servers with a symptom are examined"
+    for server, future in zip(servers, futures, strict=False):
+        server.node.fields.update(future.result() if future in done else {SKIPPED: TIMED_OUT})
+    for server in servers[SERVERS:]:
+        server.node.fields[SKIPPED] = f"only the {SERVERS} largest servers with a symptom are examined"
 
 
-def survey(link: MonitorLink, node: NodeSample) -> dict[str, str]:
+def needs_survey(server: Server) -> bool:
+    has_symptom = lacks_memory(server) or has_queue_symptom(server) or has_group_symptom(server)
+    return has_symptom and bool(server.node.info.known_key_count())
+
+
+def survey(link: MonitorLink, node: NodeSample, seeks_queue: bool) -> dict[str, str]:
     if not may_read_keys(link):
         return {SKIPPED: "this user needs ~* +@read +select +acl|list for that"}
-    return survey_fields(link.connect, node)
+    return survey_fields(link.connect, node, seeks_queue)
 
 
 def may_read_keys(link: MonitorLink) -> bool:
-    """A denied request would be logged like that of an application."""
+    """Whether the doctor's user may survey keys. A denied request would be logged like that of an application."""
     if link.access.user in ("", "default"):
         return True
     users: list[str] = []

@@ -1,4 +1,4 @@
-"""A bounded look at one server's keys, so that an alert can name one. Reads names, sizes and TTLs, but no values.
+"""A bounded look at one server's keys, so that a finding can name one. Reads names, sizes and TTLs, but no values.
 
 Names have one character for each byte (Latin-1). Must not know when a survey is needed, or what its result means.
 """
@@ -6,8 +6,7 @@ Names have one character for each byte (Latin-1). Must not know when a survey is
 from __future__ import annotations
 
 import json
-import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from gossamer.ops.common import runtime
@@ -20,10 +19,14 @@ from gossamer.resp.reply_reader import ErrorReply
 
 DATABASES: Final = 4
 SAMPLED: Final = 500  # keys of any type, in each database
-SEARCHED: Final = 100  # further keys for each of SEARCHES
+SEARCHED: Final = 100  # further keys for each type of LENGTHS
 SCAN_COUNT: Final = 500
 SCANS: Final = 400  # for each search
 SEARCH_S: Final = 0.7  # after this, each search gets only its first SCAN
+# If a queue is suspected, the search for lists gets its own time, and larger steps.
+QUEUE_SEARCH_S: Final = 1.5
+QUEUE_SCAN_COUNT: Final = 2500
+QUEUE_SCANS: Final = 1000
 LARGE_SEARCH_S: Final = 1.5  # for the keys that the sample has missed
 LARGE_BYTES: Final = 1 << 20
 EXPLAINED_SHARE: Final = 0.6  # of the data's memory
@@ -31,8 +34,7 @@ BATCH_KEYS: Final = 100
 KEPT: Final = 3  # of each sort
 NAME_MAX: Final = 200
 LENGTHS: Final = {"list": "LLEN", "stream": "XLEN", "zset": "ZCARD", "set": "SCARD", "hash": "HLEN"}
-SEARCHES: Final = (*(("TYPE", name) for name in LENGTHS), ("MATCH", "*[lL][oO][cC][kK]*"))
-LOCK: Final = re.compile(r"(?<![a-z])(locks?|mutex)(?![a-z])", re.IGNORECASE)
+ANY_TYPE: Final = ""
 # It takes several round trips on a connection of its own, so the monitor's rounds do not send it.
 KEY_SURVEY: Final = Probe("key_survey", "which keys cause a problem", lambda _: [], lambda _: None)
 
@@ -48,7 +50,7 @@ class Key(NamedTuple):
 
 
 class Prefix(NamedTuple):
-    """The figures are extrapolated from the sample."""
+    """The keys that begin alike. The figures are extrapolated from the sample."""
 
     database: int
     name: str
@@ -71,28 +73,32 @@ class Group(NamedTuple):
 
 
 class Survey(NamedTuple):
-    """The largest first."""
+    """What a survey has found, the largest first."""
 
     keys: Sequence[Key] = ()
     prefixes: Sequence[Prefix] = ()
     groups: Sequence[Group] = ()
-    locks: Sequence[Key] = ()  # without a TTL
+    unfinished: Sequence[str] = ()  # the types of which it may have missed keys
 
 
 def survey_of(node: NodeSample) -> Survey:
-    """Empty if there is none."""
-    keys, prefixes, groups, locks = KEY_SURVEY.result(node) or Survey()
+    """The survey in a server's sample; an empty one if there is none."""
+    keys, prefixes, groups, unfinished = KEY_SURVEY.result(node) or Survey()
     return Survey(
-        [Key(*each) for each in keys], [Prefix(*each) for each in prefixes], [Group(*each) for each in groups],
-        [Key(*each) for each in locks],
-    )  # fmt: skip
+        [Key(*each) for each in keys],
+        [Prefix(*each) for each in prefixes],
+        [Group(*each) for each in groups],
+        [each for each in unfinished if isinstance(each, str)],  # recordings of 0.7.0 have keys in this place
+    )
 
 
-def survey_fields(connect: Callable[[], Connection], node: NodeSample) -> dict[str, str]:
-    """The result or the failure, as a field of a sample."""
+def survey_fields(
+    connect: Callable[[], Connection], node: NodeSample, seeks_queue: bool = False
+) -> dict[str, str]:
+    """Survey a server, and return the result or the failure as a field of a sample."""
     try:
         with connect() as connection:
-            survey = Surveyor(connection).run(
+            survey = Surveyor(connection, seeks_queue).run(
                 node.info.database_counts() or {}, node.number("used_memory_dataset") or 0
             )
     except Refused as refused:
@@ -103,44 +109,39 @@ def survey_fields(connect: Callable[[], Connection], node: NodeSample) -> dict[s
 
 
 class Surveyor:
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, seeks_queue: bool = False) -> None:
         self.connection = connection
         self.deadline = runtime.monotonic() + SEARCH_S
+        self.queue_deadline = self.deadline + QUEUE_SEARCH_S if seeks_queue else None
         self.database = 0
+        self.unfinished: set[str] = set()  # types
 
     def run(self, counts: dict[int, int], data_bytes: float = 0) -> Survey:
+        """Survey the largest databases. `counts` has the number of keys in each."""
         keys: list[Key] = []
         prefixes: list[Prefix] = []
         groups: list[Group] = []
-        locks: list[Key] = []
         missing_bytes = data_bytes * EXPLAINED_SHARE
         databases = sorted(sorted(counts, key=lambda each: -counts[each])[:DATABASES])
+        if len(databases) < len(counts):
+            self.unfinished.update(LENGTHS)
         for database in databases:
             self.select(database)
-            names = self.search([()], SAMPLED)
+            names = self.search([ANY_TYPE], SAMPLED)
             found = self.measure(names)
             prefixes += prefixes_in(found, counts[database])
-            if usual := sorted(key.size for key in found)[:-1]:
-                missing_bytes -= sum(usual) / len(usual) * max(0, counts[database] - len(found))
-            if len(names) >= SAMPLED:
-                found += self.measure(sorted(set(self.search(SEARCHES, SEARCHED)) - set(names)))
+            missing_bytes -= unsampled_bytes(found, counts[database])
+            if len(names) < counts[database]:
+                found += self.measure(sorted(self.collection_names() - set(names)))
             missing_bytes -= sum(key.size for key in found)
-            found = sorted((key for key in found if len(key.name) <= NAME_MAX), key=lambda key: -key.size)
-            lists, streams = (
-                [key for key in found if key.type == name][:KEPT] for name in ("list", "stream")
-            )
-            keys += map(self.with_length, dict.fromkeys([*found[:KEPT], *lists, *streams]))
-            groups += [group for stream in streams for group in self.groups_of(stream)]
-            locks += [
-                key for key in found if key.type == "string" and not key.has_ttl and LOCK.search(key.name)
-            ]
+            keys += map(self.with_length, largest_keys(found))
+            groups += [group for stream in largest_keys(found, "stream") for group in self.groups_of(stream)]
         if missing_bytes >= LARGE_BYTES:
-            keys += self.missed_keys(
-                [each for each in databases if counts[each] > SAMPLED], keys, missing_bytes
-            )
+            sampled = [each for each in databases if counts[each] > SAMPLED]
+            keys += self.missed_keys(sampled, keys, missing_bytes)
         keys.sort(key=lambda key: -key.size)
         prefixes.sort(key=lambda prefix: -prefix.size)
-        return Survey(keys, prefixes[:KEPT], groups, locks[:KEPT])
+        return Survey(keys, prefixes[:KEPT], groups, sorted(self.unfinished - {ANY_TYPE}))
 
     def select(self, database: int) -> None:
         if database != self.database:
@@ -172,22 +173,47 @@ class Surveyor:
                 if cursor == b"0":
                     break
 
-    def search(self, filters: Sequence[tuple[str, ...]], wanted: int) -> list[bytes]:
-        """The filters take turns, so that one without matches leaves time for the others."""
-        cursors = dict.fromkeys(filters, b"0")
-        found: dict[tuple[str, ...], list[bytes]] = {each: [] for each in filters}
+    def collection_names(self) -> set[bytes]:
+        """Search the selected database for keys of the types that have a length."""
+        if self.queue_deadline is None:
+            return set(self.search(LENGTHS, SEARCHED))
+        others = self.search([name for name in LENGTHS if name != "list"], SEARCHED)
+        return {*others, *self.search_lists(self.queue_deadline)}
+
+    def search(self, types: Collection[str], wanted: int) -> list[bytes]:
+        """Find keys of these types. The types take turns, so that one without keys leaves time for the others."""
+        cursors = dict.fromkeys(types, b"0")
+        found: dict[str, list[bytes]] = {each: [] for each in types}
         for _ in range(SCANS):
-            for each in list(cursors):
-                cursors[each], names = self.connection.scan(cursors[each], "COUNT", SCAN_COUNT, *each)
+            searched = [each for each in cursors if len(found[each]) < wanted]
+            for each in searched:
+                only = () if each == ANY_TYPE else ("TYPE", each)
+                cursors[each], names = self.connection.scan(cursors[each], "COUNT", SCAN_COUNT, *only)
                 found[each] += names
-                if cursors[each] == b"0" or len(found[each]) >= wanted:
+                if cursors[each] == b"0":
                     del cursors[each]
-            if not cursors or runtime.monotonic() > self.deadline:
+            if not searched or runtime.monotonic() > self.deadline:
                 break
+        self.unfinished.update(each for each in types if each in cursors or len(found[each]) > wanted)
         return [name for names in found.values() for name in names[:wanted]]
 
+    def search_lists(self, deadline: float) -> list[bytes]:
+        cursor = b"0"
+        found: list[bytes] = []
+        for _ in range(QUEUE_SCANS):
+            cursor, names = self.connection.scan(cursor, "COUNT", QUEUE_SCAN_COUNT, "TYPE", "list")
+            found += names
+            if cursor == b"0" or len(found) >= SEARCHED or runtime.monotonic() > deadline:
+                break
+        if cursor != b"0" or len(found) > SEARCHED:
+            self.unfinished.add("list")
+        return found[:SEARCHED]
+
     def measure(self, names: Sequence[bytes]) -> list[Key]:
-        """None of these commands changes a key's rank for eviction. The first key goes alone, as it may be denied."""
+        """Read the type, size and TTL of each key, which leaves its rank for eviction as it is.
+
+        The first key goes alone, because the commands may be denied.
+        """
         commands: tuple[tuple[Word, ...], ...] = (("TYPE",), ("MEMORY", "USAGE"), ("PTTL",))
         replies = [self.connection.call(*command, name) for name in names[:1] for command in commands]
         for at in range(1, len(names), BATCH_KEYS):
@@ -212,11 +238,14 @@ class Surveyor:
         name = stream.name.encode("latin-1")
         groups = [
             Group(
-                self.database, stream.name, name_in(each.get("name")), count_in(each.get("lag")),
+                self.database,
+                stream.name,
+                name_in(each.get("name")),
+                count_in(each.get("lag")),
                 count_in(each.get("pending")),
             )
             for each in map(pairs, as_list(self.connection.call("XINFO", "GROUPS", name)))
-        ]  # fmt: skip
+        ]
         groups.sort(key=lambda group: -group.pending - group.unread)
         return [self.with_oldest(group) if group.pending else group for group in groups[:KEPT]]
 
@@ -228,6 +257,20 @@ class Surveyor:
                     consumer=name_in(consumer), idle_s=idle_ms // 1000, deliveries=deliveries
                 )
         return group
+
+
+def unsampled_bytes(sample: Sequence[Key], total: int) -> float:
+    """Estimate the memory of a database's other keys. The largest of the sample does not stand for any."""
+    usual = sorted(key.size for key in sample)[:-1]
+    return sum(usual) / len(usual) * max(0, total - len(sample)) if usual else 0
+
+
+def largest_keys(keys: Sequence[Key], of_type: str = ANY_TYPE) -> list[Key]:
+    """The few largest keys of a type. For any type, the largest lists and streams are added."""
+    named = sorted((key for key in keys if len(key.name) <= NAME_MAX), key=lambda key: -key.size)
+    if of_type != ANY_TYPE:
+        return [key for key in named if key.type == of_type][:KEPT]
+    return list(dict.fromkeys([*named[:KEPT], *largest_keys(keys, "list"), *largest_keys(keys, "stream")]))
 
 
 def prefixes_in(sample: Sequence[Key], total: int) -> list[Prefix]:

@@ -1,18 +1,19 @@
-"""The rules for how clients use their keys: queues, consumer groups, locks, transactions and TTLs."""
+"""The rules for work that nobody takes: lists that serve as queues, and the consumer groups of streams."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.key_encoding import key_text
+from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.server_view import Server, duration
-from gossamer.ops.diagnosis.steps import PREVENT, Step
-from gossamer.ops.sampling.key_survey import Group, Key, survey_of
+from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.sampling.key_survey import KEY_SURVEY, Group, Key, survey_of
 
 QUEUE: Final = Kind("queue", "A queue is long, and its consumers are missing or too slow.")
 CONSUMER_GROUP: Final = Kind(
@@ -23,12 +24,17 @@ CONSUMER_GROUP: Final = Kind(
 PUSHES: Final = ("lpush", "rpush")
 BLOCKING_POPS: Final = ("blpop", "brpop", "blmove", "blmpop", "brpoplpush")
 POPS: Final = (*BLOCKING_POPS, "lpop", "rpop", "lmove", "lmpop", "rpoplpush")
+# With one of these, a client can take any number of items. After LRANGE, it may delete the list.
+BULK_TAKES: Final = ("lpop", "rpop", "lmpop", "blmpop", "ltrim", "lrem", "lrange")
+EXPIRES: Final = ("expire", "pexpire", "expireat", "pexpireat")
 ACKS: Final = ("xack", "xackdel")
 CLAIMS: Final = ("xclaim", "xautoclaim")
 QUEUE_NAME: Final = re.compile(r"queue|celery|jobs?\b|tasks?\b|:wait$", re.IGNORECASE)
 RECORD_NAME: Final = re.compile(
     r"(?<![a-z])(logs?|history|audit|feed|timeline|dead|failed)(?![a-z])", re.IGNORECASE
 )
+SIZE_HISTOGRAM: Final = re.compile(r"db\d+_distrib_(\w+)")  # a field of INFO keysizes, with its type
+THOUSANDS: Final = re.compile(r"[KMG]=[1-9]")  # a class of such a histogram, as in `32K=1`
 USED_S: Final = 60
 LONG: Final = 1000  # items that wait
 MANY_PENDING: Final = 100
@@ -36,21 +42,29 @@ LATE_S: Final = 5
 STUCK_S: Final = 300
 DELIVERIES: Final = 10
 ATTEMPTS: Final = 5
-TRANSACTIONS: Final = 20
-MISSES: Final = 20
 
 
-def has_key_symptom(server: Server) -> bool:
-    """Whether INFO shows something for which one of these rules needs a survey."""
-    uses_groups = server.total("xreadgroup", "xgroup|create", "xgroup") > 0
-    unacknowledged = server.total("xadd") - server.total(*ACKS)
-    return (
-        is_filling(server)
-        or (server.total(*PUSHES) - server.total(*POPS, "ltrim") >= LONG and not is_consuming(server))
-        or (uses_groups and unacknowledged >= MANY_PENDING)
-        or (server.successes("xreadgroup", *CLAIMS) >= ATTEMPTS and not server.successes(*ACKS))
-        or is_refused_a_lock(server)
-    )
+def shown(name: str, database: int = 0) -> str:
+    """A name from a survey, as it is printed."""
+    text = key_text(name.encode("latin-1"))
+    return f"{text} in database {database}" if database else text
+
+
+def consume(name: str) -> Step:
+    return Step(f"Run enough consumers for {name}", Task("run-consumers"))
+
+
+# -- lists --------------------------------------------------------------------------------------------------
+
+
+def has_queue_symptom(server: Server) -> bool:
+    """Whether INFO suggests a long queue, so that a survey should look for it."""
+    return is_filling(server) or (surplus_pushes(server) >= LONG and not is_consuming(server))
+
+
+def surplus_pushes(server: Server) -> int:
+    """How many more pushes than pops and trims the server has counted since its start."""
+    return server.total(*PUSHES) - server.total(*POPS, "ltrim")
 
 
 def is_filling(server: Server) -> bool:
@@ -58,7 +72,7 @@ def is_filling(server: Server) -> bool:
 
 
 def is_consuming(server: Server) -> bool:
-    """An idle worker repeats its blocking command about once a second."""
+    """Whether clients take items from lists. An idle worker repeats its blocking command about once a second."""
     idle_calls = server.number("blocked_clients") * (server.elapsed_s + 1)
     return server.successes(*POPS, "ltrim") > min(idle_calls, server.successes(*BLOCKING_POPS))
 
@@ -70,136 +84,186 @@ def is_queue(server: Server, key: Key) -> bool:
     return bool(QUEUE_NAME.search(key.name) or has_consumers)
 
 
-def shown(name: str, database: int = 0) -> str:
-    return key_text(name.encode("latin-1")) + (f" in database {database}" if database else "")
+def is_growing(server: Server, key: Key) -> bool:
+    return is_filling(server) and key.idle_s <= USED_S
+
+
+def is_backlogged(server: Server, key: Key) -> bool:
+    """Whether a key is a long queue that grows, or that has a queue's name and no consumer."""
+    if key.length < LONG or not is_queue(server, key):
+        return False
+    return is_growing(server, key) or (bool(QUEUE_NAME.search(key.name)) and not is_consuming(server))
 
 
 @server_rule(rank=180)
 def queues(server: Server) -> Iterator[Finding]:
-    for key in survey_of(server.node).keys:
-        if key.length < LONG or not is_queue(server, key):
-            continue
-        name, is_consumed = shown(key.name, key.database), is_consuming(server)
-        grows = is_filling(server) and key.idle_s <= USED_S
-        if not grows and (is_consumed or not QUEUE_NAME.search(key.name)):
-            continue
-        why = (
-            f"The list {name} has {number_of(key.length, 'item')} ({size_text(key.size)}). Clients have sent "
-            f"{number_of(server.successes(*PUSHES), 'push', 'pushes')} and "
-            f"{number_of(server.successes(*POPS), 'pop')} {server.span}."
-        )
-        if not is_consumed and (
-            waiting := server.senders(each for each in BLOCKING_POPS if each in server.clients.senders)
-        ):
-            why += f" These are busy, or wait for another key or database: {waiting}."
-        yield server.finding(
-            WARNING if grows and not is_consumed else NOTICE, QUEUE,
-            "A queue grows faster than it is consumed" if is_consumed else "A queue is not being consumed", why,
-            [consume(name)], who=server.senders(each for each in PUSHES if each in server.calls),
-        )  # fmt: skip
-        return
+    survey = survey_of(server.node)
+    if backlogged := [key for key in survey.keys if is_backlogged(server, key)]:
+        yield named_queue_finding(server, backlogged[0])
+    elif ("list" in survey.unfinished or KEY_SURVEY.refusal(server.node)) and has_unnamed_backlog(server):
+        yield unnamed_queue_finding(server)
 
 
-def consume(name: str) -> Step:
-    return Step(f"Run enough consumers for {name}")
+def named_queue_finding(server: Server, key: Key) -> Finding:
+    name, is_consumed = shown(key.name, key.database), is_consuming(server)
+    why = (
+        f"The list {name} has {number_of(key.length, 'item')} ({size_text(key.size)}). {list_traffic(server)}"
+    )
+    waiting = server.senders(each for each in BLOCKING_POPS if each in server.clients.senders)
+    if waiting and not is_consumed:
+        why += f" These are busy, or wait for another key or database: {waiting}."
+    return server.finding(
+        WARNING if is_growing(server, key) and not is_consumed else NOTICE,
+        QUEUE,
+        "A queue grows faster than it is consumed" if is_consumed else "A queue is not being consumed",
+        why,
+        [consume(name)],
+        who=producers(server),
+        variant="slow" if is_consumed else "stalled",
+    )
+
+
+def has_unnamed_backlog(server: Server) -> bool:
+    """Whether the counters show a stalled queue, and nothing shows a harmless reason for pushes without pops."""
+    if not is_filling(server) or server.successes(*POPS, *BULK_TAKES) or server.number("blocked_clients"):
+        return False
+    if server.successes(*EXPIRES) * 2 >= server.successes(*PUSHES):
+        return False
+    if any(key.type == "list" and key.idle_s <= USED_S for key in survey_of(server.node).keys):
+        return False
+    reported = has_long_list(server)
+    return surplus_pushes(server) >= LONG if reported is None else reported
+
+
+def has_long_list(server: Server) -> bool | None:
+    """Whether INFO keysizes counts a list with over a thousand items. None if the server lacks that section."""
+    histograms = [
+        (found[1], text)
+        for name, text in server.node.fields.items()
+        if (found := SIZE_HISTOGRAM.fullmatch(name))
+    ]
+    if not histograms:
+        return None
+    return any(sort == "lists_items" and THOUSANDS.search(text) for sort, text in histograms)
+
+
+def unnamed_queue_finding(server: Server) -> Finding:
+    """Report the counters. It is only a notice if the items may have been taken in bulk before this run."""
+    is_long = has_long_list(server) or not server.total(*BULK_TAKES)
+    return server.finding(
+        WARNING if is_long else NOTICE,
+        QUEUE,
+        "Clients push to lists, and none takes items from them",
+        f"{list_traffic(server)} Since its start, the server has counted {server.total(*PUSHES)} and "
+        f"{server.total(*POPS)}. The list was not found, because not all keys were searched.",
+        [
+            Step("Find the longest list", server.cli("-n", largest_database(server), "--bigkeys")),
+            consume("that list"),
+        ],
+        who=producers(server),
+        variant="unnamed",
+    )
+
+
+def largest_database(server: Server) -> int:
+    counts = server.node.info.database_counts() or {}
+    return max(counts, key=counts.__getitem__, default=0)
+
+
+def list_traffic(server: Server) -> str:
+    pushes = number_of(server.successes(*PUSHES), "push", "pushes")
+    return f"Clients have sent {pushes} and {number_of(server.successes(*POPS), 'pop')} {server.span}."
+
+
+def producers(server: Server) -> str:
+    return server.senders(each for each in PUSHES if each in server.calls)
+
+
+# -- streams ------------------------------------------------------------------------------------------------
+
+
+class GroupFault(NamedTuple):
+    variant: str
+    is_harmful: bool
+    title: str
+    evidence: str  # whole sentences
+    step: Step
+
+
+def has_group_symptom(server: Server) -> bool:
+    """Whether INFO suggests a fault of a consumer group, so that a survey should look for it."""
+    uses_groups = server.total("xreadgroup", "xgroup|create", "xgroup") > 0
+    if uses_groups and server.total("xadd") - server.total(*ACKS) >= MANY_PENDING:
+        return True
+    return server.successes("xreadgroup", *CLAIMS) >= ATTEMPTS and not server.successes(*ACKS)
 
 
 @server_rule(rank=190)
 def consumer_groups(server: Server) -> Iterator[Finding]:
-    found = [alert for group in survey_of(server.node).groups if (alert := group_alert(server, group))]
-    yield from sorted(found, key=lambda alert: alert.severity == NOTICE)[:1]
-
-
-def group_alert(server: Server, group: Group) -> Finding | None:
-    name = f"the group {shown(group.name)} of the stream {shown(group.stream, group.database)}"
-    consumer, reads = shown(group.consumer), server.successes("xreadgroup")
-    why = (
-        f"In {name}, {number_of(group.pending, 'entry is', 'entries are')} pending, "
-        f"and {number_of(group.unread, 'is', 'are')} unread."
+    """Report the group with the most harmful fault."""
+    faults = [(group, fault) for group in survey_of(server.node).groups if (fault := fault_of(server, group))]
+    if not faults:
+        return
+    group, fault = max(faults, key=lambda each: each[1].is_harmful)
+    yield server.finding(
+        WARNING if fault.is_harmful else NOTICE,
+        CONSUMER_GROUP,
+        fault.title,
+        f"In {group_label(group)}, {number_of(group.pending, 'entry is', 'entries are')} pending, "
+        f"and {number_of(group.unread, 'is', 'are')} unread. {fault.evidence}",
+        [fault.step],
+        variant=fault.variant,
     )
+
+
+def group_label(group: Group) -> str:
+    return f"the group {shown(group.name)} of the stream {shown(group.stream, group.database)}"
+
+
+def fault_of(server: Server, group: Group) -> GroupFault | None:
+    name, consumer, reads = group_label(group), shown(group.consumer), server.successes("xreadgroup")
+    has_many_pending = group.pending >= MANY_PENDING
     if group.deliveries >= DELIVERIES:
-        is_harmful, text = bool(reads or server.successes(*CLAIMS)), "An entry is delivered again and again"
-        why += f" The oldest was delivered {number_of(group.deliveries, 'time')}, last to {consumer}."
-        step = Step(f"Make the consumers in {name} set an entry aside, and XACK it, when it keeps failing")
-    elif group.pending >= MANY_PENDING and reads > 1 and not server.total(*ACKS):
-        is_harmful, text = True, "Consumers do not acknowledge their entries"
-        why += " The server has counted no XACK."
-        step = Step(f"Make the consumers in {name} send XACK for each entry that they have processed")
-    elif group.idle_s >= (LATE_S if group.pending >= MANY_PENDING else STUCK_S):
-        is_harmful, text = group.idle_s >= STUCK_S and group.pending >= MANY_PENDING, "Entries stay pending"
-        why += f" The consumer {consumer} got the oldest {duration(group.idle_s)} ago, and has not acknowledged it."
-        names = (
-            each.encode("latin-1").decode("utf-8", "surrogateescape") for each in (group.stream, group.name)
+        return GroupFault(
+            "redelivered",
+            bool(reads or server.successes(*CLAIMS)),
+            "An entry is delivered again and again",
+            f"The oldest was delivered {number_of(group.deliveries, 'time')}, last to {consumer}.",
+            Step(f"Make the consumers in {name} set failing entries aside with XACK", Task("send-xack")),
         )
-        database = ("-n", group.database) if group.database else ()
-        idle_ms = 1000 * (STUCK_S if group.idle_s >= STUCK_S else LATE_S)
-        step = Step(
-            f"Give them to a running CONSUMER, {LONG} at a time, and have it read them with XREADGROUP and the ID 0",
-            server.cli(*database, "XAUTOCLAIM", *names, "CONSUMER", idle_ms, 0, "COUNT", LONG, "JUSTID"),
+    if has_many_pending and reads > 1 and not server.total(*ACKS):
+        return GroupFault(
+            "unacknowledged",
+            True,
+            "Consumers do not acknowledge their entries",
+            "The server has counted no XACK.",
+            Step(f"Make the consumers in {name} send XACK for each processed entry", Task("send-xack")),
         )
-    elif group.unread >= LONG:
-        is_harmful, text = not reads and server.successes("xadd") > 1, "A consumer group is behind"
-        why += f" Clients have sent {server.successes('xadd')} XADD and {reads} XREADGROUP {server.span}."
-        step = consume(name)
-    else:
-        return None
-    return server.finding(WARNING if is_harmful else NOTICE, CONSUMER_GROUP, text, why, [step])
+    if group.idle_s >= (LATE_S if has_many_pending else STUCK_S):
+        return GroupFault(
+            "pending",
+            group.idle_s >= STUCK_S and has_many_pending,
+            "Entries stay pending",
+            f"The consumer {consumer} got the oldest {duration(group.idle_s)} ago, and has not acknowledged it. "
+            "A consumer that has claimed entries reads them with XREADGROUP and the ID 0.",
+            claim_step(server, group),
+        )
+    if group.unread >= LONG:
+        return GroupFault(
+            "behind",
+            not reads and server.successes("xadd") > 1,
+            "A consumer group is behind",
+            f"Clients have sent {server.successes('xadd')} XADD and {reads} XREADGROUP {server.span}.",
+            consume(name),
+        )
+    return None
 
 
-def changes(server: Server) -> float | None:
-    """How often data has changed within the window; None if a snapshot has reset that count."""
-    if any(server.growth(name) for name in ("rdb_saves", "rdb_last_save_time")):
-        return None
-    return server.window.growth(server.node, "rdb_changes_since_last_save")
-
-
-def is_refused_a_lock(server: Server) -> bool:
-    """SETNX, or SET with NX, runs without changing anything, and nothing is released."""
-    changed = changes(server)
-    is_refused = changed is not None and server.successes("set", "setnx") - changed >= ATTEMPTS
-    return is_refused and not server.successes("del", "unlink", "delex", "delifeq", "getdel")
-
-
-@server_rule(rank=200)
-def locks(server: Server) -> Iterator[Finding]:
-    for key in survey_of(server.node).locks[:1]:
-        if not is_refused_a_lock(server):
-            return
-        name = key.name.encode("latin-1").decode("utf-8", "surrogateescape")
-        delete = server.cli(*(("-n", key.database) if key.database else ()), "DEL", name)
-        yield server.finding(
-            WARNING, "stuck-lock", "Clients probably wait for a lock that never expires",
-            f"The key {shown(key.name, key.database)} has no TTL. Clients keep trying to set a key that exists, and "
-            f"none was deleted {server.span}.",
-            [
-                Step("If its holder has ended, delete the lock", delete, f"the key {shown(key.name, key.database)}"),
-                Step("Take locks with SET, NX and PX in one command", phase=PREVENT),
-            ],
-            who=server.senders(each for each in ("setnx", "set") if each in server.calls),
-        )  # fmt: skip
-
-
-@server_rule(rank=210)
-def aborted_transactions(server: Server) -> Iterator[Finding]:
-    watched, changed = min(server.successes("watch"), server.successes("exec")), changes(server)
-    if watched >= TRANSACTIONS and changed and changed <= watched / 2:
-        yield server.finding(
-            WARNING, "aborted-transactions", "Most transactions are aborted, because clients WATCH the same keys",
-            f"{number_of(watched, 'transaction')} with WATCH made at most {number_of(changed, 'change')} "
-            f"{server.span}.",
-            [Step("Replace WATCH with a script, or with one atomic command")], who=server.senders(["exec", "watch"]),
-            leads_to=["cpu"],
-        )  # fmt: skip
-
-
-@server_rule(rank=260)
-def short_ttls(server: Server) -> Iterator[Finding]:
-    """Only a notice: keys that limit a rate, or filter duplicates, are meant to expire unread."""
-    hits, misses, expired = map(server.growth, ("keyspace_hits", "keyspace_misses", "expired_keys"))
-    if expired * 2 >= misses >= max(MISSES, 10 * hits):
-        yield server.finding(
-            NOTICE, "short-ttl", "Keys expire before they are read",
-            f"{misses:.0f} of {number_of(hits + misses, 'read')} found no key, "
-            f"and {number_of(expired, 'key')} expired {server.span}.",
-            [Step("If this is a cache, check the length and the unit of its TTLs")], who=server.senders(server.time_us),
-        )  # fmt: skip
+def claim_step(server: Server, group: Group) -> Step:
+    names = (each.encode("latin-1").decode("utf-8", "surrogateescape") for each in (group.stream, group.name))
+    database = ("-n", group.database) if group.database else ()
+    idle_ms = 1000 * (STUCK_S if group.idle_s >= STUCK_S else LATE_S)
+    return Step(
+        f"Give the entries to a running CONSUMER, {LONG} at a time",
+        server.cli(*database, "XAUTOCLAIM", *names, "CONSUMER", idle_ms, 0, "COUNT", LONG, "JUSTID"),
+    )

@@ -8,13 +8,11 @@ from typing import Final
 
 from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.console import printable
-from gossamer.ops.diagnosis.error_causes import BULK_DEFAULT, BULK_LIMIT
 from gossamer.ops.diagnosis.finding import NOTICE, Finding, Kind
 from gossamer.ops.diagnosis.legacy_risk import Risk
 from gossamer.ops.diagnosis.rules.access import WAS_DENIED, WRONG_OR_OFF, granting_rule
 from gossamer.ops.diagnosis.rules.clients import (
     BUFFER_LIMITS,
-    POOL_TIMEOUT_S,
     disconnection_alert,
     sources,
 )
@@ -37,7 +35,6 @@ INTERNAL_CLIENTS: Final = 10  # of scripts, modules and the AOF
 SHORT_ACCEPT_QUEUE: Final = 128
 CLOCK_SKEW_S: Final = 30
 AOF_RATIO: Final = 4  # to the memory in use
-LOOPBACK: Final = frozenset(("127.0.0.1", "::1", "localhost"))
 
 
 def limit_risks(nodes: Sequence[NodeSample], window: Window) -> Iterator[Risk]:
@@ -133,27 +130,6 @@ def wrong_clock(server: Server) -> Iterator[Finding]:
             "Clients use absolute times, as with EXPIREAT, so keys expire that much early or late.",
             [Step("Synchronize the hosts' clocks with NTP")],
         )  # fmt: skip
-
-
-def uncounted_limits(node: NodeSample) -> Iterator[tuple[str, str]]:
-    """What was not checked, and why."""
-    if not (settings := all_settings(node)):
-        return
-    limits = ["tcp-backlog"]
-    if settings.number("tcp-keepalive"):
-        limits.append("tcp-keepalive")
-    if (settings.number("timeout") or 0) >= POOL_TIMEOUT_S:
-        limits.append("timeout")
-    if (bound := set((settings.get("bind") or "").replace("-", " ").split())) and bound <= LOOPBACK:
-        limits.append("bind")
-    if settings.get("unixsocket"):
-        limits.append("unixsocketperm")
-    if "gossamer_version" in node.info and (settings.number(BULK_LIMIT) or BULK_DEFAULT) < BULK_DEFAULT:
-        limits.append(BULK_LIMIT)
-    if listed := ", ".join(f"{name} {settings[name]}" for name in limits if name in settings):
-        yield f"connections that fail at {printable(listed)}", "the server does not count them"
-    if settings.number("tls-port"):
-        yield "which clients fail the TLS handshake", f"only the server's log tells; {tls_demands(node)}"
 
 
 def with_user_state(alert: Finding, sample: Sample, users: Mapping[str, list[str]]) -> Finding:
