@@ -26,7 +26,9 @@ SECRET = "planted-secret"
 def doctor(address):
     """The exit status, the findings that are no risks by their kinds, and the plans."""
     with in_step(lambda: None):
-        status, output, _ = run_tool(["doctor", "--json", "--ignore", "no-password", address])
+        status, output, _ = run_tool(
+            ["doctor", "--json", "--ignore", "no-password", "--ignore", "no-maxmemory", address]
+        )
     assert SECRET not in output
     document = json.loads(output)
     return status, {each["kind"]: each for each in document["findings"] if each["since"]}, document["plans"]
@@ -119,7 +121,9 @@ def test_the_error_of_a_server_that_cannot_start_is_quoted(product, tmp_path, mo
         with pytest.raises(RuntimeError, match="ended with"):
             server.start()
         _, findings, plans = doctor(address_of(server))
-        assert "failed to start" in findings["down"]["why"] and "Fatal error loading" in findings["down"]["why"]
+        assert (
+            "failed to start" in findings["down"]["why"] and "Fatal error loading" in findings["down"]["why"]
+        )
         ProcessOperator([server], {"fix-start": snapshot.unlink}).follow(plans)
         assert doctor(address_of(server))[0] == 0
 
