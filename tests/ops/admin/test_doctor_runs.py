@@ -200,5 +200,5 @@ def test_a_new_server_has_risks_but_no_failure_and_the_advice_needs_no_configura
     with ServerProcess("gossamer", ["--save", "3600 1", "--bind", "127.0.0.1"]) as server:
         assert run_tool(["doctor", f"127.0.0.1:{server.port}"])[0] == 3
         before, after = follow_first_advice(server.port)
-    assert before.endswith("[WARNING] 1 server: 0 failures, 1 risk, 2 notices.\n")
+    assert before.endswith("[WARNING] 1 server: 0 failures, 1 risk, 3 notices.\n") and "[restarted]" in before
     assert "--allow-unsaved" in before and "[OK] 1 server: 0 failures, 0 risks" in after

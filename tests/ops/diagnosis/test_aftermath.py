@@ -199,7 +199,8 @@ def test_a_login_that_only_one_server_refuses_is_not_our_fault():
     [reading] = readings_of(
         lambda _: [node(), down("b:1", REPLICA, problem=f"{LOGIN_REFUSED}: WRONGPASS")], 2
     )
-    assert "a:1, which accepts" in problems(reading)["login"].remedy()
+    login = problems(reading)["login"]
+    assert "a:1 accepts this login" in login.why and login.steps[0].action.task == "copy-users"
 
 
 def test_a_member_is_missed_until_it_is_removed():

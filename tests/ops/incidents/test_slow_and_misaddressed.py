@@ -102,7 +102,8 @@ def test_a_starved_tool_blames_no_server(world):
     throttle(
         world, mock.Mock(freeze=lambda is_frozen=True: setattr(run, "is_frozen", is_frozen)), 0.09, 0.0003
     )
-    assert not [each for each in run.wait().json()["findings"] if each["since"]]
+    happening = [each for each in run.wait().json()["findings"] if each["since"]]
+    assert kinds(happening) == {"restarted"}  # the servers are new, and their logs cannot be read
 
 
 def test_a_distant_server_is_not_starved(world):

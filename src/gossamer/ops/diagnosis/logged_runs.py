@@ -108,12 +108,16 @@ def runs_of_server(lines: Sequence[LogLine], process_id: str, running: Container
         return []
     others = [run for run in runs if run is not present and run.is_server()]
     concurrent_ports = {run.port for run in others if are_concurrent(run, present, running)}
-    is_shared = concurrent_ports or {run.port for run in others} - {"", present.port}
-    if present.port in concurrent_ports or (is_shared and not present.port):
-        return []  # the port does not tell this server from the others
-    if is_shared:
-        others = [run for run in others if run.port == present.port]
-    return [*others, present]
+    other_ports = {run.port for run in others} - {"", present.port}
+    if not concurrent_ports and not other_ports:
+        return [*others, present]
+    if not present.port or present.port in concurrent_ports:
+        return []  # servers share the file, and the port does not tell this one from the others
+    return [*with_port(others, present.port), present]
+
+
+def with_port(runs: Sequence[Run], port: str) -> list[Run]:
+    return [run for run in runs if run.port == port]
 
 
 def are_concurrent(other: Run, present: Run, running: Container[str]) -> bool:
@@ -124,4 +128,5 @@ def are_concurrent(other: Run, present: Run, running: Container[str]) -> bool:
 
 def last_run(lines: Sequence[LogLine], port: int) -> Run | None:
     """The last run of the server with this port."""
-    return next((run for run in reversed(runs_in(lines)) if run.port == str(port)), None)
+    runs = with_port(runs_in(lines), str(port))
+    return runs[-1] if runs else None
