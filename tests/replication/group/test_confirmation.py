@@ -42,6 +42,7 @@ def test_clones_of_all_members_found_nothing_and_say_why():
         for clone in clones:
             assert quorum_of(clone).vote.term == quorum_of(clone.original).vote.term
             assert b"`gossamer quorum clone`" in clone.execute("INFO", "replication")
+            assert b"quorum_problem_code:foreign-log\r\n" in clone.execute("INFO", "replication")
             assert sum("`gossamer quorum clone`" in line for line in clone.log) == 1
 
     assert CloneRun(0).play(script).history.violations == []

@@ -28,6 +28,11 @@ def wait_for_problem(group, member, text):
     group.wait(lambda: text in group.info(member, "replication").get("quorum_problem", ""), text)
 
 
+def reported_problem(group, member):
+    fields = group.info(member, "replication")
+    return fields["quorum_problem_code"], set(fields.get("quorum_problem_servers", "").split())
+
+
 def test_addresses_are_normalized():
     assert member_addresses(b"A:1, [::1]:02 10.0.0.1:3") == [b"a:1", b"::1:2", b"10.0.0.1:3"]
 
@@ -82,6 +87,7 @@ def test_a_command_waits_for_the_last_member_and_the_group_begins_with_its_snaps
     with first.client() as client:
         client.send("INCR", "n")
         wait_for_problem(group, first, f"the group needs an answer from 127.0.0.1:{last.port}")
+        assert reported_problem(group, first) == ("other", set())
         last.start()
         assert client.read().plain() == 2
 
@@ -94,6 +100,8 @@ def test_no_data_is_overwritten_until_an_operator_chooses(group):
     for member in group.members:
         member.start()
     wait_for_problem(group, first, "have data of their own")
+    owners = {f"127.0.0.1:{member.port}" for member in (first, second)}
+    assert reported_problem(group, first) == ("several-owners", owners)
     assert group.value(second, "REPLICAOF", "127.0.0.1", first.port) == b"OK"
     assert group.value(group.wait_until_whole(), "KEYS", "*") == [b"first"]
     second.crash()
@@ -102,6 +110,8 @@ def test_no_data_is_overwritten_until_an_operator_chooses(group):
     give_snapshot(second, "other")
     second.start()
     wait_for_problem(group, second, "the group exists and this server has other data")
+    code, (member,) = reported_problem(group, second)
+    assert code == "group-exists" and member in group.listed and not member.endswith(f":{second.port}")
     assert group.info(second, "keyspace")["db0"].startswith("keys=1")
     assert group.value(second, "KEYS", "*") == [b"first"]
 

@@ -276,5 +276,7 @@ def test_a_member_of_an_earlier_group_does_not_stop_a_primary_that_is_switched_o
         assert server.value("CONFIG", "SET", "durability", "quorum") == b"OK"
         assert a.value("KEYS", "*") == keys
     await_group(a)
-    c.wait_for_info(quorum_problem="the replica belongs to another quorum group")
+    c.wait_for_info(
+        quorum_problem="the replica belongs to another quorum group", quorum_problem_code="primary-differs"
+    )
     assert a.value("KEYS", "*") == keys

@@ -324,6 +324,8 @@ SECTIONS: Final = {
         repl_backlog_disk_error -
         quorum_state -
         quorum_problem -
+        quorum_problem_code -
+        quorum_problem_servers -
         quorum_id -
         quorum_is_member -
         quorum_is_saved -

@@ -134,7 +134,7 @@ def objection(
     online = [each.parsed_address() for each in view.quorum.members if each.state == "online"]
     if entry in online and view.hears_from(entry):
         return NotAMember(seed, f"the primary {peer} has another server online at its address {entry}")
-    is_unknown = state == "unreachable" or "WRONGGROUP" in status.quorum.problem
+    is_unknown = state == "unreachable" or status.quorum.is_refused_as_stranger
     if is_unknown and resolves_to_loopback(entry) and not resolves_to_loopback(peer):
         evidence = f"the primary {peer} does not find it at {entry}, which is a loopback address on this host"
         return NotAMember(seed, evidence, is_copy=False)

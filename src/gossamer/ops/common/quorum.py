@@ -14,6 +14,7 @@ from typing import Final
 
 from gossamer.base.info import subfields
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.quorum_problems import ProblemCode, is_refused_as_stranger, read_problem
 from gossamer.ops.common.recovery import recovery_in
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import PORT_MAX, Address
@@ -82,7 +83,11 @@ class QuorumStatus:
         # A primary in one of these states refuses data commands.
         self.is_unavailable = self.state in ("electing", "stalled", "conflict")
         self.recovery = recovery_in(fields)  # also while it loads, and so has no state yet
-        self.problem = text("problem")
+        self.problem = text("problem")  # only for display
+        self.problem_code, servers = read_problem(fields)
+        self.problem_servers = [str(reported_address(each) or each) for each in servers]
+        self.has_problem = self.problem_code is not ProblemCode.NONE
+        self.is_refused_as_stranger = is_refused_as_stranger(fields)
         self.member_id = text("id")
         self.group = text("group")  # an ID; empty until this server has created the group or received its log
         self.is_member = text("is_member") == "1"

@@ -30,6 +30,7 @@ from gossamer.replication.group.heartbeat import (
 from gossamer.replication.quorum.machine import Quorum, refusal_to_replace
 from gossamer.replication.quorum.messages import FOLLOWER, LEADER, OFF, LogPosition, Member, no_position
 from gossamer.replication.quorum.node import GRACE_TICKS, TIMEOUT_TICKS
+from gossamer.replication.quorum.problem import ONLY_COPIES, SEVERAL_OWNERS, Problem
 
 PRIORITY_MAX: Final = 1000  # the ticks for which a failed candidacy counts
 
@@ -307,8 +308,8 @@ class Elector:
 
     # -- founding and joining -----------------------------------------------------------------------------
 
-    def founding_problem(self) -> bytes:
-        """Why no group may be founded; empty if one may.
+    def founding_problem(self) -> Problem:
+        """Why no group may be founded; without a text if one may.
 
         Every listed server must answer, because any of them may have a group or the only copy of some data.
         """
@@ -320,26 +321,26 @@ class Elector:
             theirs = view.heartbeat
             is_own: bool = theirs.process == self.process
             if not is_own and (not self.is_reachable(view) or theirs.state == STARTING):
-                return b"waiting for " + address
+                return Problem(b"waiting for " + address)
             if not is_own and theirs.position.group:
-                return address + b" belongs to a group that has no primary yet"
+                return Problem(address + b" belongs to a group that has no primary yet")
             if theirs.process in processes:
-                return b"%b and %b are the same server" % (processes[theirs.process], address)
+                return Problem(b"%b and %b are the same server" % (processes[theirs.process], address))
             processes[theirs.process] = address
             data: i64 = self.data() if is_own else theirs.data
             if data != NO_DATA:
                 (owners if data == OWN_DATA else copies).append(address)
         if len(owners) > 1:
             advice = b" have data of their own: keep one and make the others its replicas with REPLICAOF"
-            return b" and ".join(owners) + advice
+            return Problem(b" and ".join(owners) + advice, SEVERAL_OWNERS, owners)
         if copies and not owners:
             advice = b" began with a copy of data: choose the one to start from with REPLICAOF NO ONE"
-            return b" and ".join(copies) + advice
-        return b""
+            return Problem(b" and ".join(copies) + advice, ONLY_COPIES, copies)
+        return Problem(b"")
 
     def may_found(self) -> bool:
         """Whether this node may found the group: if one listed server has data of its own, only that one may."""
-        if self.founding_problem():
+        if self.founding_problem().text:
             return False
         return self.data() == OWN_DATA or all([each.heartbeat.data != OWN_DATA for each in self.peers()])
 

@@ -2,6 +2,7 @@
 
 from gossamer.engine.client import Client
 from gossamer.replication.quorum.messages import Member
+from gossamer.replication.quorum.problem import Problem
 from gossamer.replication.replica import Replica
 
 
@@ -44,9 +45,9 @@ class GroupHooks:
     def service_changed(self) -> None:
         """Called when the quorum's state or `is_serving` has changed."""
 
-    def problem(self) -> bytes:
-        """Why clients of this member reach no primary; empty if they do, or if the quorum knows the reason."""
-        return b""
+    def problem(self) -> Problem:
+        """Why clients of this member reach no primary; without a text if they do, or the quorum knows why."""
+        return Problem(b"")
 
     def member_login(self, address: bytes) -> list[bytes]:
         """As in QuorumHooks."""

@@ -31,6 +31,7 @@ from gossamer.replication.quorum.messages import (
     decode_status,
 )
 from gossamer.replication.quorum.node import TIMEOUT_TICKS
+from gossamer.replication.quorum.problem import OTHER, PRIMARY_DIFFERS
 from gossamer.replication.role import Role
 
 UNSUPPORTED_RETRY_TICKS: Final = 10
@@ -55,6 +56,7 @@ class ControlLink:
         self.environment: ReplicationEnvironment = environment
         self.channel: Channel | None = None
         self.error: str = ""  # why this replica cannot take part in its primary's group
+        self.error_code: bytes = OTHER
         self.retry_at_tick: i64 = 0
         self.received_at_tick: i64 = 0
         self.groupless_at_tick: i64 = -RECENT_TICKS  # when the primary was last seen serving without a group
@@ -168,14 +170,15 @@ class ControlLink:
             self.retry_at_tick = self.machine.ticks + UNSUPPORTED_RETRY_TICKS
         if line.startswith(b"-ERR syntax error"):
             self.groupless_at_tick = self.machine.ticks
-            self.record_error("it is a server without durability quorum")
+            self.record_error("it is a server without durability quorum", PRIMARY_DIFFERS)
         else:
-            self.record_error(line[:200].decode("ascii", "replace"))
+            self.record_error(line[:200].decode("ascii", "replace"), OTHER)
 
-    def record_error(self, text: str) -> None:
+    def record_error(self, text: str, code: bytes) -> None:
         if text and text != self.error:
             self.link.log.warning(f"This replica cannot take part in a quorum with its primary: {text}")
         self.error = text
+        self.error_code = code
 
     def read_status(self, status: Status) -> None:
         machine = self.machine
@@ -187,7 +190,7 @@ class ControlLink:
         refusal = refusal_to_replace(mine, status.position, status.origin)
         is_foreign: bool = refusal != "" and mine.group != status.position.group
         # A candidate (an unelected primary) that is behind fetches writes from this node, which is not an error.
-        self.record_error(refusal if is_foreign and status.state != CANDIDATE else "")
+        self.record_error(refusal if is_foreign and status.state != CANDIDATE else "", PRIMARY_DIFFERS)
         machine.on_status(status)
         link = self.link
         host, _, port = status.primary.rpartition(b":")

@@ -6,6 +6,7 @@ from gossamer.engine.observation.info_values import InfoFields
 from gossamer.persistence.manifest import encode_name
 from gossamer.replication.quorum.machine import Quorum
 from gossamer.replication.quorum.messages import FOLLOWER, PENDING, Member, as_word
+from gossamer.replication.quorum.problem import Problem
 from gossamer.replication.quorum.service import QuorumService
 
 
@@ -51,19 +52,29 @@ def twin_lines(service: QuorumService, members: list[Member]) -> list[bytes]:
     return lines
 
 
+def current_problem(service: QuorumService) -> Problem:
+    """Why this server does not serve, or cannot follow its primary."""
+    machine, control = service.machine, service.control
+    problem = service.group.problem()
+    if problem.text:
+        return problem
+    if machine.state == FOLLOWER and control.error:
+        return Problem(control.error.encode("ascii", "replace"), control.error_code)
+    is_refusing: bool = machine.state != FOLLOWER and (machine.is_stalled or not machine.is_serving)
+    return Problem(service.problem() if is_refusing or service.awaits_repair() else b"")
+
+
 def add_quorum_info_fields(info_fields: InfoFields, service: QuorumService) -> None:
     machine = service.machine
     membership = machine.membership
     members = [] if membership is None else membership.members
     info_fields[b"quorum_state"] = state_name(machine)
-    problem = service.control.error.encode("ascii", "replace") if machine.state == FOLLOWER else b""
-    if machine.state != FOLLOWER and (machine.is_stalled or not machine.is_serving):
-        problem = service.problem()
-    elif service.awaits_repair() and not problem:
-        problem = service.problem()
-    problem = service.group.problem() or problem
-    if problem:
-        info_fields[b"quorum_problem"] = problem.replace(b",", b";").replace(b"=", b" ")
+    problem = current_problem(service)
+    if problem.text:
+        info_fields[b"quorum_problem"] = problem.text.replace(b",", b";").replace(b"=", b" ")
+        info_fields[b"quorum_problem_code"] = problem.code
+    if problem.servers:
+        info_fields[b"quorum_problem_servers"] = b" ".join([as_word(each) for each in problem.servers])
     info_fields[b"quorum_id"] = machine.vote.member_id
     info_fields[b"quorum_is_member"] = int(machine.is_member(machine.vote.member_id))
     info_fields[b"quorum_is_saved"] = int(service.engine.config.saved_durability == b"quorum")

@@ -51,6 +51,7 @@ from gossamer.replication.quorum.messages import (
     Vote,
 )
 from gossamer.replication.quorum.node import GRACE_TICKS
+from gossamer.replication.quorum.problem import FOREIGN_LOG, NOT_FORWARDING, Problem
 from gossamer.replication.quorum.service import QuorumService
 from gossamer.replication.replica import Replica
 from gossamer.replication.replicas import NOT_RETAINED
@@ -67,10 +68,10 @@ from gossamer.server.group.reports import (
     TAKEOVER_MS,
     add_member_fields,
     add_preference_fields,
-    election_problem,
     foreign_log_problem,
     is_taking_over,
     login_problem,
+    no_primary_problem,
 )
 from gossamer.server.group.state_links import Publication
 from gossamer.server.network.acceptor import Acceptor
@@ -318,11 +319,11 @@ class GroupNode(GroupHooks):
         )
         error: bytes | None = None
         if self.unavailable_ticks * TICK_MS >= self.config.settings.quorum_timeout * 1000:
-            error = NOT_READY + (self.problem() or self.quorum.problem())
+            error = NOT_READY + (self.problem().text or self.quorum.problem())
         self.engine.forwarding.ping_error = error
 
     def log_problem(self) -> None:
-        problem = self.problem()
+        problem = self.problem().text
         if problem and problem != self.logged_problem:
             self.quorum.events.warning(f"Group: {problem.decode()}")
         self.logged_problem = problem
@@ -441,21 +442,22 @@ class GroupNode(GroupHooks):
         self.sharing.follow_role()
         self.route_changes()
 
-    def problem(self) -> bytes:
+    def problem(self) -> Problem:
         if self.machine.state == OFF or self.elector.state == LEADING:
-            return b""
+            return Problem(b"")
         if self.refusal:
-            return self.refusal
+            return Problem(self.refusal, FOREIGN_LOG, self.elector.logged_addresses())
         leader = self.elector.leader()
         if leader is None or not self.elector.own_address or self.elector.data() == OWN_DATA:
-            problem = election_problem(self.elector, self.peers)
-            if problem.find(b"WRONGPASS") >= 0 or (problem and not self.sharing.has_state()):
-                return login_problem(self.engine, self.quorum.link.login_request()) + problem
+            problem = no_primary_problem(self.elector, self.peers)
+            if problem.text.find(b"WRONGPASS") >= 0 or (problem.text and not self.sharing.has_state()):
+                problem.text = login_problem(self.engine, self.quorum.link.login_request()) + problem.text
             return problem
         uplinks = self.forwarder.uplinks
         if uplinks and uplinks[-1].is_closed():
-            return b"clients cannot be forwarded to %b: %b" % (leader.address, uplinks[-1].problem)
-        return b""
+            text = b"clients cannot be forwarded to %b: %b" % (leader.address, uplinks[-1].problem)
+            return Problem(text, NOT_FORWARDING, [leader.address])
+        return Problem(b"")
 
     # -- requests of other members ------------------------------------------------------------------------
 

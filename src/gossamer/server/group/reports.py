@@ -11,6 +11,7 @@ from gossamer.replication.group.heartbeat import OWN_DATA, SEEKING, STANDING, ST
 from gossamer.replication.group.preference import Preference
 from gossamer.replication.group.succession import survives_failure
 from gossamer.replication.quorum.messages import as_word
+from gossamer.replication.quorum.problem import GROUP_EXISTS, Problem
 from gossamer.server.group.peers import Peer
 
 TAKEOVER_MS: Final = 2000  # a member that takes longer to become the primary has a problem
@@ -57,37 +58,47 @@ def foreign_log_problem(elector: Elector) -> bytes:
     )
 
 
-def election_problem(elector: Elector, peers: dict[bytes, Peer]) -> bytes:
-    """Why this member has no primary; empty if an election is under way."""
+def no_primary_problem(elector: Elector, peers: dict[bytes, Peer]) -> Problem:
+    """Why this member has no primary; without a text if an election is under way."""
     missing = unreachable(elector, peers)
     if not elector.own_address:
         text = b"this server is at none of the addresses in group-members"
         if any([elector.is_own(each) for each in elector.listed]):
             text = b"no other member has reached this server yet"
-        return b"no answer from " + missing + b"; or " + text if missing else text
+        return Problem(b"no answer from " + missing + b"; or " + text if missing else text)
     membership = elector.machine.membership
     mine = elector.machine.position().group
     groups = [each for each in elector.peers() if each.heartbeat.position.group not in (b"", mine)]
     if membership is None and groups and elector.data() == OWN_DATA:
         advice = b": remove its files or discard the data with REPLICAOF "
         address = b" ".join(groups[0].address.rsplit(b":", 1))
-        return b"the group exists and this server has other data" + advice + address
+        text = b"the group exists and this server has other data" + advice + address
+        return Problem(text, GROUP_EXISTS, [groups[0].address])
     if membership is None and missing:
-        return b"the group needs an answer from " + missing
+        return Problem(b"the group needs an answer from " + missing)
     if membership is None:
         unready = [each.address for each in elector.peers() if each.heartbeat.data == OWN_DATA]
-        if elector.founding_problem() or not unready or elector.state != SEEKING:
-            return elector.founding_problem()
-        return unready[0] + b" has the data and must found the group: its log says why it does not"
+        problem = elector.founding_problem()
+        problem = problem if type(problem) is Problem else Problem(problem)  # TRANSITIONAL
+        if problem.text or not unready or elector.state != SEEKING:
+            return problem
+        return Problem(unready[0] + b" has the data and must found the group: its log says why it does not")
     if not elector.is_log_confirmed:
-        return b"no member in this server's log answers: no answer from " + missing if missing else b""
+        return Problem(
+            b"no member in this server's log answers: no answer from " + missing if missing else b""
+        )
     if elector.state != SEEKING:
-        return b""
+        return Problem(b"")
     if groups:
-        return groups[0].address + b" belongs to another group"
+        return Problem(groups[0].address + b" belongs to another group")
     if len(elector.peers()) + 1 < membership.majority():
-        return b"no majority of the members is reachable: no answer from " + missing
-    return b"no primary is reachable: no answer from " + missing if missing else b""
+        return Problem(b"no majority of the members is reachable: no answer from " + missing)
+    return Problem(b"no primary is reachable: no answer from " + missing if missing else b"")
+
+
+def election_problem(elector: Elector, peers: dict[bytes, Peer]) -> bytes:
+    """TRANSITIONAL: only for a node.py that was compiled before `Problem` existed."""
+    return no_primary_problem(elector, peers).text
 
 
 def connection_fields(elector: Elector, view: View, peer: Peer | None) -> bytes:
