@@ -36,11 +36,12 @@ def over_time(nodes_at):
 
 
 def test_a_failed_save_gets_its_cause_or_the_path_of_the_log():
-    line = "Failed opening the temp RDB file secret for saving: Permission denied"
-    assert "permission to write in /data" in logged(UNSAVED, line).why
-    assert "secret" not in str(logged(UNSAVED, line))
-    assert "(/log)" in logged(UNSAVED, line, age_s=3600).remedy()
-    assert "/data is full" in logged(UNSAVED, fault="No space left on device").why
+    line = "Failed opening the temp RDB file temp-7.rdb for saving: Permission denied"
+    found = logged(UNSAVED | {"total_forks": 0}, line)
+    assert f'Its log says "{line}".' in found.why and "could not fork" not in found.why
+    assert "write its files in /data" in found.remedy()
+    assert "(/log)" in logged(UNSAVED, line, age_s=3600).why
+    assert '/data would get "No space left on device"' in logged(UNSAVED, fault="No space left on device").why
 
 
 def test_a_disconnection_is_an_incident_while_it_is_recent_and_can_recur():

@@ -69,7 +69,7 @@ def a_queue_among_many_keys_fills_the_memory(scene):
     scene.do("RPUSH", "celery", *[JOB] * 2000)
     return scene.incident(
         at_the_limit(scene), "memory", "list celery in database 2", "2000 items", "No client consumes it",
-        by_hand=("consumers for celery", lambda: scene.do("LPOP", "celery", 1999)),
+        by_hand=("run-consumers", lambda: scene.do("LPOP", "celery", 1999)),
     )  # fmt: skip
 
 
@@ -79,7 +79,7 @@ def a_stream_is_never_trimmed(scene):
     add_events(scene, 400, JOB * 5)
     return scene.incident(
         at_the_limit(scene), "memory", "stream events", "trimmed",
-        by_hand=("MAXLEN", lambda: scene.do("XADD", "events", "MAXLEN", 10, "*", "f", "v")),
+        by_hand=("trim-stream", lambda: scene.do("XADD", "events", "MAXLEN", 10, "*", "f", "v")),
     )  # fmt: skip
 
 
@@ -96,7 +96,7 @@ def one_key_leaves_no_room_for_the_cache(scene):
 
     return scene.incident(
         is_hurt, "memory", "hash statistics",
-        by_hand=("limit the size", lambda: scene.do("HDEL", "statistics", *range(199))),
+        by_hand=("limit-key-size", lambda: scene.do("HDEL", "statistics", *range(199))),
     )  # fmt: skip
 
 
@@ -242,7 +242,7 @@ def patterns_are_never_unsubscribed(scene):
         return scene.number("pubsub_patterns") > 0
 
     return scene.incident(
-        is_hurt, "command-cost", "pubsub_patterns is 2000", by_hand=("unsubscribe", leaky.close)
+        is_hurt, "command-cost", "pubsub_patterns is 2000", by_hand=("change-client", leaky.close)
     )
 
 

@@ -32,7 +32,7 @@ def fill(scene, policy):
 
 
 def with_ttls(scene):
-    return "give them a TTL", lambda: scene.app.pipeline(["EXPIRE", f"cart:{n}", 3600] for n in range(400))
+    return "add-ttls", lambda: scene.app.pipeline(["EXPIRE", f"cart:{n}", 3600] for n in range(400))
 
 
 @INCIDENTS.on()
@@ -84,7 +84,7 @@ def generated_scripts_fill_the_memory(scene):
         lambda: scene.gets("OOM", "SET", "order", 1),
         "script-cache",
         "80 cached scripts",
-        by_hand=("KEYS and ARGV", lambda: scene.app.call("EVAL", "return ARGV[1]", 0, 1)),
+        by_hand=("change-client", lambda: scene.app.call("EVAL", "return ARGV[1]", 0, 1)),
     )
 
 
@@ -96,7 +96,7 @@ def snapshots_fail(scene):
     scene.do("BGSAVE")
     return scene.incident(
         lambda: scene.gets("MISCONF", "LPUSH", "jobs", 1), "persistence", "snapshot", "LPUSH from", "shop",
-        by_hand=dict.fromkeys(("Free the file's name", "Let the server write"), lambda: shutil.rmtree(obstacle)),
+        by_hand=("fix-directory", lambda: shutil.rmtree(obstacle)),
     )  # fmt: skip
 
 
@@ -448,7 +448,7 @@ def a_module_is_missing(scene):
 # -- slow commands ------------------------------------------------------------------------------------------
 
 
-def with_slow_client(scene, request, names, advice):
+def with_slow_client(scene, request, names, task):
     """The application is hurt if the server has spent 10 ms on the other client's request before its own."""
     scene.set(slowlog_log_slower_than=10_000)
     scene.fix_the_window()
@@ -464,21 +464,25 @@ def with_slow_client(scene, request, names, advice):
         is_on.clear()
         scene.do("SLOWLOG", "RESET")  # a busy machine spaces the entries like stalls that recur
 
-    return scene.incident(is_hurt, "slow-commands", *names, "report", by_hand=(advice, change))
+    return scene.incident(
+        is_hurt, "slow-commands", *names, "report", by_hand={task: change, "stop-client": change}
+    )
 
 
 @INCIDENTS.on()
 def a_client_runs_keys(scene):
     """https://www.dbpro.app/blog/how-to-fix-slow-redis-queries"""
     scene.do("DEBUG", "POPULATE", 4000, "a" * 100)
-    return with_slow_client(scene, ["KEYS", "*" + "[ab]" * 8 + "z"], ["KEYS from"], "Use SCAN")
+    return with_slow_client(scene, ["KEYS", "*" + "[ab]" * 8 + "z"], ["KEYS from"], "use-scan")
 
 
 @INCIDENTS.on()
 def a_script_is_slow(scene):
     """https://github.com/bee-queue/bee-queue/issues/448"""
     script = "local text = string.rep('x', 1e5) for _ = 1, 80 do redis.sha1hex(text) end"
-    return with_slow_client(scene, ["EVAL", script, 1, "delayed-jobs"], ["EVAL on delayed-jobs"], "do less")
+    return with_slow_client(
+        scene, ["EVAL", script, 1, "delayed-jobs"], ["EVAL on delayed-jobs"], "shorten-script"
+    )
 
 
 @INCIDENTS.on(VALKEY, GOSSAMER)
@@ -488,7 +492,7 @@ def a_large_value_is_read_again_and_again(scene):
     scene.do("SET", "catalog", LARGE * 2)
     return scene.incident(
         lambda: len(scene.app.call("GET", "catalog").raw) > MB, "large-replies", "GET on catalog", "shop",
-        by_hand=("compress", lambda: scene.do("SET", "catalog", "small")),
+        by_hand=("change-client", lambda: scene.do("SET", "catalog", "small")),
     )  # fmt: skip
 
 

@@ -7,26 +7,37 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of, size_text
+from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.rules.key_use import LONG, MANY_PENDING, consume, is_consuming, is_queue, shown
 from gossamer.ops.diagnosis.server_view import Server, duration
 from gossamer.ops.diagnosis.steps import PREVENT, Step
 from gossamer.ops.diagnosis.window import part_of
-from gossamer.ops.sampling.key_survey import Key, survey_of
+from gossamer.ops.sampling.key_survey import Key, Prefix, survey_of
 
 LARGE_SHARE: Final = 0.25
 LONG_TTL_S: Final = 31 * 86400
 # By the field of INFO: the least bytes for each unit, what it counts, and how to reduce it.
 OVERHEADS: Final = {
-    "mem_clients_normal": (1, "The buffers of clients", "Use fewer connections, and smaller requests and replies"),
+    "mem_clients_normal": (
+        1,
+        "The buffers of clients",
+        "Use fewer connections, and smaller requests and replies",
+    ),
     "mem_replication_backlog": (1, "The writes kept for repl-backlog-size", "Lower repl-backlog-size"),
     "mem_cluster_links": (1, "The buffers of the cluster bus", "Publish less, or use SPUBLISH"),
     "used_memory_functions": (1, "Functions", "Load fewer function libraries"),
     "tracking_total_keys": (60, "The keys in the table of CLIENT TRACKING", "Lower tracking-table-max-keys"),
-    "pubsub_channels": (150, "Subscribed channels", "Make clients unsubscribe from the channels that they have used"),
-}  # fmt: skip
+    "pubsub_channels": (
+        150,
+        "Subscribed channels",
+        "Make clients unsubscribe from the channels that they have used",
+    ),
+}
 
 
 class MemoryUser(NamedTuple):
+    """Something that takes memory, and the steps that reduce it."""
+
     size: float
     text: str
     steps: tuple[Step, ...] = ()
@@ -34,46 +45,51 @@ class MemoryUser(NamedTuple):
 
 
 def largest_user(server: Server) -> MemoryUser | None:
-    """None if nothing that is known takes a large share. The text names all that do."""
+    """What takes most memory, with a text that names all large users; None if no large one is known."""
     least = (server.number("used_memory") - server.number("used_memory_startup")) * LARGE_SHARE
-    found = sorted((each for each in users(server) if each.size > max(0, least)), key=lambda each: -each.size)
+    found = sorted(
+        (each for each in memory_users(server) if each.size > max(0, least)), key=lambda each: -each.size
+    )
     return found[0]._replace(text=" ".join(each.text for each in found)) if found else None
 
 
-def users(server: Server) -> Iterator[MemoryUser]:
+def memory_users(server: Server) -> Iterator[MemoryUser]:
     for field, (unit_bytes, what, advice) in OVERHEADS.items():
         if taken := server.number(field) * unit_bytes:
-            yield MemoryUser(taken, f"{what} take about {size_text(taken)}.", (Step(advice, phase=PREVENT),))
+            yield MemoryUser(
+                taken,
+                f"{what} take about {size_text(taken)}.",
+                (Step(advice, Task("reduce-overhead"), phase=PREVENT),),
+            )
     survey = survey_of(server.node)
     yield from (large_key(server, key) for key in survey.keys[:1])
     yield from unnamed_strings(server, max((key.size for key in survey.keys), default=0))
+    yield from (large_prefix(server, prefix) for prefix in survey.prefixes[:1])
+
+
+def large_prefix(server: Server, prefix: Prefix) -> MemoryUser:
+    name, verb = shown(prefix.name, prefix.database), "takes" if prefix.keys == 1 else "take"
+    text = f"About {number_of(prefix.keys, 'key')} {name} {verb} {size_text(prefix.size)}"
     evicts_all = (server.node.info.get("maxmemory_policy") or "").startswith("allkeys")
-    for prefix in survey.prefixes[:1]:
-        name = shown(prefix.name, prefix.database)
-        text = (
-            f"About {number_of(prefix.keys, 'key')} {name} {'takes' if prefix.keys == 1 else 'take'} "
-            f"{size_text(prefix.size)}"
-        )
-        if evicts_all or prefix.without_ttl * 2 < prefix.keys:
-            if ttl_s := part_of(server.node.fields.get(f"db{prefix.database}", ""), "avg_ttl") // 1000:
-                text += f"; the average TTL in their database is {duration(ttl_s)}"
-            if ttl_s > LONG_TTL_S:
-                text += ", as when milliseconds or a timestamp are given as seconds"
-            yield MemoryUser(prefix.size, f"{text}.", is_cache=True)
-            continue
-        step = Step(
-            f"If the keys {name} are temporary, make the application give them a TTL or remove them",
-            loses="those keys", phase=PREVENT,
-        )  # fmt: skip
-        yield MemoryUser(
-            prefix.size,
-            f"{text}, and {number_of(prefix.without_ttl, 'of them has', 'of them have')} no TTL.",
-            (step,),
-        )
+    if evicts_all or prefix.without_ttl * 2 < prefix.keys:
+        if ttl_s := part_of(server.node.fields.get(f"db{prefix.database}", ""), "avg_ttl") // 1000:
+            text += f"; the average TTL in their database is {duration(ttl_s)}"
+        if ttl_s > LONG_TTL_S:
+            text += ", as when milliseconds or a timestamp are given as seconds"
+        return MemoryUser(prefix.size, f"{text}.", is_cache=True)
+    step = Step(
+        "Make the application give them a TTL",
+        Task("add-ttls"),
+        loses="those keys",
+        phase=PREVENT,
+        condition=Condition("temporary-keys", f"If the keys {name} are temporary"),
+    )
+    text += f", and {number_of(prefix.without_ttl, 'of them has', 'of them have')} no TTL."
+    return MemoryUser(prefix.size, text, (step,))
 
 
 def unnamed_strings(server: Server, named_bytes: int) -> Iterator[MemoryUser]:
-    """INFO keysizes counts the strings by powers of two, also those that no survey has reached."""
+    """The strings that are larger than any key of the survey. INFO keysizes counts them by powers of two."""
     for database in server.node.info.database_counts() or {}:
         counts = server.node.fields.get(f"db{database}_distrib_strings_sizes", "")
         for megabytes, count in re.findall(r"(\d+)M=(\d+)", counts):
@@ -88,7 +104,12 @@ def large_key(server: Server, key: Key) -> MemoryUser:
     text = f"The {key.type} {name} takes {size_text(key.size)}" + (
         f", with {number_of(key.length, 'item')}." if key.length else "."
     )
-    step = Step(f"Make the application limit the size of {name}", loses="what it removes", phase=PREVENT)
+    step = Step(
+        f"Make the application limit the size of {name}",
+        Task("limit-key-size"),
+        loses="what it removes",
+        phase=PREVENT,
+    )
     groups = [each for each in survey_of(server.node).groups if each[:2] == key[:2]]
     if is_queue(server, key):
         text += " Its consumers do not keep up." if is_consuming(server) else " No client consumes it."
@@ -101,9 +122,15 @@ def large_key(server: Server, key: Key) -> MemoryUser:
             f"{number_of(behind.unread, 'unread entry', 'unread entries')}."
         )
         step = Step(
-            f"Make the group {shown(behind.name)} process and XACK its entries before {name} is trimmed"
+            f"Make the group {shown(behind.name)} process and XACK its entries before {name} is trimmed",
+            Task("acknowledge-entries"),
         )
     elif key.type == "stream":
         text += " A stream keeps even acknowledged entries until it is trimmed."
-        step = Step(f"Trim {name} with MAXLEN in each XADD", loses="its oldest entries", phase=PREVENT)
+        step = Step(
+            f"Trim {name} with MAXLEN in each XADD",
+            Task("trim-stream"),
+            loses="its oldest entries",
+            phase=PREVENT,
+        )
     return MemoryUser(key.size, text, (step,))

@@ -229,6 +229,11 @@ def of_application(counts: Mapping[str, int]) -> dict[str, int]:
     }
 
 
+def paragraph(*sentences: str) -> str:
+    """Join sentences, of which any may be empty."""
+    return " ".join(sentence.strip() for sentence in sentences if sentence)
+
+
 def command_text(name: str) -> str:
     return name.replace("|", " ").upper()
 

@@ -28,14 +28,18 @@ TRIVIAL: Final = frozenset("PING REPLCONF SELECT MULTI TIME READONLY ASKING".spl
 
 
 def statistics_name(command: str) -> str:
+    """A command of the slow log as INFO commandstats names it."""
     return command.lower().replace(" ", "|")
 
 
 def examines(command: str) -> bool:
+    """Whether a command is one with which monitors examine a server."""
     return command.upper() == "INFO" or is_inspection(command)
 
 
 class Waits:
+    """The figures of one server within the window."""
+
     def __init__(self, server: Server) -> None:
         self.server = server
         self.series = latest_series(server.answers)
@@ -49,7 +53,7 @@ class Waits:
 
     @cached_property
     def time_us(self) -> dict[str, int]:
-        """By command, in the main thread, the costliest first."""
+        """The time of each command in the main thread, the costliest first."""
         return {name: time_us for name, time_us in self.all_time_us.items() if not self.runs_in_threads(name)}
 
     def runs_in_threads(self, name: str) -> bool:
@@ -67,6 +71,7 @@ class Waits:
         return sum(times.values()) - loop_us >= times.get(name, 0) / 2 > 0
 
     def is_costly(self, name: str, share: float) -> bool:
+        """Whether a command is slow on average, and takes this share of the server's time."""
         time_us = self.time_us[name]
         is_slow = time_us >= self.server.calls.get(name, 0) * COSTLY_US and name.upper() not in TRIVIAL
         return is_slow and self.server.rate(time_us) >= 1e6 * share
@@ -75,7 +80,7 @@ class Waits:
 
     @cached_property
     def delays_ms(self) -> list[int]:
-        """Empty unless the server has repeatedly left us waiting, and answered promptly in between."""
+        """The delays of our requests, if the server has repeatedly left us waiting and was prompt in between."""
         if all(
             each.delayed_share >= DELAYED_SHARE and sum(each.delays_ms) >= DELAYED_MS for each in self.series
         ):
@@ -93,8 +98,8 @@ class Waits:
 
     @property
     def sentence(self) -> str:
-        """After a space; empty if no wait is known."""
-        return f" This tool's small requests waited about {self.wait_ms:.0f} ms." if self.wait_ms else ""
+        """How long this tool has waited, for a finding's `why`; empty if no wait is known."""
+        return f"This tool's small requests waited about {self.wait_ms:.0f} ms." if self.wait_ms else ""
 
     @property
     def blocked_share(self) -> float:
@@ -131,15 +136,18 @@ class Waits:
     def entries(self) -> list[SlowCommand]:
         return [each for each in slow_commands(self.server.node) or [] if each.duration_us >= SLOW_US]
 
-    def new(self, entries: list[SlowCommand]) -> list[SlowCommand]:
-        """Those that were logged within the window."""
+    def new_entries(self, entries: list[SlowCommand]) -> list[SlowCommand]:
+        """The entries that were logged within the window."""
         if not entries or (earlier := slow_commands(self.server.first)) is None:
             return []
         last_number = max((each.number for each in earlier), default=-1)
         return [each for each in entries if each.number > last_number]
 
     def was_interrupted(self, entry: SlowCommand) -> bool:
-        """A command that examines the whole server costs the same each time, so its mean shows whether it is slow."""
+        """Whether a command was slow only because the host has interrupted the process.
+
+        One that examines the whole server costs the same each time, so its mean shows whether it is slow itself.
+        """
         if entry.key or not examines(entry.command):
             return entry.command in TRIVIAL
         totals = self.server.node.fields.get(f"cmdstat_{statistics_name(entry.command)}", "")
@@ -147,7 +155,7 @@ class Waits:
 
     @cached_property
     def interrupted(self) -> list[SlowCommand]:
-        return [each for each in self.new(self.entries) if each.command in TRIVIAL]
+        return [each for each in self.new_entries(self.entries) if each.command in TRIVIAL]
 
     def is_own(self, entry: SlowCommand) -> bool:
         return entry.client in self.server.node.fields.get(OWN_CLIENTS, "").split()

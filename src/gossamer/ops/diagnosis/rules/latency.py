@@ -12,10 +12,12 @@ from typing import Final
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.commands import cli_command
 from gossamer.ops.common.key_encoding import key_text
+from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.changed_settings import became, is_raised
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.rules import stalls as stall_rules
+from gossamer.ops.diagnosis.rules.availability import SLOW_ANSWERS
 from gossamer.ops.diagnosis.server_view import (
     NAMED,
     RECENT_S,
@@ -23,10 +25,12 @@ from gossamer.ops.diagnosis.server_view import (
     command_text,
     duration,
     of_application,
+    paragraph,
 )
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.waits import BUSY_SHARE, QUEUE_S, QUEUED_MS, STALL_US, Waits, examines
-from gossamer.ops.sampling.slow_log import LARGE_REPLIES, REPLICATION, SlowCommand, slow_commands
+from gossamer.ops.sampling import slow_log
+from gossamer.ops.sampling.slow_log import REPLICATION, SlowCommand, slow_commands
 
 SLOW_COMMANDS: Final = Kind(
     "slow-commands", "Slow commands stall the server repeatedly, or take a large share of its time."
@@ -60,29 +64,49 @@ WHOLE_VALUE_COMMANDS: Final = frozenset(
     "DEL KEYS HGETALL HKEYS HVALS SMEMBERS LRANGE ZRANGE SORT SUNION SUNIONSTORE ZUNIONSTORE".split()
 )
 LARGE_DATA_BYTES: Final = 8 << 20
+# The change in a client, and the commands that it is for.
 ADVICE: Final = {
-    "Use SCAN instead of KEYS": "KEYS",
-    "Run fewer SCAN loops at once, with a smaller COUNT, or keep the wanted names in a set": "SCAN",
-    "Read the key in parts, with HSCAN, SSCAN, ZSCAN or a range": "HGETALL,HKEYS,HVALS,SMEMBERS,LRANGE,ZRANGE,"
-    "ZREVRANGE,ZRANGEBYSCORE,ZREVRANGEBYSCORE,XRANGE,XREVRANGE",
-    "Keep the list short, or use a sorted set instead": "LREM,LINSERT,LPOS,LINDEX,LSET",
-    "Delete fewer keys at a time, with UNLINK": "DEL,UNLINK",
-    "Add ASYNC to the flush": "FLUSHALL,FLUSHDB",
-    "Use BGSAVE instead of SAVE": "SAVE",
-    "Ask for fewer snapshots, each of which forks the server": "BGSAVE,BGREWRITEAOF,SYNC,PSYNC",
-    "Leave SAMPLES out of MEMORY USAGE": "MEMORY USAGE",
-    "Keep the connections and the map of slots between requests": "CLUSTER SLOTS,CLUSTER NODES,CLUSTER SHARDS,COMMAND",
-    "Make the script or transaction do less in each call": ",".join(SCRIPTS).upper(),
+    Step("Use SCAN instead of KEYS", Task("use-scan")): "KEYS",
+    Step(
+        "Run fewer SCAN loops at once, with a smaller COUNT, or keep the wanted names in a set",
+        Task("scan-less"),
+    ): "SCAN",
+    Step(
+        "Read the key in parts, with HSCAN, SSCAN, ZSCAN or a range", Task("read-in-parts")
+    ): "HGETALL,HKEYS,HVALS,SMEMBERS,LRANGE,ZRANGE,ZREVRANGE,ZRANGEBYSCORE,ZREVRANGEBYSCORE,XRANGE,XREVRANGE",
+    Step(
+        "Keep the list short, or use a sorted set instead", Task("shorten-list")
+    ): "LREM,LINSERT,LPOS,LINDEX,LSET",
+    Step("Delete fewer keys at a time, with UNLINK", Task("use-unlink")): "DEL,UNLINK",
+    Step("Add ASYNC to the flush", Task("flush-async")): "FLUSHALL,FLUSHDB",
+    Step("Use BGSAVE instead of SAVE", Task("use-bgsave")): "SAVE",
+    Step(
+        "Ask for fewer snapshots, each of which forks the server", Task("save-less")
+    ): "BGSAVE,BGREWRITEAOF,SYNC,PSYNC",
+    Step("Leave SAMPLES out of MEMORY USAGE", Task("omit-samples")): "MEMORY USAGE",
+    Step(
+        "Keep the connections and the map of slots between requests", Task("keep-connections")
+    ): "CLUSTER SLOTS,CLUSTER NODES,CLUSTER SHARDS,COMMAND",
+    Step("Make the script or transaction do less in each call", Task("shorten-script")): ",".join(
+        SCRIPTS
+    ).upper(),
 }
+CHANGE_CLIENT: Final = Task("change-client")
+STOP_CLIENT: Final = Step("Stop that client", Task("stop-client"), is_alternative=True)
 CONSEQUENCES: Final = ("cpu", "stalls", "slow-answers", "stalled", "sentinel-down", "quorum-lag", "hot-shard")
 
 
 def culprit(entries: Sequence[SlowCommand]) -> str:
     """The first entry's command, with the most frequent keys and clients of all."""
     keys = Counter(key_text(each.key.encode("latin-1")) for each in entries if each.key)
-    clients = Counter(each.client + (each.client_name and f" ({each.client_name})") for each in entries)
-    on, by = (", ".join(name for name, _ in each.most_common(NAMED) if name) for each in (keys, clients))
-    return entries[0].command + (on and f" on {on}") + (by and f" from {by}")
+    clients = Counter(
+        f"{each.client} ({each.client_name})" if each.client_name else each.client for each in entries
+    )
+    text = entries[0].command
+    for preposition, counts in (("on", keys), ("from", clients)):
+        if names := ", ".join(name for name, _ in counts.most_common(NAMED) if name):
+            text += f" {preposition} {names}"
+    return text
 
 
 def total_us(entries: Sequence[SlowCommand]) -> int:
@@ -109,42 +133,60 @@ def period_s(server: Server, stalls: Sequence[SlowCommand]) -> float:
 
 @server_rule(rank=300)
 def delays(server: Server) -> Iterator[Finding]:
+    """Find what keeps the clients waiting. Late answers are reported only if nothing explains them."""
     waits = Waits(server)
-    rules = (slow, stall_rules.outside_commands, stall_rules.of_host, large_replies)
-    found = [alert for rule in rules for alert in rule(server, waits)]
+    checks = (command_delays, stall_rules.background_delays, stall_rules.host_delays, large_replies)
+    found = [finding for check in checks for finding in check(server, waits)]
     yield from found
     late_s = [each.silent_s for each in server.answers if each.silent_s]
-    if late_s and all(alert.severity == NOTICE for alert in found) and not server.number("loading"):
+    if late_s and all(finding.severity == NOTICE for finding in found) and not server.number("loading"):
         yield server.finding(
-            WARNING if len(late_s) > 1 else NOTICE, "slow-answers", "The server runs, but answers late",
+            WARNING if len(late_s) > 1 else NOTICE,
+            SLOW_ANSWERS,
+            "The server runs, but answers late",
             f"An answer took {duration(max(late_s))}.",
-            [Step("Check its host for a CPU limit, swapping or a stalled disk")],
-        )  # fmt: skip
-
-
-def slow(server: Server, waits: Waits) -> Iterator[Finding]:
-    logged = waits.blocking
-    new = waits.new(logged)
-    stalls = [each for each in logged if each.duration_us >= STALL_US]
-    recent = [each for each in stalls if server.node.at - server.our_time(each.at) <= RECENT_S]
-    is_stalling = any(
-        each.duration_us >= LONG_STALL_US or (each.duration_us >= STALL_US and len(recent) > 1)
-        for each in new
-    )
-    if is_stalling or (len(new) >= REPEATED and total_us(new) >= server.elapsed_s * 1e6 * SLOW_SHARE):
-        text = f"{number_of(len(new), 'slow command')} took {duration(total_us(new) / 1e6)} {server.span}"
-        command = costliest(new)[0].command
-        severity = WARNING if is_stalling else load_severity(waits, command)
-        yield slow_alert(server, severity, command, logged, f"{text}.{waits.sentence}".rstrip("."))
-    elif alert := recurring_stall(server, stalls, recent):
-        yield alert
-    elif alert := costly_command(server, waits):
-        yield alert
-    elif len(recent) > 1 or total_us(recent) >= LONG_STALL_US or is_due_to_size(server, recent):
-        ago = duration(max(1, server.node.at - server.our_time(recent[0].at)))
-        yield slow_alert(
-            server, NOTICE, costliest(recent)[0].command, recent, f"The last stall was {ago} ago"
+            [Step("Check its host for a CPU limit, swapping or a stalled disk", Task("check-host"))],
+            variant="late",
         )
+
+
+def command_delays(server: Server, waits: Waits) -> Iterator[Finding]:
+    """Report slow commands once, from the strongest evidence."""
+    stalls = [each for each in waits.blocking if each.duration_us >= STALL_US]
+    recent = [each for each in stalls if server.node.at - server.our_time(each.at) <= RECENT_S]
+    finding = (
+        present_slow_commands(server, waits, recent)
+        or recurring_stall(server, stalls, recent)
+        or costly_command(server, waits)
+        or past_stall(server, recent)
+    )
+    if finding:
+        yield finding
+
+
+def present_slow_commands(
+    server: Server, waits: Waits, recent_stalls: Sequence[SlowCommand]
+) -> Finding | None:
+    """Report the commands that were logged within the window, if they stall the server or take much of its time."""
+    new = waits.new_entries(waits.blocking)
+    least_stall_us = STALL_US if len(recent_stalls) > 1 else LONG_STALL_US
+    is_stalling = any(each.duration_us >= least_stall_us for each in new)
+    is_busy = len(new) >= REPEATED and total_us(new) >= server.elapsed_s * 1e6 * SLOW_SHARE
+    if not (is_stalling or is_busy):
+        return None
+    command = costliest(new)[0].command
+    severity = WARNING if is_stalling else load_severity(waits, command)
+    figures = f"{number_of(len(new), 'slow command')} took {duration(total_us(new) / 1e6)} {server.span}."
+    return slow_log_finding(server, severity, command, waits.blocking, paragraph(figures, waits.sentence))
+
+
+def past_stall(server: Server, recent: Sequence[SlowCommand]) -> Finding | None:
+    if len(recent) > 1 or total_us(recent) >= LONG_STALL_US or is_due_to_size(server, recent):
+        ago = duration(max(1, server.node.at - server.our_time(recent[0].at)))
+        return slow_log_finding(
+            server, NOTICE, costliest(recent)[0].command, recent, f"The last stall was {ago} ago."
+        )
+    return None
 
 
 def is_due_to_size(server: Server, stalls: Sequence[SlowCommand]) -> bool:
@@ -155,20 +197,23 @@ def is_due_to_size(server: Server, stalls: Sequence[SlowCommand]) -> bool:
 def recurring_stall(
     server: Server, stalls: Sequence[SlowCommand], recent: Sequence[SlowCommand]
 ) -> Finding | None:
-    """Stalls by different commands are no pattern."""
+    """Report a command that stalls the server periodically. Stalls by different commands are no pattern."""
     groups = (
         [each for each in stalls if each.command == name] for name in sorted({e.command for e in recent})
     )
     for group in sorted(groups, key=total_us, reverse=True):
         if period := period_s(server, group):
-            return slow_alert(
-                server, WARNING, group[0].command, group, f"It stalls about every {period:.0f} s"
+            return slow_log_finding(
+                server, WARNING, group[0].command, group, f"It stalls about every {period:.0f} s."
             )
     return None
 
 
 def load_severity(waits: Waits, command: str) -> str:
-    """A bulk load or a scan keeps the server busy on purpose, in steps between which it serves other clients."""
+    """The severity of a command that takes much of the server's time.
+
+    A bulk load or a scan keeps the server busy on purpose, in steps between which it serves other clients.
+    """
     server = waits.server
     # Several scans at once leave no such gaps.
     are_many = server.calls.get("scan", 0) >= 2 * server.growth("eventloop_cycles")
@@ -178,9 +223,10 @@ def load_severity(waits: Waits, command: str) -> str:
     return NOTICE if is_loading or command in ("SCAN", "MIGRATE") else WARNING
 
 
-def slow_alert(
+def slow_log_finding(
     server: Server, severity: str, command: str, logged: Sequence[SlowCommand], why: str
 ) -> Finding:
+    """The finding for a command's latest run of entries in the slow log."""
     entries = [each for each in logged if each.command == command]
     for index, (later, earlier) in enumerate(pairwise(entries), 1):
         if later.at - earlier.at > RECENT_S:
@@ -192,43 +238,63 @@ def slow_alert(
         primary = cli_command(str(server.node.status.primary), "SLOWLOG", "GET", 10)
         steps = [Step("Find the client on the primary, whose writes this replica repeats", primary)]
     return server.finding(
-        severity, SLOW_COMMANDS, "Commands were slow" if severity == NOTICE else "Slow commands delay all clients",
-        f"{why}. The slow log has {command} {number_of(len(entries), 'time')}, with up to {duration(longest_s)}.",
-        steps, who=culprit(entries), since=server.our_time(entries[-1].at), is_lower_bound=True,
-        explains=["BUSY"] if severity != NOTICE else [], leads_to=CONSEQUENCES,
-    )  # fmt: skip
+        severity,
+        SLOW_COMMANDS,
+        "Commands were slow" if severity == NOTICE else "Slow commands delay all clients",
+        f"{why} The slow log has {command} {number_of(len(entries), 'time')}, with up to {duration(longest_s)}.",
+        steps,
+        who=culprit(entries),
+        since=server.our_time(entries[-1].at),
+        is_lower_bound=True,
+        explains=["BUSY"] if severity != NOTICE else [],
+        leads_to=CONSEQUENCES,
+        variant="past" if severity == NOTICE else "",
+    )
 
 
 def advice(server: Server, command: str) -> Sequence[Step]:
-    known = (text for text, commands in ADVICE.items() if command in commands.split(","))
-    step = Step(f"{next(known, f'Send {command} less often or on less data')}, or stop that client")
+    """The steps against a slow command: a change in its client, and the alternatives to that."""
+    known = (step for step, commands in ADVICE.items() if command in commands.split(","))
+    steps = [next(known, Step(f"Send {command} less often or on less data", CHANGE_CLIENT)), STOP_CLIENT]
     if command == "DEL" and server.settings.get(name := "lazyfree-lazy-user-del") == "no":
-        return [
-            step,
-            *server.config_set(name, "yes", "Free large keys in the background", is_alternative=True),
-        ]
-    return [step]
+        steps += server.config_set(name, "yes", "Free large keys in the background", is_alternative=True)
+    return steps
 
 
 def costly_command(server: Server, waits: Waits) -> Finding | None:
-    """From the statistics, for calls that the slow log does not have."""
-    for name, time_us in list(waits.time_us.items())[:1]:
-        calls, command = server.calls.get(name, 0), command_text(name)
-        if examines(name):
-            is_repeated = calls >= MONITOR_CALLS
-        else:
-            # One call can be nearly all of the time, such as the one that loads the Lua runtime.
-            logged_us = [each.duration_us for each in waits.new(waits.entries) if each.command == command]
-            is_spread = max(logged_us, default=0) < time_us * 0.9
-            is_repeated = (calls >= REPEATED and is_spread) or (name == "exec" and time_us >= LONG_STALL_US)
-        if is_repeated and waits.is_costly(name, COSTLY_SHARE) and not waits.is_starved:
-            return server.finding(
-                load_severity(waits, command), SLOW_COMMANDS, "Slow commands delay all clients",
-                f"{number_of(calls, 'call')} of {command} took {duration(time_us / 1e6)} "
-                f"{server.span}.{waits.sentence}",
-                advice(server, command), who=server.senders([name]), leads_to=CONSEQUENCES,
-            )  # fmt: skip
-    return None
+    """Report the costliest command of the statistics, whose calls the slow log may not have."""
+    name = next(iter(waits.time_us), "")
+    if (
+        not name
+        or not is_repeated(waits, name)
+        or not waits.is_costly(name, COSTLY_SHARE)
+        or waits.is_starved
+    ):
+        return None
+    command, calls = command_text(name), server.calls.get(name, 0)
+    figures = (
+        f"{number_of(calls, 'call')} of {command} took {duration(waits.time_us[name] / 1e6)} {server.span}."
+    )
+    return server.finding(
+        load_severity(waits, command),
+        SLOW_COMMANDS,
+        "Slow commands delay all clients",
+        paragraph(figures, waits.sentence),
+        advice(server, command),
+        who=server.senders([name]),
+        leads_to=CONSEQUENCES,
+    )
+
+
+def is_repeated(waits: Waits, name: str) -> bool:
+    """Whether a command's time comes from many calls of the application."""
+    calls, time_us = waits.server.calls.get(name, 0), waits.time_us[name]
+    if examines(name):
+        return calls >= MONITOR_CALLS
+    # One call can be nearly all of the time, such as the one that loads the Lua runtime.
+    entries = waits.new_entries(waits.entries)
+    longest_us = max((each.duration_us for each in entries if each.command == command_text(name)), default=0)
+    return (calls >= REPEATED and longest_us < time_us * 0.9) or (name == "exec" and time_us >= LONG_STALL_US)
 
 
 def large_replies(server: Server, waits: Waits) -> Iterator[Finding]:
@@ -240,7 +306,7 @@ def large_replies(server: Server, waits: Waits) -> Iterator[Finding]:
     name = next(iter(server.time_us))
     logged = [
         each
-        for each in slow_commands(server.node, LARGE_REPLIES) or []
+        for each in slow_commands(server.node, slow_log.LARGE_REPLIES) or []
         if server.our_time(each.at) >= server.first.at - 1 and not waits.is_own(each)
     ]
     calls = sum(of_application(server.calls).values())
@@ -248,27 +314,29 @@ def large_replies(server: Server, waits: Waits) -> Iterator[Finding]:
         name, reply_bytes = logged[0].command.lower(), float(logged[0].duration_us)
     else:
         reply_bytes = sent / calls if calls >= REPEATED else 0
-    if reply_bytes >= LARGE_REPLY_BYTES and name not in ("dump", "publish"):
-        yield server.finding(
-            WARNING, LARGE_REPLIES, "Large replies load the server and the network",
-            f"It sends {size_text(server.rate(sent))} a second, in replies of about {size_text(reply_bytes)}."
-            + ("" if logged else f" {server.cli('--bigkeys')} finds the largest keys."),
-            [Step("Split or compress the values, read them in parts, or cache them in the client")],
-            who=culprit(costliest(logged)) if logged else server.senders([name]), leads_to=["cpu", "slow-commands"],
-        )  # fmt: skip
+    if reply_bytes < LARGE_REPLY_BYTES or name in ("dump", "publish"):
+        return
+    steps = [] if logged else [Step("Find the largest keys", server.cli("--bigkeys"))]
+    steps += [
+        Step("Split or compress the values", CHANGE_CLIENT),
+        Step("Read them in parts", CHANGE_CLIENT, is_alternative=True),
+        Step("Cache them in the client", CHANGE_CLIENT, is_alternative=True),
+    ]
+    yield server.finding(
+        WARNING,
+        LARGE_REPLIES,
+        "Large replies load the server and the network",
+        f"It sends {size_text(server.rate(sent))} a second, in replies of about {size_text(reply_bytes)}.",
+        steps,
+        who=culprit(costliest(logged)) if logged else server.senders([name]),
+        leads_to=[CPU, SLOW_COMMANDS],
+    )
 
 
 @server_rule(rank=340)
-def cpu(server: Server) -> Iterator[Finding]:
-    """A bulk load also uses a whole core, but it has few clients, and adds keys. A benchmark has short waits.
-
-    Under a CPU limit the main thread never gets a whole core, so the time of its event loop counts too.
-    """
+def saturated_main_thread(server: Server) -> Iterator[Finding]:
     waits = Waits(server)
-    share, loop_s, wait_s = server.rate(waits.cpu_s), waits.loop_s, waits.round_s
-    has_many = server.number("connected_clients") >= MANY_CLIENTS
-    is_limited = share < BUSY_SHARE and server.rate(loop_s) >= BUSY_SHARE and wait_s >= QUEUE_S and has_many
-    calls = server.growth("total_commands_processed")
+    share, is_limited = server.rate(waits.cpu_s), has_cpu_limit(waits)
     # A few slow commands, or a pause of the process, also fill the event loop's time.
     is_felt = waits.wait_ms and share >= COSTLY_SHARE and not waits.is_starved
     if not (share >= BUSY_SHARE or is_felt or (is_limited and share >= LIMITED_SHARE)):
@@ -278,23 +346,72 @@ def cpu(server: Server) -> Iterator[Finding]:
     ]
     if not commands:
         return
-    added = (server.node.info.known_key_count() or 0) - (server.first.info.known_key_count() or 0)
-    # With I/O threads, the main thread spins while it waits for them.
-    is_overloaded = has_many and (wait_s >= QUEUE_S if loop_s else not server.number("io_threads_active"))
-    why = f"It uses {min(share, 1) * 100:.0f} % of a core for {number_of(server.rate(calls), 'command')} a second."
-    steps = [Step("Cache the hot keys in the clients, read from replicas, or add shards")]
-    if (reads := server.growth("total_reads_processed")) and calls >= reads * LONG_PIPELINE:
-        if not any(name in SCRIPTS for name in commands[:1]):  # their commands are counted too
-            why += f" They arrive in pipelines of at least {calls / reads:.0f}."
-        steps = [Step("Send shorter pipelines, transactions or scripts, from fewer clients at once")]
-    elif commands[0] in ("scan", "keys") or examines(commands[0]):
-        steps = [*advice(server, command_text(commands[0]))]
-    if wait_s >= QUEUE_S:
-        why += f" One round over its clients takes {duration(wait_s)}."
+    steps = load_steps(server, commands[0])
     if is_limited:
-        why += " It is never idle, so it does not get all the CPU time that it needs."
         steps.append(replace(stall_rules.MORE_CPU, is_alternative=True))
     yield server.finding(
-        WARNING if is_felt or (is_overloaded and added * 10 < calls) else NOTICE, CPU,
-        "The server's main thread is saturated", why + waits.sentence, steps, who=server.senders(commands),
-    )  # fmt: skip
+        WARNING if is_felt or is_overloaded(waits) else NOTICE,
+        CPU,
+        "The server's main thread is saturated",
+        load_text(waits, commands[0]),
+        steps,
+        who=server.senders(commands),
+    )
+
+
+def has_cpu_limit(waits: Waits) -> bool:
+    """Whether the event loop is never idle although the main thread does not get a whole core."""
+    server = waits.server
+    is_never_idle = server.rate(waits.loop_s) >= BUSY_SHARE and waits.round_s >= QUEUE_S
+    has_many_clients = server.number("connected_clients") >= MANY_CLIENTS
+    return server.rate(waits.cpu_s) < BUSY_SHARE and is_never_idle and has_many_clients
+
+
+def is_overloaded(waits: Waits) -> bool:
+    """Whether a busy server keeps clients in a queue.
+
+    A bulk load also uses a whole core, but it has few clients, and adds keys. A benchmark has short waits.
+    """
+    server = waits.server
+    added_keys = (server.node.info.known_key_count() or 0) - (server.first.info.known_key_count() or 0)
+    is_loading = added_keys * 10 >= server.growth("total_commands_processed")
+    if is_loading or server.number("connected_clients") < MANY_CLIENTS:
+        return False
+    # With I/O threads, the main thread spins while it waits for them.
+    return waits.round_s >= QUEUE_S if waits.loop_s else not server.number("io_threads_active")
+
+
+def long_pipeline(server: Server) -> float:
+    """The commands in each read from a socket, if they are many; otherwise 0."""
+    calls, reads = server.growth("total_commands_processed"), server.growth("total_reads_processed")
+    return calls / reads if reads and calls >= reads * LONG_PIPELINE else 0
+
+
+def load_text(waits: Waits, costliest_name: str) -> str:
+    server = waits.server
+    share, calls_per_s = (
+        min(server.rate(waits.cpu_s), 1),
+        server.rate(server.growth("total_commands_processed")),
+    )
+    sentences = [f"It uses {share * 100:.0f} % of a core for {number_of(calls_per_s, 'command')} a second."]
+    if (length := long_pipeline(server)) and costliest_name not in SCRIPTS:  # their commands are counted too
+        sentences.append(f"They arrive in pipelines of at least {length:.0f}.")
+    if waits.round_s >= QUEUE_S:
+        sentences.append(f"One round over its clients takes {duration(waits.round_s)}.")
+    if has_cpu_limit(waits):
+        sentences.append("It is never idle, so it does not get all the CPU time that it needs.")
+    return paragraph(*sentences, waits.sentence)
+
+
+def load_steps(server: Server, costliest_name: str) -> list[Step]:
+    if long_pipeline(server):
+        return [
+            Step("Send shorter pipelines, transactions or scripts, from fewer clients at once", CHANGE_CLIENT)
+        ]
+    if costliest_name in ("scan", "keys") or examines(costliest_name):
+        return list(advice(server, command_text(costliest_name)))
+    return [
+        Step("Cache the hot keys in the clients", CHANGE_CLIENT),
+        Step("Read from replicas", CHANGE_CLIENT, is_alternative=True),
+        Step("Add shards", Task("add-shards"), is_alternative=True),
+    ]

@@ -1,18 +1,20 @@
-"""The rules for one server's memory and files."""
+"""The rules for one server's memory."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of, size_text
+from gossamer.ops.diagnosis.actions import Condition, Task, Upgrade
 from gossamer.ops.diagnosis.changed_settings import is_lowered
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind
-from gossamer.ops.diagnosis.memory_users import largest_user
+from gossamer.ops.diagnosis.memory_users import MemoryUser, largest_user
 from gossamer.ops.diagnosis.rule import server_rule
-from gossamer.ops.diagnosis.rules.placement import ATTACKED, SECURE, imbalance
-from gossamer.ops.diagnosis.server_view import SEE_THE_LOG, Server, duration, of_application
+from gossamer.ops.diagnosis.rules.placement import imbalance
+from gossamer.ops.diagnosis.rules.stalls import HOST_HAS_ROOM
+from gossamer.ops.diagnosis.server_view import Server, of_application, paragraph
 from gossamer.ops.diagnosis.steps import PREVENT, Step
 from gossamer.ops.sampling.memory_limits import (
     MEMORY_CRITICAL_PERCENT,
@@ -28,9 +30,6 @@ MEMORY: Final = Kind(
     "Memory is nearly full, or commands get `OOM`. For a cache that evicts keys and still has hits, this "
     "is normally a notice.",
     caused_by={"maxmemory": is_lowered},
-)
-PERSISTENCE: Final = Kind(
-    "persistence", "The last snapshot, AOF write or AOF rewrite failed. Commands may get `MISCONF`."
 )
 SCRIPT_CACHE: Final = Kind(
     "script-cache", "Cached scripts take much memory, or clients keep sending new ones."
@@ -55,6 +54,8 @@ NEW_SCRIPTS: Final = 10
 LOOKUPS: Final = 200
 LOW_HIT_RATE: Final = 0.25
 UNEVEN_KEYS: Final = 100
+IS_SWAPPED: Final = Condition("swapped", "If VmSwap in the process's status file confirms it")
+HOST_NEEDS_MEMORY: Final = Condition("host-needs-memory", "If the host needs that memory")
 
 
 def fills_host(server: Server) -> bool:
@@ -66,69 +67,123 @@ def lacks_memory(server: Server) -> bool:
     return is_near_limit(server.node) or "OOM" in server.errors or fills_host(server)
 
 
+class Pressure(NamedTuple):
+    """What it means for a server that its memory is nearly full."""
+
+    severity: str
+    why: str
+    text: str = "Memory is near maxmemory"
+    variant: str = ""
+
+
 @server_rule(rank=130)
 def memory(server: Server) -> Iterator[Finding]:
-    """Memory near its limit. For a cache that evicts this is normal: it gets only a notice."""
-    node, limit, refused = server.node, server.number("maxmemory"), server.errors.get("OOM", 0)
-    used = counted_bytes(node)
-    if used < limit and server.has_stopped("OOM") and limit > (server.first.number("maxmemory") or limit):
-        refused = 0  # the limit was raised
+    """Report memory near its limit. For a cache that evicts this is normal: it gets only a notice."""
+    node, limit, refused = server.node, server.number("maxmemory"), refused_commands(server)
     if not limit or not (is_near_limit(node) or refused):
         return
-    why = f"{size_text(used)} of {size_text(limit)} are in use ({used * 100 / limit:.0f} %)."
+    used, user = counted_bytes(node), largest_user(server)
+    pressure = pressure_of(server, refused, user)
+    sentences = [
+        f"{size_text(used)} of {size_text(limit)} are in use ({used * 100 / limit:.0f} %).",
+        pressure.why,
+    ]
+    steps = server.config_set("maxmemory", proposed_limit(server), "Raise maxmemory", condition=HOST_HAS_ROOM)
+    if limit <= server.number("used_memory_startup"):
+        sentences.append("maxmemory is less than an empty server needs; a number without a unit means bytes.")
+    elif user:
+        sentences.append(user.text)
+        steps += user.steps
+    elif pressure.severity != NOTICE:
+        steps += (Step("Find the largest keys", server.cli("--memkeys"), phase=PREVENT),)
+    if uneven := imbalance(server, UNEVEN_KEYS):
+        sentences.append(uneven[0])
+        steps += (uneven[1],)
+    sentences += limit_remarks(server, pressure.severity)
+    if refused and user:
+        sentences.append("The refused clients need not be those that have filled the memory.")
+    yield server.finding(
+        pressure.severity,
+        MEMORY,
+        pressure.text,
+        paragraph(*sentences),
+        steps,
+        explains=["OOM"],
+        since=full_since(server) if pressure.severity == CRITICAL else 0.0,
+        who=refused_clients(server) if refused else "",
+        variant=pressure.variant,
+    )
+
+
+def refused_commands(server: Server) -> int:
+    """How many commands have got OOM within the window; 0 if a higher limit has ended that."""
+    limit = server.number("maxmemory")
+    was_raised = limit > (server.first.number("maxmemory") or limit)
+    if was_raised and counted_bytes(server.node) < limit and server.has_stopped("OOM"):
+        return 0
+    return server.errors.get("OOM", 0)
+
+
+def refused_clients(server: Server) -> str:
+    return server.senders(of_application(server.rejected or server.failed))
+
+
+def full_since(server: Server) -> float:
+    """When the server went above its limit; 0 if it does not tell."""
+    exceeded_ms = server.number("current_eviction_exceeded_time")
+    return server.node.at - exceeded_ms / 1000 if exceeded_ms else 0.0
+
+
+def pressure_of(server: Server, refused: int, user: MemoryUser | None) -> Pressure:
+    node, limit, used = server.node, server.number("maxmemory"), counted_bytes(server.node)
     policy, obstacle = node.info.get("maxmemory_policy"), obstacle_to_eviction(node)
-    severity, text, user = WARNING, "Memory is near maxmemory", largest_user(server)
     if refused or (obstacle and used >= limit and node.role != REPLICA):
-        severity, text = CRITICAL, "Memory is full, and writes are refused"
-        why += f" {number_of(refused, 'command')} got OOM {server.span}." if refused else " Writes get OOM."
-        why += f" {obstacle or f'The policy {policy} does not free enough'}." if policy else ""
-    elif policy is None:
-        why += " The server does not report whether it evicts keys or refuses writes."
-    elif obstacle:
-        severity = (
-            CRITICAL if used * 100 >= limit * MEMORY_CRITICAL_PERCENT and node.role != REPLICA else WARNING
+        why = f"{number_of(refused, 'command')} got OOM {server.span}." if refused else "Writes get OOM."
+        if policy:
+            why += f" {obstacle}." if obstacle else f" The policy {policy} does not free enough."
+        return Pressure(CRITICAL, why, "Memory is full, and writes are refused", "full")
+    if policy is None:
+        return Pressure(WARNING, "The server does not report whether it evicts keys or refuses writes.")
+    if obstacle:
+        is_critical = used * 100 >= limit * MEMORY_CRITICAL_PERCENT and node.role != REPLICA
+        return Pressure(
+            CRITICAL if is_critical else WARNING, f"{obstacle}: at the limit writes are refused with OOM."
         )
-        why += f" {obstacle}: at the limit writes are refused with OOM."
-    else:
-        evicted, hits, misses = map(server.growth, ("evicted_keys", "keyspace_hits", "keyspace_misses"))
-        why += f" The policy {policy} makes room by removing keys" + (
-            f": {evicted:.0f} {server.span}." if evicted else "."
-        )
-        why += f" {hits * 100 / (hits + misses):.0f} % of the reads find their key." if misses else ""
-        if misses and (of_evicted := server.window.growth(node, "keyspace_misses_evicted")) is not None:
+    return cache_pressure(server, policy, user)
+
+
+def cache_pressure(server: Server, policy: str, user: MemoryUser | None) -> Pressure:
+    """The pressure on a server that can evict keys."""
+    evicted, hits, misses = map(server.growth, ("evicted_keys", "keyspace_hits", "keyspace_misses"))
+    why = f"The policy {policy} makes room by removing keys"
+    why += f": {evicted:.0f} {server.span}." if evicted else "."
+    if misses:
+        why += f" {hits * 100 / (hits + misses):.0f} % of the reads find their key."
+        if (of_evicted := server.window.growth(server.node, "keyspace_misses_evicted")) is not None:
             why += (
                 f" {min(100, of_evicted * 100 / misses):.0f} % of the misses are for recently evicted keys."
             )
-        if evicted and user and not user.is_cache and user.size > limit * CROWDED_SHARE:
-            text = "Keys are evicted, because little memory is left for them"
-        elif evicted * 2 >= misses >= LOOKUPS and hits < (hits + misses) * LOW_HIT_RATE:
-            text = "The cache is too small: keys are evicted before they are read again"
-        else:
-            severity = NOTICE
-    steps = server.config_set("maxmemory", proposed_limit(server), "If the host has room, raise maxmemory")
-    if limit <= server.number("used_memory_startup"):
-        why += " maxmemory is less than an empty server needs; a number without a unit means bytes."
-    elif user:
-        why, steps = f"{why} {user.text}", steps + user.steps
-    elif severity != NOTICE:
-        steps += (Step("Find the largest keys", server.cli("--memkeys"), phase=PREVENT),)
-    if uneven := imbalance(server, UNEVEN_KEYS):
-        why, steps = f"{why} {uneven[0]}", (*steps, uneven[1])
+    if evicted and user and not user.is_cache and user.size > server.number("maxmemory") * CROWDED_SHARE:
+        return Pressure(WARNING, why, "Keys are evicted, because little memory is left for them", "crowded")
+    if evicted * 2 >= misses >= LOOKUPS and hits < (hits + misses) * LOW_HIT_RATE:
+        return Pressure(
+            WARNING, why, "The cache is too small: keys are evicted before they are read again", "small"
+        )
+    return Pressure(NOTICE, why)
+
+
+def limit_remarks(server: Server, severity: str) -> Iterator[str]:
+    """The sentences about signs that the limit or the policy is a mistake."""
     if severity != NOTICE:
-        why += server.difference("maxmemory") + server.difference("maxmemory-policy")
-    if used > limit * ROOM and server.total("config|set") and not server.larger_value("maxmemory"):
-        why += " Writes alone rarely exceed the limit so far: CONFIG SET may have lowered it."
-    if refused and user:
-        why += " The refused clients need not be those that have filled the memory."
-    exceeded_ms = server.number("current_eviction_exceeded_time") if severity == CRITICAL else 0
-    yield server.finding(
-        severity, MEMORY, text, why, steps, explains=["OOM"], since=exceeded_ms and node.at - exceeded_ms / 1000,
-        who=server.senders(of_application(server.rejected or server.failed)) if refused else "",
-    )  # fmt: skip
+        yield server.difference("maxmemory")
+        yield server.difference("maxmemory-policy")
+    is_far_above = counted_bytes(server.node) > server.number("maxmemory") * ROOM
+    if is_far_above and server.total("config|set") and not server.larger_value("maxmemory"):
+        yield "Writes alone rarely exceed the limit so far: CONFIG SET may have lowered it."
 
 
 def proposed_limit(server: Server) -> str:
-    """It rises from the limit in large steps, so that it does not change with each sample."""
+    """A value for maxmemory that has room. It rises in large steps, so that it does not change with each sample."""
     needed = counted_bytes(server.node) / NEAR_SHARE + MB
     if (other := server.larger_value("maxmemory")) > needed:
         return str(other) if other % MB else f"{other // MB}mb"
@@ -146,15 +201,23 @@ def script_cache(server: Server) -> Iterator[Finding]:
     if not (is_large or (count >= MANY_SCRIPTS and new >= NEW_SCRIPTS)):
         return
     yield server.finding(
-        WARNING, SCRIPT_CACHE, "Scripts fill the memory" if is_large else "Clients send ever new scripts",
+        WARNING,
+        SCRIPT_CACHE,
+        "Scripts fill the memory" if is_large else "Clients send ever new scripts",
         f"{number_of(count, 'cached script takes', 'cached scripts take')} {size_text(used)}; "
         f"{number_of(new, 'was', 'were')} added {server.span}. Probably values are written into the scripts' text.",
         [
-            Step("Empty the cache", server.cli("SCRIPT", "FLUSH"), "the cached scripts, until clients load them again"),
-            Step("Pass values as KEYS and ARGV", phase=PREVENT),
+            Step(
+                "Empty the cache",
+                server.cli("SCRIPT", "FLUSH"),
+                "the cached scripts, until clients load them again",
+            ),
+            Step("Pass values as KEYS and ARGV", Task("change-client"), phase=PREVENT),
         ],
-        who=server.senders(name for name in ("eval", "script|load") if name in server.calls), leads_to=["memory"],
-    )  # fmt: skip
+        who=server.senders(name for name in ("eval", "script|load") if name in server.calls),
+        leads_to=[MEMORY],
+        variant="large" if is_large else "growing",
+    )
 
 
 @server_rule(rank=320)
@@ -166,75 +229,43 @@ def resident_memory(server: Server) -> Iterator[Finding]:
     touched = used - max(0, server.number("mem_replication_backlog") - server.number("repl_backlog_histlen"))
     if touched >= LARGE_BYTES and 0 < resident < touched * SWAPPED_SHARE:
         yield server.finding(
-            WARNING, SWAPPING, "Part of the data is probably in swap", f"{figures}.",
-            [Step("If VmSwap in the process's status file confirms it, free or add memory on the host")],
+            WARNING,
+            SWAPPING,
+            "Part of the data is probably in swap",
+            f"{figures}.",
+            [Step("Free or add memory on the host", Task("add-memory"), condition=IS_SWAPPED)],
+            variant="swapped",
             leads_to=["slow-commands", "stalls"],
-        )  # fmt: skip
+        )
     elif fills_host(server):
-        user = largest_user(server)
+        user = largest_user(server) or MemoryUser(0, "")
+        steps = [
+            Step("Add memory to the host", Task("add-memory")),
+            Step("Move keys to other servers", Task("add-shards"), is_alternative=True),
+        ]
         yield server.finding(
-            WARNING, SWAPPING, "The host is running out of memory",
-            f"{figures}; the host has {size_text(host)}." + (f" {user.text}" if user else ""),
-            [Step("Add memory to the host, or move keys to other servers"), *(user.steps if user else ())],
+            WARNING,
+            SWAPPING,
+            "The host is running out of memory",
+            paragraph(f"{figures}; the host has {size_text(host)}.", user.text),
+            [*steps, *user.steps],
             leads_to=["slow-commands", "stalls", "persistence"],
-        )  # fmt: skip
+        )
     # Gossamer's used_memory leaves out what its objects take beyond those of Redis.
     is_comparable = used and "gossamer_version" not in server.node.info
     if is_comparable and resident >= max(used * FRAGMENTED_RATIO, used + LARGE_BYTES):
         yield server.finding(
-            NOTICE, FRAGMENTATION, "The process holds much more memory than its data needs", f"{figures}.",
-            server.config_set("activedefrag", "yes", "If the host needs that memory, defragment it")
-            if "jemalloc" in (server.node.info.get("mem_allocator") or "")
-            else [Step("If the host needs that memory, move to a build with jemalloc, which has activedefrag")],
-        )  # fmt: skip
-
-
-@server_rule(rank=120)
-def persistence(server: Server) -> Iterator[Finding]:
-    info, refused = server.node.info, server.errors.get("MISCONF", 0)
-    failures = (
-        ("aof_last_write_status", "write of the append-only file", CRITICAL, ""),
-        ("rdb_last_bgsave_status", "write of the snapshot", CRITICAL, "BGSAVE"),
-        ("aof_last_bgrewrite_status", "rewrite of the append-only file", WARNING, "BGREWRITEAOF"),
-    )
-    for name, what, severity, command in failures:
-        if info.get(name) in (None, "ok"):
-            continue
-        why = "A crash now loses data, and the server may refuse writes (MISCONF)."
-        if refused:
-            why = f"{number_of(refused, 'command was', 'commands were')} refused with MISCONF {server.span}."
-        elif severity == WARNING:
-            why = "The file keeps growing until a rewrite succeeds."
-        if command == "BGSAVE" and (saved_at := server.number("rdb_last_save_time")):
-            why += f" Nothing was saved for {duration(max(1, server.node.at - server.our_time(saved_at)))}."
-        cause, step = write_failure(server, command)
-        steps = [step]
-        if command:
-            steps.append(Step("Write the file again", server.cli(command)))
-        yield server.finding(
-            severity, PERSISTENCE, f"The last {what} failed",
-            f"{why} {cause}".rstrip(), steps,
-            who=server.senders(of_application(server.rejected)) if refused else "", explains=["MISCONF"],
-        )  # fmt: skip
-        return
-
-
-def write_failure(server: Server, command: str) -> tuple[str, Step]:
-    """What is known about its cause, and the repair."""
-    directory = server.settings.get("dir")
-    if directory == "":
-        return "Its directory has been deleted.", Step(
-            "Fail over to a replica, or make a backup to restore; only then restart it in a directory that exists",
-            loses="the keys that neither a replica nor the backup has",
+            NOTICE,
+            FRAGMENTATION,
+            "The process holds much more memory than its data needs",
+            f"{figures}.",
+            defragmentation_steps(server),
         )
-    if directory and ATTACKED.search(directory):
-        return f"dir is {directory}, which attackers set to run their own programs.", SECURE
-    has_never_forked = server.node.number("total_forks") == 0 and "gossamer_version" not in server.node.info
-    if command == "BGSAVE" and has_never_forked:
-        return "The server could not fork.", Step(
-            "Set vm.overcommit_memory to 1 on its host, and check its limits for memory and processes"
-        )
-    place = directory or "its directory"
-    return "", Step(
-        f"Let the server write to {place} (space, permissions, memory for the fork); {SEE_THE_LOG}"
+
+
+def defragmentation_steps(server: Server) -> tuple[Step, ...]:
+    if "jemalloc" in (server.node.info.get("mem_allocator") or ""):
+        return server.config_set("activedefrag", "yes", "Defragment it", condition=HOST_NEEDS_MEMORY)
+    return (
+        Step("Move to a build with jemalloc, which has activedefrag", Upgrade(), condition=HOST_NEEDS_MEMORY),
     )

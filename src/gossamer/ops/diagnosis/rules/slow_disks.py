@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.finding import WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.steps import Step
@@ -27,9 +28,18 @@ def slow_disks(system: SystemWindow) -> Iterator[Finding]:
         )
         if any(status.is_leading and status.own_address == address for status in statuses):
             effect = "It is the primary, so all commands wait for these"
-        step = Step(f"Check the disk of {where} for throttling, errors and other users, or replace it")
+        steps = (
+            Step(
+                f"Check the disk of {where} for throttling, errors and other users", Task("check-disk", where)
+            ),
+            Step("Replace it", Task("replace-disk", where), is_alternative=True),
+        )
         yield Finding(
-            WARNING, QUORUM_SLOW_DISK, system.place(where), "The member's disk is slow",
-            f"Its fsyncs take {sync_us // 1000} ms. {effect}.", steps=(step,),
+            WARNING,
+            QUORUM_SLOW_DISK,
+            system.place(where),
+            "The member's disk is slow",
+            f"Its fsyncs take {sync_us // 1000} ms. {effect}.",
+            steps=steps,
             leads_to=("quorum-lag", "slow-answers", "slow-disk", "stalls"),
-        )  # fmt: skip
+        )

@@ -1,0 +1,118 @@
+"""The rule for a server that cannot write its snapshot or its append-only file."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.commands import restore_command, tool_command
+from gossamer.ops.diagnosis.actions import RunDoctor, Start, Stop, Task
+from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind
+from gossamer.ops.diagnosis.rule import server_rule
+from gossamer.ops.diagnosis.rules.placement import ATTACKED, SECURE
+from gossamer.ops.diagnosis.server_log import FILES, log_name, logged_error
+from gossamer.ops.diagnosis.server_view import Server, duration, of_application, paragraph
+from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.sampling.samples import PRIMARY
+
+PERSISTENCE: Final = Kind(
+    "persistence", "The last snapshot, AOF write or AOF rewrite failed. Commands may get `MISCONF`."
+)
+RESCUE_DIRECTORY: Final = "rescued-data"  # in the operator's working directory
+
+
+class FileWrite(NamedTuple):
+    """One of the ways in which a server writes its data."""
+
+    status_field: str  # of INFO
+    name: str
+    severity: str  # of its failure
+    command: str  # that repeats it; empty if the server does that by itself
+
+
+WRITES: Final = (
+    FileWrite("aof_last_write_status", "write of the append-only file", CRITICAL, ""),
+    FileWrite("rdb_last_bgsave_status", "write of the snapshot", CRITICAL, "BGSAVE"),
+    FileWrite("aof_last_bgrewrite_status", "rewrite of the append-only file", WARNING, "BGREWRITEAOF"),
+)
+
+
+@server_rule(rank=120)
+def failed_save(server: Server) -> Iterator[Finding]:
+    write = next(
+        (each for each in WRITES if server.node.info.get(each.status_field) not in (None, "ok")), None
+    )
+    if write is None:
+        return
+    cause, steps = cause_and_repair(server, write)
+    if write.command and server.settings.get("dir") != "":  # otherwise the steps restart it
+        steps.append(Step("Write the file again", server.cli(write.command)))
+    yield server.finding(
+        write.severity,
+        PERSISTENCE,
+        f"The last {write.name} failed",
+        paragraph(effect_text(server, write), cause),
+        steps,
+        who=server.senders(of_application(server.rejected)) if "MISCONF" in server.errors else "",
+        explains=["MISCONF"],
+        variant=write.status_field,
+    )
+
+
+def effect_text(server: Server, write: FileWrite) -> str:
+    if refused := server.errors.get("MISCONF", 0):
+        text = f"{number_of(refused, 'command was', 'commands were')} refused with MISCONF {server.span}."
+    elif write.severity == WARNING:
+        text = "The file keeps growing until a rewrite succeeds."
+    else:
+        text = "A crash now loses data, and the server may refuse writes (MISCONF)."
+    if write.command == "BGSAVE" and (saved_at := server.number("rdb_last_save_time")):
+        text += f" Nothing was saved for {duration(max(1, server.node.at - server.our_time(saved_at)))}."
+    return text
+
+
+def cause_and_repair(server: Server, write: FileWrite) -> tuple[str, list[Step]]:
+    """What is known about the cause of a failure, and the steps that remove it."""
+    address, directory = server.node.address, server.settings.get("dir")
+    if directory == "":
+        return "Its directory has been deleted.", new_directory_steps(server)
+    if directory and ATTACKED.search(directory):
+        return f"dir is {directory}, which attackers set to run their own programs.", [SECURE]
+    if error := logged_error(server, FILES):
+        return error.sentence, [error.step]
+    has_never_forked = server.node.number("total_forks") == 0 and "gossamer_version" not in server.node.info
+    if write.command == "BGSAVE" and has_never_forked:
+        return "The server could not fork.", [
+            Step("Set vm.overcommit_memory to 1 on its host", Task("allow-overcommit", address)),
+            Step("Check its limits for memory and processes", Task("raise-process-limit", address)),
+        ]
+    cause = f"The usual causes are space, permissions and memory for the fork; {log_name(server)} says which."
+    return cause, [FILES.repair.step(server)]
+
+
+def new_directory_steps(server: Server) -> list[Step]:
+    """The steps for a server whose directory is gone. Only a restart gives it another, and that empties it."""
+    address, status = server.node.address, server.node.status
+    create = Step("Create its directory again", Task("create-directory", address))
+    stop = Step(f"Stop {address}", Stop((address,)))
+    if server.node.role != PRIMARY:
+        primary = str(status.primary)
+        return [
+            create,
+            stop,
+            Step(f"Start it as a replica of {primary}", Start((address,), replica_of=primary)),
+        ]
+    if status.connected_replicas > status.stream_readers:
+        return [
+            Step("Fail over to a replica", tool_command("failover", address)),
+            Step("Run the doctor again", RunDoctor()),
+        ]
+    return [
+        Step("Make a backup", tool_command("backup", address, RESCUE_DIRECTORY)),
+        create,
+        replace(stop, loses="the writes since the backup"),
+        Step("Start it again", Start((address,))),
+        Step("Restore the backup", restore_command(RESCUE_DIRECTORY, address)),
+    ]
