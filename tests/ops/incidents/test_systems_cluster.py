@@ -114,7 +114,7 @@ def test_a_client_does_not_follow_redirections(stack, product):
         return isinstance(pipeline.execute(raise_on_error=False)[0], redis.RedisError)
 
     clients = [is_redirected]
-    replace = ("cluster client", lambda: clients.append(using(stack, cluster.nodes[1])))
+    replace = ("use-cluster-client", lambda: clients.append(using(stack, cluster.nodes[1])))
     check_incident(
         Incident([at(cluster.nodes[0])], lambda: clients[-1](), "redirects", ["GET"], by_hand=replace)
     )
@@ -131,7 +131,7 @@ def test_a_command_has_keys_of_several_slots(stack, product):
 
     is_hurt = failing(lambda: client.mget(keys), "CrossSlot")
     check_incident(
-        Incident([at(cluster.nodes[0])], is_hurt, "crossslot", ["MGET"], by_hand=("hash tag", add_tag))
+        Incident([at(cluster.nodes[0])], is_hurt, "crossslot", ["MGET"], by_hand=("use-hash-tags", add_tag))
     )
 
 
@@ -153,7 +153,7 @@ def test_a_node_announces_a_port_on_which_it_does_not_listen(stack, product):
             "announced",
             [at(node), "cluster-announce-port"],
             by_hand=(
-                "configuration",
+                "keep-settings",
                 lambda: node.arguments.extend(["--cluster-announce-port", str(node.port)]),
             ),
         )
@@ -182,7 +182,7 @@ def test_a_firewall_blocks_the_bus_of_one_node(stack, product):
             is_hurt,
             "cluster-bus",
             names,
-            by_hand={"firewall": unblock, "If the bus ports are open": lambda: None},
+            by_hand={"open-firewall": unblock, "ports-open": lambda: None},
         )
     )
 

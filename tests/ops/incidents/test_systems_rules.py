@@ -187,9 +187,9 @@ def test_a_primary_that_has_lost_its_id_is_saved_before_its_slots_are_assigned(h
 
     alerts = [*map(Readings().add_sample, follow_cluster(3, 3, view_of)[0])][-1].alerts
     [alert] = [each for each in alerts if each.kind in ("slots", "cluster-views")]
-    first, *_, last = alert.steps
-    assert "nodes.conf" in alert.why and "SAVE" in first.command
-    assert "cluster fix" in last.command and last.loses
+    first, *_, last = [step for step in alert.steps if step.command]
+    assert "nodes.conf" in alert.why and first.command.arguments == ("SAVE",)
+    assert last.command.subcommand == "cluster fix" and last.loses
     assert ("CLUSTER MEET h 1 10001" in alert.remedy()) != has_replica
 
 

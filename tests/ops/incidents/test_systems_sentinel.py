@@ -74,7 +74,7 @@ def test_the_servers_get_a_password_and_the_sentinels_do_not(stack, product, mon
     monkeypatch.setenv("REDISCLI_AUTH", "secret")
     is_hurt = writing(stack, group.sentinels, password="secret")
     names = ["auth-pass", at(group.servers[0])]
-    check_incident(Incident(target(group), is_hurt, "sentinel-login", names, {"PASSWORD": "secret"}))
+    check_incident(Incident(target(group), is_hurt, "sentinel-login", names, {"SERVER_PASSWORD": "secret"}))
 
 
 @mainly_on(VALKEY)
@@ -109,7 +109,7 @@ def test_sentinels_that_are_gone_still_count(stack, product):
             cannot_fail_over(group),
             "no-quorum",
             [at(gone[0]), "still count"],
-            by_hand={"Start ": nothing},
+            by_hand={"start": nothing},
         )
     )
 
@@ -135,8 +135,10 @@ def test_sentinels_cannot_log_in_to_each_other(stack, product, monkeypatch):
         return all(each.call("SENTINEL", "CKQUORUM", NAME).is_error for each in group.sentinels)
 
     names = ["each other", "sentinel-pass"]
-    by_hand = {"If the Sentinels have different": nothing}
-    check_incident(Incident(target(group), is_hurt, "sentinel-login", names, {"PASSWORD": "secret"}, by_hand))
+    by_hand = {"different-passwords": nothing}
+    check_incident(
+        Incident(target(group), is_hurt, "sentinel-login", names, {"SENTINEL_PASSWORD": "secret"}, by_hand)
+    )
 
 
 @mainly_on(REDIS)
@@ -152,7 +154,7 @@ def test_the_sentinels_name_a_replica(stack, product):
             is_hurt,
             "sentinel-primary",
             [at(replica), "is a replica", at(primary)],
-            by_hand={"need auth-pass": nothing},
+            by_hand={"needs-options": nothing},
         )
     )
 
@@ -169,7 +171,7 @@ def test_one_sentinel_keeps_the_primarys_former_address(stack, product):
             writing(stack, [stale]),
             "sentinel-primary",
             [at(stale), "does not answer"],
-            by_hand={"need auth-pass": nothing},
+            by_hand={"needs-options": nothing},
         )
     )
 
@@ -186,7 +188,7 @@ def test_clients_ask_for_a_name_that_no_sentinel_knows(stack, product):
             "sentinel-name",
             ["orders", NAME],
             values,
-            {"If the name is wrong": nothing, "need auth-pass": nothing},
+            {"wrong-name": nothing, "needs-options": nothing},
         )
     )
 

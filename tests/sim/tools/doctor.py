@@ -158,6 +158,12 @@ class DoctorsOperator(Operator):
     def holds_start_fails(self, *_):
         return False
 
+    def holds_running_elsewhere(self, *_):
+        return False  # it gives the doctor the present addresses of all nodes
+
+    def holds_stopped(self, *servers):
+        return self.scenario.injector.held_down.issuperset(map(self.server_at, servers))
+
     def holds_unseen_replica(self, *_):
         return any(server.is_frozen or server.held is not None for server in self.world.servers.values())
 
@@ -196,6 +202,14 @@ class DoctorsOperator(Operator):
     def add_replicas(self, server):
         """They take the addresses of the servers that are gone."""
         self.start([str(each) for each in self.gone], server, is_empty=True)
+
+    def add_sentinels(self):
+        """The missing ones return when their fault ends."""
+        self.scenario.injector.wait_until_over()
+
+    def assign_slots(self, first, last):
+        """It cannot choose an owner. A dispute that outlasts the faults is a dead end."""
+        self.scenario.injector.wait_until_over()
 
     def replace_directory(self, server):
         configuration = (server.directory / CONFIG_FILE).read_text()

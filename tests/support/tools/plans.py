@@ -116,6 +116,9 @@ class ProcessOperator(Operator):
     def holds_was_stopped(self, *_):
         return bool({"script-never-ends", "cannot-wait"} & self.true_conditions)
 
+    def holds_running_elsewhere(self, *_):
+        return "running-elsewhere" in self.true_conditions
+
     def holds_unseen_replica(self, *_):
         assert self.servers and all(each.answers() for each in self.servers.values() if is_running(each))
         return False

@@ -47,6 +47,22 @@ class AddReplicas(Action):
 
 
 @dataclass(frozen=True)
+class AddSentinels(Action):
+    """Start new or missing Sentinels."""
+
+    name = "add-sentinels"
+
+
+@dataclass(frozen=True)
+class AssignSlots(Action):
+    """Decide which of two nodes owns these slots, and tell all primaries with CLUSTER SETSLOT."""
+
+    name = "assign-slots"
+    first: int
+    last: int
+
+
+@dataclass(frozen=True)
 class CopyDirectory(Action):
     """Keep a copy of a server's data directory."""
 

@@ -99,8 +99,6 @@ def of_systems(rules: Sequence[SystemRule], window: Window) -> Iterator[Finding]
 def without_disproved(findings: Sequence[Finding]) -> list[Finding]:
     """Leave out the findings that another one replaces at the same place."""
     disproved = {(kind, each.place) for each in findings for kind in getattr(each.kind, "replaces", ())}
-    running = {each.where for each in findings if each.kind in ("certificate", "announced")}  # TRANSITIONAL
-    findings = [each for each in findings if each.kind != "down" or each.where not in running]  # TRANSITIONAL
     return [each for each in findings if (each.kind, each.place) not in disproved]
 
 

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable
 from functools import cached_property
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.common.commands import (
-    cli_command,
-)
+from gossamer.ops.common.commands import cli_command
+from gossamer.ops.common.errors import NO_CONTACT, ErrorCause
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import TargetError, parse_address
-from gossamer.ops.diagnosis import groups as alert_groups
+from gossamer.ops.diagnosis import groups
+from gossamer.ops.diagnosis.actions import Condition, EditConfiguration
 from gossamer.ops.diagnosis.finding import Place
 from gossamer.ops.diagnosis.server_view import Server, of_application
 from gossamer.ops.diagnosis.steps import PREVENT, Step
@@ -25,10 +24,7 @@ from gossamer.ops.sampling.sentinel_views import SentinelView, sentinel_view
 SETTLED_S: Final = 3.0  # a state that has lasted this long is no step of a failover or a restart
 DEMOTION_S: Final = 25.0  # Sentinels demote the old primary up to 20 s after a failover
 NAMED_MAX: Final = 3
-NETWORK_PROBLEM: Final = re.compile(
-    r"(?i)connection refused|actively refused|no answer in time|no connection yet"
-    r"|no route|unreachable|not known|resolution"
-)
+NETWORK_CAUSES: Final = NO_CONTACT | {ErrorCause.REFUSED, ErrorCause.UNKNOWN_HOST, ErrorCause.NOT_CONNECTED}
 
 
 class SystemWindow:
@@ -55,25 +51,23 @@ class SystemWindow:
         return {node.address: view for node in self.servers if (view := cluster_view(node))}
 
     @cached_property
-    def problems(self) -> dict[str, str]:
-        """Why servers did not answer in the sample before the latest."""
-        return {
-            node.address: node.problem for each in list(self.window.samples)[-2:-1] for node in each.nodes
-        }
+    def previous_causes(self) -> dict[str, ErrorCause | None]:
+        """Why servers did not answer in the sample before the latest, by their addresses."""
+        previous = self.window.samples[-2].nodes if len(self.window.samples) > 1 else ()
+        return {node.address: node.cause for node in previous if not node.fields}
 
     def place(self, *addresses: str) -> Place:
         """The place of a finding at these servers; without any, the whole system."""
         return Place(self.name, addresses)
 
     def answering(self, address: object) -> NodeSample | None:
+        """The server at this address, if it answers."""
         node = self.nodes.get(str(address))
         return node if node is not None and node.fields else None
 
     def is_unreachable(self, node: NodeSample) -> bool:
         """Whether the network, and not the server itself, has kept us from it in the last two samples."""
-        return all(
-            NETWORK_PROBLEM.search(each) for each in (self.problems.get(node.address, ""), node.problem)
-        )
+        return node.cause in NETWORK_CAUSES and self.previous_causes.get(node.address) in NETWORK_CAUSES
 
     def primary_of(self, node: NodeSample) -> NodeSample | None:
         """The primary of a server's shard, if it answers."""
@@ -114,6 +108,7 @@ class SystemWindow:
         return not all(map(holds, self.recent(node)))
 
     def has_changed(self, node: NodeSample, *names: str) -> bool:
+        """Whether one of these fields has had another value within the window."""
         answers = self.window.answers_of(node)
         return any(each.fields.get(name) != node.fields.get(name) for each in answers for name in names)
 
@@ -146,9 +141,11 @@ class SystemWindow:
         return max(0, last - first)
 
     def failures(self, node: NodeSample, *commands: str) -> int:
+        """How many calls of these commands were rejected or have failed within the window."""
         return sum(self.calls(node, *commands, part=part) for part in ("rejected_calls", "failed_calls"))
 
     def errors(self, node: NodeSample, *codes: str) -> int:
+        """How many error replies with these codes a server has sent within the window."""
         if not any(f"errorstat_{code}" in node.fields for code in codes):
             return 0
         return sum(count for code, count in self.window.errors(node).items() if code in codes)
@@ -156,27 +153,27 @@ class SystemWindow:
     def suffering(self, nodes: Iterable[NodeSample], *codes: str) -> str:
         """A sentence, after a space, about the errors that clients get; empty if they get none."""
         count = sum(self.errors(node, *codes) for node in nodes)
+        if not count:
+            return ""
         seconds = max(1.0, self.now - self.window.samples[0].at)
-        return (
-            f" Clients got {number_of(count, ' or '.join(codes) + ' error')} in {seconds:.0f} s."
-            if count
-            else ""
-        )
+        return f" Clients got {number_of(count, ' or '.join(codes) + ' error')} in {seconds:.0f} s."
 
     def refused_commands(self, node: NodeSample) -> list[str]:
+        """The application's commands that a server has rejected within the window, the most frequent first."""
         return list(of_application(self.window.counted(node, "cmdstat_", "rejected_calls")))
 
     def senders(self, node: NodeSample, commands: Iterable[str]) -> str:
-        """For `Finding.who`: the commands, with the clients that have just sent them."""
+        """The commands with the clients that have just sent them, for `Finding.who`."""
         return Server(self.window, node).senders(commands)
 
 
 def listed(items: Iterable[object], separator: str = ", ") -> str:
     """The first few items, and the number of the rest."""
-    return alert_groups.listed(list(dict.fromkeys(map(str, items))), NAMED_MAX, separator)
+    return groups.listed(list(dict.fromkeys(map(str, items))), NAMED_MAX, separator)
 
 
 def host_and_port(address: str) -> tuple[str, int]:
+    """Split an address. The path of a unix socket, or a text that is no address, has the port 0."""
     try:
         parsed = parse_address(address)
     except TargetError:
@@ -184,10 +181,19 @@ def host_and_port(address: str) -> tuple[str, int]:
     return parsed.path or parsed.host, 0 if parsed.path else parsed.port
 
 
-def on_each(addresses: Iterable[str], text: str, *words: object) -> tuple[Step, ...]:
-    return tuple(Step(f"{text} on {address}", cli_command(address, *words)) for address in addresses)
+def on_each(
+    addresses: Iterable[str], text: str, *request: object, condition: Condition | None = None
+) -> tuple[Step, ...]:
+    """The steps that send one request to each of these servers."""
+    return tuple(
+        Step(f"{text} on {address}", cli_command(address, *request), condition=condition)
+        for address in addresses
+    )
 
 
 def in_file(node: NodeSample) -> tuple[Step, ...]:
-    step = Step(f"Make that change in the configuration files of {node.address} too", phase=PREVENT)
-    return (step,) if node.info.get("config_file") else ()
+    """The step that keeps a changed setting for the next start; none if the server has no configuration file."""
+    if not node.info.get("config_file"):
+        return ()
+    text = f"Make that change in the configuration files of {node.address} too"
+    return (Step(text, EditConfiguration(node.address), phase=PREVENT),)

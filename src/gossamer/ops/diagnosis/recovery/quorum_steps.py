@@ -1,23 +1,19 @@
 """The steps that bring the members of a quorum back, or replace them.
 
-They depend only on the sample, so every alert of a shard gets the same ones, and the plan has each once.
+They depend only on the sample, so every finding of a shard gets the same ones, and the plan has each once.
 """
 
 from __future__ import annotations
 
 from functools import cached_property
-from typing import Final
 
 from gossamer.config.group import MEMBERS_MIN
-from gossamer.ops.common.commands import (
-    tool_command,
-)
+from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.quorum import QuorumMember
+from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Start, Stop
 from gossamer.ops.diagnosis.recovery.role_steps import is_in_cluster, start_step
 from gossamer.ops.diagnosis.steps import PROMOTE, REJOIN, Step
 from gossamer.ops.sampling.samples import NodeSample, Sample
-
-IF_GONE: Final = "If it is gone for good"
 
 
 def address_of(member: QuorumMember) -> str:
@@ -25,6 +21,7 @@ def address_of(member: QuorumMember) -> str:
 
 
 def recency(node: NodeSample) -> tuple[bool, float, float, bool, bool]:
+    """The sort key by which the server that knows most about its quorum is the greatest."""
     status = node.status.quorum
     term, offset = (node.number(f"quorum_log_{name}") or 0 for name in ("term", "offset"))
     return status.is_serving, term, offset, status.is_unavailable, bool(status.state)
@@ -44,18 +41,19 @@ class Membership:
 
     @cached_property
     def nodes(self) -> dict[str, NodeSample]:
-        """A member that is not attached may have been found as a system of its own."""
+        """The servers of all systems. A detached member may have been found as a system of its own."""
         return {each.address: each for each in self.sample.nodes}
 
     @cached_property
     def missing(self) -> list[str]:
+        """The addresses of the missing members."""
         return sorted(address_of(each) for each in self.status.members if self.is_missing(each))
 
     def node_at(self, address: str) -> NodeSample:
         return self.nodes.get(address) or NodeSample(address)
 
     def activity(self, member: QuorumMember) -> str:
-        """Its state. The primary calls a server absent that is still loading, or has a new member ID."""
+        """A member's state, for display. The primary calls a server absent that is loading, or has a new ID."""
         return str(self.node_at(address_of(member)).status.recovery or member.state)
 
     def is_missing(self, member: QuorumMember) -> bool:
@@ -82,7 +80,7 @@ class Membership:
         )
 
     def is_too_small(self) -> bool:
-        """As after `quorum force`."""
+        """Whether the quorum has too few members to serve, as after `quorum force`."""
         return 0 < len(self.status.members) < MEMBERS_MIN
 
     def is_partly_listed(self, node: NodeSample) -> bool:
@@ -95,40 +93,56 @@ class Membership:
         return self.status.is_serving and address in self.missing[: len(self.status.members) - MEMBERS_MIN]
 
     def regaining_majority(self) -> list[Step]:
+        """The steps for a quorum that lacks its majority."""
         survivors = sorted(
             each.address for each in self.shard if each.status.quorum.group == self.status.group
         )
         if self.is_superseded():  # with a majority, it would accept writes as a second quorum
-            text = "whose quorum was replaced, and keep its data directory aside"
-            return [Step(f"Stop {each}, {text}", phase=PROMOTE) for each in survivors]
+            return [
+                Step(
+                    f"Stop {each}, whose quorum was replaced, without deleting its data",
+                    Stop((each,)),
+                    phase=PROMOTE,
+                )
+                for each in survivors
+            ]
         target = survivors[0] if is_in_cluster(self.best) else ",".join(survivors)
-        names = [each for each in self.missing if not self.node_at(each).fields] or self.missing
-        whose, subject = ("their", "they are") if names[1:] else ("its", "it is")
+        absent = tuple([each for each in self.missing if not self.node_at(each).fields] or self.missing)
+        whose, subject = ("their", "they are") if len(absent) > 1 else ("its", "it is")
         return [
-            Step(f"Start {', '.join(names)} with {whose} former data", phase=PROMOTE),
+            Step(f"Start {', '.join(absent)} with {whose} former data", Start(absent), phase=PROMOTE),
             Step(
-                f"If {subject} gone for good and cannot restart, continue with the survivors",
-                tool_command("quorum force", target), "the acknowledged writes that only the missing members have",
-                PROMOTE, is_alternative=True,
+                "Continue with the survivors",
+                tool_command("quorum force", target),
+                "the acknowledged writes that only the missing members have",
+                PROMOTE,
+                is_alternative=True,
+                condition=Condition("gone", f"If {subject} gone for good and cannot restart", absent),
             ),
-            Step("Run the doctor again, because a quorum serves only with three members", phase=PROMOTE),
-        ]  # fmt: skip
+            Step(
+                "Run the doctor again, because a quorum serves only with three members",
+                RunDoctor(),
+                phase=PROMOTE,
+            ),
+        ]
 
     def returning(self, node: NodeSample) -> list[Step]:
-        """For a server that is down, outside a cluster, while the quorum has a primary."""
+        """The steps for a server that is down, outside a cluster, while the quorum has a primary."""
+        address = node.address
         primary = None if self.status.is_self_electing else self.best
-        empty = f"an empty server at {node.address}" + (
-            f" as a replica of {primary.address}" if primary else ""
-        )
-        if self.is_too_small() and node.address not in self.missing:
-            return [Step(f"Start {empty}, and keep any former data directory aside", phase=REJOIN)]
-        text, command = f"{IF_GONE}, start {empty}", ""
-        if self.is_removable(node.address):
-            text, command = (
-                f"{IF_GONE}, remove it",
-                tool_command("quorum remove", self.best.address, node.address),
-            )
-        return [start_step(node, primary), Step(text, command, phase=REJOIN, is_alternative=True)]
+        start_empty = Start((address,), primary.address if primary else "", is_empty=True)
+        role = f" as a replica of {primary.address}" if primary else ""
+        if self.is_too_small() and address not in self.missing:
+            text = f"Start {address}{role} in a new, empty directory, without deleting any former one"
+            return [Step(text, start_empty, phase=REJOIN)]
+        is_gone = Condition("gone", "If it is gone for good", (address,))
+        if self.is_removable(address):
+            command = tool_command("quorum remove", self.best.address, address)
+            alternative = Step("Remove it", command, phase=REJOIN, is_alternative=True, condition=is_gone)
+        else:
+            text = f"Start an empty server at {address}{role}"
+            alternative = Step(text, start_empty, phase=REJOIN, is_alternative=True, condition=is_gone)
+        return [start_step(node, primary), alternative]
 
     def has_primary(self) -> bool:
         return bool(self.status.members) and not self.status.is_follower

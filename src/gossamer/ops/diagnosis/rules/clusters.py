@@ -9,19 +9,25 @@ from typing import Final
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import cli_command, tool_command
 from gossamer.ops.common.discovery import SLOTS
+from gossamer.ops.diagnosis.actions import AssignSlots, Condition, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.outages import unlinked_since
 from gossamer.ops.diagnosis.recovery.role_steps import save_steps
 from gossamer.ops.diagnosis.rule import system_rule
-from gossamer.ops.diagnosis.rules.departed_nodes import alone_with_keys, has_left, lost_identity, lost_owners
+from gossamer.ops.diagnosis.rules.departed_nodes import (
+    CLUSTER_VIEWS,
+    has_left,
+    lone_node_finding,
+    lost_identity_finding,
+    lost_owners,
+    uncovered_finding,
+)
 from gossamer.ops.diagnosis.steps import SAVE, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, host_and_port, listed
 from gossamer.ops.sampling.cluster_views import ClusterView, Peer, cluster_view
 from gossamer.ops.sampling.replication_settings import settings_of
 from gossamer.ops.sampling.samples import MISADDRESSED, PRIMARY, SLOW, NodeSample
-from gossamer.ops.topology.successor import (
-    NO_FAILOVER,
-)
+from gossamer.ops.topology.successor import NO_FAILOVER
 
 FAILOVER_BLOCKED: Final = Kind(
     "failover-blocked", "A primary is down, and its Sentinels or its cluster do not replace it."
@@ -38,7 +44,10 @@ SILENT_BUS_S: Final = 4.0
 STALLED_MS: Final = 2000  # a node that answers us this late is late on the bus too
 ELECTION_S: Final = 10.0  # after the node timeout
 MIGRATION: Final = ("migrate", "restore-asking", "cluster|setslot")
-DOWN: Final = ("CLUSTERDOWN",)
+CLUSTERDOWN: Final = "CLUSTERDOWN"
+
+# For how long a node has waited for another's reply on the bus, by the addresses of those two.
+BusWaits = Mapping[tuple[str, str], float]
 
 
 def is_moving_slots(system: SystemWindow) -> bool:
@@ -51,61 +60,77 @@ def is_moving_slots(system: SystemWindow) -> bool:
     )
 
 
+def is_changing(system: SystemWindow) -> bool:
+    """Whether slots have moved or roles have changed within the window, which nodes and clients learn with a delay."""
+    return is_moving_slots(system) or any(map(system.has_new_role, system.shards))
+
+
 def earlier_views(system: SystemWindow, address: str) -> list[ClusterView]:
     """A node's views of the last few seconds, without the latest."""
     return [view for each in system.recent(system.nodes[address])[:-1] if (view := cluster_view(each))]
 
 
-def opinions(system: SystemWindow, node: NodeSample) -> list[Peer]:
+def peer_entries(system: SystemWindow, node: NodeSample) -> list[Peer]:
+    """What the other nodes report about this one."""
     return [view.peers[node.address] for view in system.cluster_views.values() if node.address in view.peers]
 
 
+def is_missed(system: SystemWindow, node: NodeSample) -> bool:
+    """Whether another node flags this one as failing, or has no connection to it."""
+    return any(peer.is_failing or not peer.is_connected for peer in peer_entries(system, node))
+
+
 @system_rule(rank=650, topology="cluster")
-def uncovered(system: SystemWindow) -> Iterator[Finding]:
-    count = system.sample.uncovered_slots
-    meeting = [
-        address
-        for address, view in system.cluster_views.items()
-        if count and view.is_meeting and (earlier := earlier_views(system, address))
-        if all(each.is_meeting for each in earlier)
-    ]
-    if meeting and len(system.nodes) == 1:
-        yield Finding(
-            CRITICAL, "slots", Place(system.name), f"{number_of(count, 'slot is', 'slots are')} not covered",
-            f"{meeting[0]} gets no reply to its CLUSTER MEET on the other node's bus port.",
-            steps=(Step("Open the bus ports, by default 10000 above the client ports, and repeat CLUSTER MEET"),),
-            explains=DOWN, leads_to=("cluster-down", "cluster-views"),
-        )  # fmt: skip
+def uncovered_slots(system: SystemWindow) -> Iterator[Finding]:
+    """Slots that have no owner."""
+    if not system.sample.uncovered_slots:
+        return
+    is_alone = len(system.nodes) == 1
+    meeting = [address for address in system.cluster_views if keeps_meeting(system, address)]
+    if is_alone and meeting:
+        steps = (
+            Step("Open the bus ports, by default 10000 above the client ports", Task("open-firewall")),
+            Step("Repeat CLUSTER MEET", Task("repeat-meet", meeting[0])),
+        )
+        why = f"{meeting[0]} gets no reply to its CLUSTER MEET on the other node's bus port."
+        yield uncovered_finding(system, why, steps)
     elif lost_owners(system):
-        yield lost_identity(system)
-    elif count and len(system.nodes) == 1 and any(node.info.known_key_count() for node in system.servers):
-        yield alone_with_keys(system, system.servers[0])
-    elif count:
-        alone = ""
-        if len(system.nodes) == 1:
-            alone = " This node knows no other: " + (
-                "the cluster was never created, or the node was reset or has lost its nodes.conf."
-                if count == SLOTS
-                else "it has not met them, as happens if the bus ports are closed."
-            )
-        seed = next((node.address for node in system.servers), system.name)
-        yield Finding(
-            CRITICAL, "slots", Place(system.name), f"{number_of(count, 'slot is', 'slots are')} not covered",
-            "Commands for their keys fail with CLUSTERDOWN; with cluster-require-full-coverage all others do as well."
-            + alone + system.suffering(system.servers, *DOWN),
-            steps=(
-                Step(
-                    "Assign the slots, unless they are meant for nodes that CLUSTER MEET has yet to introduce",
-                    tool_command("cluster fix", seed), "their keys that no node of the cluster has",
-                ),
-            ),
-            explains=DOWN, leads_to=("cluster-down", "cluster-views"),
-        )  # fmt: skip
+        yield lost_identity_finding(system)
+    elif is_alone and any(node.info.known_key_count() for node in system.servers):
+        yield lone_node_finding(system, system.servers[0])
+    else:
+        yield unassigned_slots_finding(system)
+
+
+def keeps_meeting(system: SystemWindow, address: str) -> bool:
+    """Whether a node has had an unanswered CLUSTER MEET for the last few seconds."""
+    earlier = earlier_views(system, address)
+    return bool(earlier) and all(view.is_meeting for view in (*earlier, system.cluster_views[address]))
+
+
+def unassigned_slots_finding(system: SystemWindow) -> Finding:
+    why = "Commands for their keys fail with CLUSTERDOWN; with cluster-require-full-coverage all others do as well."
+    if len(system.nodes) == 1:
+        why += " This node knows no other: "
+        if system.sample.uncovered_slots == SLOTS:
+            why += "the cluster was never created, or the node was reset or has lost its nodes.conf."
+        else:
+            why += "it has not met them, as happens if the bus ports are closed."
+    seed = next((node.address for node in system.servers), system.name)
+    step = Step(
+        "Assign the slots",
+        tool_command("cluster fix", seed),
+        "their keys that no node of the cluster has",
+        condition=Condition(
+            "all-nodes-met", "Unless they are for nodes that CLUSTER MEET has yet to introduce"
+        ),
+    )
+    return uncovered_finding(system, why + system.suffering(system.servers, CLUSTERDOWN), [step])
 
 
 @system_rule(rank=660, topology="cluster")
 def cluster_down(system: SystemWindow) -> Iterator[Finding]:
-    """The nodes' own verdict. The other rules name its cause."""
+    """Nodes that report the cluster as down. The other rules name the cause."""
     failing = [
         node
         for node in system.servers
@@ -115,133 +140,195 @@ def cluster_down(system: SystemWindow) -> Iterator[Finding]:
     if not failing or (system.sample.uncovered_slots and len(failing) == len(system.servers)):
         return
     node = failing[0]
+    counts = unserved_slot_counts(node)
+    if not counts:
+        return  # it waits a few seconds after its start, or after a partition
+    reasons = " and ".join(f"{number_of(count, 'slot')} {state}" for state, count in counts.items())
+    is_unexplained = Condition("no-other-cause", "If no other finding names the cause")
+    yield Finding(
+        CRITICAL if any(each.slots for each in failing) else WARNING,
+        CLUSTER_DOWN,
+        system.place(),
+        f"{len(failing)} of {number_of(len(system.servers), 'node refuses', 'nodes refuse')} commands with CLUSTERDOWN",
+        f"For {node.address}, {reasons}.{system.suffering(failing, CLUSTERDOWN)}",
+        steps=(
+            Step(
+                "Compare the nodes' views",
+                tool_command("cluster check", node.address),
+                condition=is_unexplained,
+            ),
+        ),
+        explains=(CLUSTERDOWN,),
+    )
+
+
+def unserved_slot_counts(node: NodeSample) -> dict[str, float]:
+    """How many slots a node considers unserved, by a description of their state."""
     counts = {
-        "have no owner": 16384 - (node.number("cluster_slots_assigned") or 0),
+        "have no owner": SLOTS - (node.number("cluster_slots_assigned") or 0),
         "are on failed primaries": node.number("cluster_slots_fail"),
         "are on primaries that it does not reach": node.number("cluster_slots_pfail"),
     }
-    reasons = " and ".join(f"{number_of(count, 'slot')} {state}" for state, count in counts.items() if count)
-    if reasons:  # otherwise it waits a few seconds after its start, or after a partition
-        check = tool_command("cluster check", node.address)
-        yield Finding(
-            CRITICAL if any(each.slots for each in failing) else WARNING, "cluster-down", Place(system.name),
-            f"{len(failing)} of {number_of(len(system.servers), 'node refuses', 'nodes refuse')} commands "
-            "with CLUSTERDOWN",
-            f"For {node.address}, {reasons}.{system.suffering(failing, *DOWN)}",
-            steps=(Step("If no other finding names the cause, compare the nodes' views", check),),
-            explains=DOWN,
-        )  # fmt: skip
+    return {state: count for state, count in counts.items() if count}
 
 
 @system_rule(rank=630, topology="cluster")
-def bus(system: SystemWindow) -> Iterator[Finding]:
+def blocked_buses(system: SystemWindow) -> Iterator[Finding]:
     """Nodes that answer us, but not the pings of other nodes."""
-    waits = {}  # by the viewer and the silent node
-    for address, view in system.cluster_views.items():
-        for other, peer in view.peers.items():
-            node = system.answering(other)
-            if node is None or not peer.pending_s or (peer.pending_s < SILENT_BUS_S and not peer.is_failing):
-                continue
-            if node.status.guard == "outdated":  # it is silent so that a replica takes over
-                continue
-            if max(node.answer_ms, system.nodes[address].answer_ms) >= STALLED_MS:
-                continue
-            has_waited = [
-                other in each.peers and each.peers[other].pending_s for each in earlier_views(system, address)
-            ]
-            if has_waited and all(has_waited) and len(system.recent(node)) > 1:
-                waits[address, other] = peer.pending_s
+    waits = {
+        (viewer, other): peer.pending_s
+        for viewer, view in system.cluster_views.items()
+        for other, peer in view.peers.items()
+        if waits_in_vain(system, viewer, other)
+    }
+    for address in sorted(blamed_nodes(system, waits)):
+        yield blocked_bus_finding(system, address, waits)
+
+
+def waits_in_vain(system: SystemWindow, viewer: str, other: str) -> bool:
+    """Whether a node keeps waiting on the bus for another, which answers us in time."""
+    node, peer = system.answering(other), system.cluster_views[viewer].peers[other]
+    if node is None or not peer.pending_s or (peer.pending_s < SILENT_BUS_S and not peer.is_failing):
+        return False
+    if node.status.guard == "outdated":  # it is silent so that a replica takes over
+        return False
+    if max(node.answer_ms, system.nodes[viewer].answer_ms) >= STALLED_MS:
+        return False
+    earlier = earlier_views(system, viewer)
+    has_waited = bool(earlier) and all(
+        other in each.peers and each.peers[other].pending_s for each in earlier
+    )
+    return has_waited and len(system.recent(node)) > 1
+
+
+def blamed_nodes(system: SystemWindow, waits: BusWaits) -> list[str]:
+    """Few nodes whose blocked buses explain all waits: first those that every other node waits for."""
     accused = Counter(other for _, other in waits)
-    blocked = [each for each, count in accused.items() if count == len(system.cluster_views.keys() - {each})]
-    while rest := [pair for pair in waits if set(pair).isdisjoint(blocked)]:
+    blamed = [each for each, count in accused.items() if count == len(system.cluster_views.keys() - {each})]
+    while rest := [pair for pair in waits if set(pair).isdisjoint(blamed)]:
         blame = Counter(address for pair in rest for address in pair) + Counter(other for _, other in rest)
-        blocked.append(blame.most_common(1)[0][0])
-    for address in sorted(blocked):
-        yield blocked_bus(system, address, waits)
+        blamed.append(blame.most_common(1)[0][0])
+    return blamed
 
 
-def blocked_bus(system: SystemWindow, worst: str, waits: Mapping[tuple[str, str], float]) -> Finding:
-    accusers = [viewer for viewer, other in waits if other == worst]
-    port = f" {own.bus_port}" if (own := system.cluster_views.get(worst)) else ""
-    why = f"{listed(accusers)} get no reply on its bus port{port}, although its client port answers."
-    if not accusers:
-        why = f"It gets no reply from {listed(other for viewer, other in waits if viewer == worst)} on their bus ports."
+def blocked_bus_finding(system: SystemWindow, address: str, waits: BusWaits) -> Finding:
+    view = system.cluster_views.get(address)
+    bus_port = f"bus port {view.bus_port}" if view else "bus port"
+    if accusers := [viewer for viewer, other in waits if other == address]:
+        why = f"{listed(accusers)} get no reply on its {bus_port}, although its client port answers."
+    else:
+        awaited = listed(other for viewer, other in waits if viewer == address)
+        why = f"It gets no reply from {awaited} on their bus ports."
     backup: tuple[Step, ...] = ()
-    if own and any(here == worst and there for _, _, here, there in own.disputed):
+    if view and any(here == address and there for _, _, here, there in view.disputed):
         why += " They have replaced it: once it is back, it loses the writes that it accepted after it was cut off."
-        backup = save_steps(system.nodes[worst])
+        backup = save_steps(system.nodes[address])
     is_failing = any(node.info.get("cluster_state") == "fail" for node in system.servers)
     return Finding(
-        CRITICAL if is_failing else WARNING, "cluster-bus", system.place(worst), "The cluster bus to this node is blocked",
-        why + system.suffering(system.servers, *DOWN), system.now - max(waits.values()),
+        CRITICAL if is_failing else WARNING,
+        CLUSTER_BUS,
+        system.place(address),
+        "The cluster bus to this node is blocked",
+        why + system.suffering(system.servers, CLUSTERDOWN),
+        since=system.now - max(waits.values()),
         steps=(
             *backup,
-            Step(f"Open the bus port{port} of {worst} in the firewall, in both directions"),
-            Step("If the bus ports are open, correct cluster-announce-ip, cluster-announce-bus-port or tls-cluster"),
+            Step(
+                f"Open the {bus_port} of {address} in the firewall, in both directions",
+                Task("open-firewall", address),
+            ),
+            Step(
+                "Correct cluster-announce-ip, cluster-announce-bus-port or tls-cluster",
+                Task("correct-address"),
+                condition=Condition("ports-open", "If the bus ports are open"),
+            ),
         ),
-        explains=DOWN, leads_to=("cluster-down", "cluster-views", "two-primaries"),
-    )  # fmt: skip
+        explains=(CLUSTERDOWN,),
+        leads_to=("cluster-down", "cluster-views", "two-primaries"),
+    )
 
 
 @system_rule(rank=640, topology="cluster")
 def differing_views(system: SystemWindow) -> Iterator[Finding]:
+    """Nodes that do not know all others, or that disagree about the owners of slots."""
     if any(map(has_left, system.servers)) or lost_owners(system):  # they differ until that node is removed
         return
-    unusual = {
-        address: view for address, view in system.cluster_views.items() if view.unknown or view.disputed
+    views = {
+        address: view for address, view in system.cluster_views.items() if keeps_differing(system, address)
     }
-    lasting = {
-        address: view
-        for address, view in unusual.items()
-        if (earlier := earlier_views(system, address))
-        and all((each.unknown, each.disputed) == (view.unknown, view.disputed) for each in earlier)
-    }
-    if not lasting or is_moving_slots(system) or any(map(system.has_new_role, system.shards)):
+    if not views or is_changing(system):
         return
-    is_growing = any(system.has_changed(node, "cluster_known_nodes") for node in system.servers)
-    strangers = {address: view for address, view in lasting.items() if view.unknown and not is_growing}
-    if strangers:
-        unknown = {other: port for view in strangers.values() for other, port in view.unknown.items()}
-        meetings = [
-            Step(
-                f"Unless {other} is meant to leave, introduce it",
-                cli_command(address, "CLUSTER", "MEET", *host_and_port(other), port),
-            )
-            for address, view in strangers.items()
-            for other, port in list(view.unknown.items())[:1]
-        ]
-        has_slots = any(system.nodes[other].slots for other in unknown if other in system.nodes)
-        yield Finding(
-            CRITICAL if has_slots else WARNING, "cluster-views", Place(system.name), "Not all nodes know each other",
-            f"{listed(strangers)} does not know {listed(unknown)}, as after CLUSTER FORGET or a reset."
-            + system.suffering(system.servers, *DOWN),
-            steps=(Step("Wait until the ban of CLUSTER FORGET ends, after 60 s"), *meetings),
-            explains=(*DOWN, "MOVED"), leads_to=("cluster-down", "slots", "redirects"),
-        )  # fmt: skip
-    elif disputing := [address for address, view in lasting.items() if view.disputed and not view.unknown]:
-        address = disputing[0]
-        first, last, here, there = lasting[address].disputed[0]
+    incomplete = {address: view for address, view in views.items() if view.unknown}
+    if incomplete and not any(system.has_changed(node, "cluster_known_nodes") for node in system.servers):
+        yield unknown_nodes_finding(system, incomplete)
+    elif disputing := [address for address in views if address not in incomplete]:
+        yield disputed_slots_finding(system, disputing)
+
+
+def keeps_differing(system: SystemWindow, address: str) -> bool:
+    """Whether a node's view has differed from the others' in the same way for the last few seconds."""
+    view = system.cluster_views[address]
+    if not (view.unknown or view.disputed):
+        return False
+    earlier = earlier_views(system, address)
+    return bool(earlier) and all(
+        (each.unknown, each.disputed) == (view.unknown, view.disputed) for each in earlier
+    )
+
+
+def unknown_nodes_finding(system: SystemWindow, views: Mapping[str, ClusterView]) -> Finding:
+    steps = [Step("Wait until the ban of CLUSTER FORGET ends, after 60 s", Task("await-ban"))]
+    for address, view in views.items():
+        other, bus_port = next(iter(view.unknown.items()))
+        command = cli_command(address, "CLUSTER", "MEET", *host_and_port(other), bus_port)
+        stays = Condition("still-member", f"Unless {other} is meant to leave", (other,))
+        steps.append(Step("Introduce it", command, condition=stays))
+    unknown = [other for view in views.values() for other in view.unknown]
+    has_slots = any(system.nodes[other].slots for other in unknown if other in system.nodes)
+    return Finding(
+        CRITICAL if has_slots else WARNING,
+        CLUSTER_VIEWS,
+        system.place(),
+        "Not all nodes know each other",
+        f"{listed(views)} does not know {listed(unknown)}, as after CLUSTER FORGET or a reset."
+        + system.suffering(system.servers, CLUSTERDOWN),
+        steps=steps,
+        explains=(CLUSTERDOWN, "MOVED"),
+        leads_to=("cluster-down", "slots", "redirects"),
+        variant="unknown-nodes",
+    )
+
+
+def disputed_slots_finding(system: SystemWindow, disputing: Sequence[str]) -> Finding:
+    address = disputing[0]
+    first, last, here, there = system.cluster_views[address].disputed[0]
+    if not here and there == address:
+        steps = [Step("Give the slots back", cli_command(address, "CLUSTER", "ADDSLOTSRANGE", first, last))]
+    else:
         steps = [
-            Step("Back up both owners", phase=SAVE),
+            Step("Back up both owners", Task("back-up-owners"), phase=SAVE),
             Step(
                 "Send CLUSTER SETSLOT with the right owner to all primaries",
+                AssignSlots(first, last),
                 loses="the other owner's keys in these slots",
             ),
         ]
-        if not here and there == address:
-            steps = [
-                Step("Give the slots back", cli_command(address, "CLUSTER", "ADDSLOTSRANGE", first, last))
-            ]
-        yield Finding(
-            CRITICAL, "cluster-views", Place(system.name), "The nodes disagree about the owners of slots",
-            f"For {listed(disputing)}, slots {first}-{last} belong to {here or 'no node'}; for the others, to "
-            f"{there or 'no node'}. Clients are refused, or redirected in a circle.",
-            steps=tuple(steps), explains=(*DOWN, "MOVED"), leads_to=("cluster-down", "slots", "redirects"),
-        )  # fmt: skip
+    return Finding(
+        CRITICAL,
+        CLUSTER_VIEWS,
+        system.place(),
+        "The nodes disagree about the owners of slots",
+        f"For {listed(disputing)}, slots {first}-{last} belong to {here or 'no node'}; for the others, to "
+        f"{there or 'no node'}. Clients are refused, or redirected in a circle.",
+        steps=steps,
+        explains=(CLUSTERDOWN, "MOVED"),
+        leads_to=("cluster-down", "slots", "redirects"),
+        variant="disputed-slots",
+    )
 
 
 @system_rule(rank=670, topology="cluster")
-def ghosts(system: SystemWindow) -> Iterator[Finding]:
+def ghost_nodes(system: SystemWindow) -> Iterator[Finding]:
     """Nodes that are known without an address, as after a replacement by an empty one."""
 
     def surplus(node: NodeSample) -> float:
@@ -253,78 +340,84 @@ def ghosts(system: SystemWindow) -> Iterator[Finding]:
     if 2 * len(knowing) > len(system.servers):  # a new node does not learn of them
         seed = knowing[0]
         yield Finding(
-            NOTICE, "ghost-nodes", Place(system.name), "The cluster lists nodes that are gone",
+            NOTICE,
+            GHOST_NODES,
+            system.place(),
+            "The cluster lists nodes that are gone",
             f"{surplus(seed):.0f} of its nodes have no address, or do not answer their introduction. Some clients "
             "keep trying to connect to them.",
-            steps=(Step("Have all nodes forget them", tool_command("cluster forget", seed.address, "--dead")),),
-        )  # fmt: skip
+            steps=(
+                Step("Have all nodes forget them", tool_command("cluster forget", seed.address, "--dead")),
+            ),
+        )
 
 
 @system_rule(rank=620, topology="cluster")
 def absent_primaries(system: SystemWindow) -> Iterator[Finding]:
-    """Primaries with slots that answer neither us nor the other nodes."""
+    """Primaries with slots that answer neither us nor the other nodes, and that no replica replaces."""
     for shard in system.shards.values():
         node = shard[0]
         if node.fields or node.role != PRIMARY or not node.slots:
             continue
-        peers = opinions(system, node)
-        if node.state in (MISADDRESSED, SLOW) and not node.is_hung:
+        if (node.state in (MISADDRESSED, SLOW) and not node.is_hung) or not is_missed(system, node):
             continue
-        if any(peer.is_failing or not peer.is_connected for peer in peers):
-            yield from not_replaced(system, node, [each for each in shard if each.fields], peers)
+        replicas = [each for each in shard if each.fields]
+        if why := failover_obstacle(system, node, replicas):
+            yield blocked_failover_finding(system, node, replicas, why)
 
 
-def not_replaced(
-    system: SystemWindow, node: NodeSample, replicas: Sequence[NodeSample], peers: Sequence[Peer]
-) -> Iterator[Finding]:
-    owners = [each for each in system.nodes.values() if each.slots]
-    voters = [
-        each
-        for each in owners
-        if each.fields or not any(p.is_failing or not p.is_connected for p in opinions(system, each))
-    ]
-    has_majority = 2 * len(voters) > len(owners) or any(
-        settings_of(each).get("cluster-voters") for each in replicas
+def blocked_failover_finding(
+    system: SystemWindow, node: NodeSample, replicas: Sequence[NodeSample], why: str
+) -> Finding:
+    pending_s = max(peer.pending_s for peer in peer_entries(system, node))
+    return Finding(
+        CRITICAL,
+        FAILOVER_BLOCKED,
+        Place.of(node),
+        "The primary is down, and the cluster does not replace it",
+        why + system.suffering(system.servers, CLUSTERDOWN),
+        since=system.now - pending_s if pending_s else max(map(unlinked_since, replicas), default=0.0),
+        explains=(CLUSTERDOWN, "MOVED"),
+        leads_to=("down", "cluster-down", "cut-off", "redirects"),
+        variant="cluster",
     )
-    obstacles = [obstacle(system, replica) for replica in replicas]
-    pending_s = max(peer.pending_s for peer in peers)
-    timeout_s = (
-        max((settings_of(each).number("cluster-node-timeout") or 0 for each in replicas), default=0) / 1000
-    )
+
+
+def failover_obstacle(system: SystemWindow, primary: NodeSample, replicas: Sequence[NodeSample]) -> str:
+    """Why an absent primary is not replaced, as a sentence; empty if a failover can be expected soon."""
     if not replicas:
-        why = "It has no replica that answers."
-    elif not has_majority:
-        why = (
-            "A failover needs the votes of most primaries, "
-            f"and only {len(voters)} of {number_of(len(owners), 'is', 'are')} running."
-        )
-    elif all(obstacles):
-        why = (
-            listed((f"{each.address} {text}" for each, text in zip(replicas, obstacles, strict=True)), "; ")
-            + "."
-        )
-    elif timeout_s and pending_s > timeout_s + ELECTION_S:
-        why = f"No replica has won an election in {pending_s:.0f} s; their logs say why."
-    elif timeout_s > 3 * ELECTION_S and not any(peer.is_failing for peer in peers):
-        why = f"The cluster waits for its cluster-node-timeout of {timeout_s:.0f} s."
-    else:
-        return
-    yield Finding(
-        CRITICAL, "failover-blocked", Place.of(node), "The primary is down, and the cluster does not replace it",
-        why + system.suffering(system.servers, *DOWN),
-        system.now - pending_s if pending_s else max(map(unlinked_since, replicas), default=0.0),
-        explains=(*DOWN, "MOVED"), leads_to=("down", "cluster-down", "cut-off", "redirects"),
-    )  # fmt: skip
+        return "It has no replica that answers."
+    owners = [each for each in system.nodes.values() if each.slots]
+    voters = [each for each in owners if each.fields or not is_missed(system, each)]
+    if 2 * len(voters) <= len(owners) and not any(
+        settings_of(each).get("cluster-voters") for each in replicas
+    ):
+        running = f"{len(voters)} of {number_of(len(owners), 'is', 'are')} running"
+        return f"A failover needs the votes of most primaries, and only {running}."
+    obstacles = {each.address: election_obstacle(system, each) for each in replicas}
+    if all(obstacles.values()):
+        return listed((f"{address} {text}" for address, text in obstacles.items()), "; ") + "."
+    return election_delay(peer_entries(system, primary), replicas)
 
 
-def obstacle(system: SystemWindow, replica: NodeSample) -> str:
+def election_delay(peers: Sequence[Peer], replicas: Sequence[NodeSample]) -> str:
+    """Why a possible failover takes long, as a sentence; empty if it does not. `peers` describe the primary."""
+    pending_s = max(peer.pending_s for peer in peers)
+    timeout_s = max(settings_of(each).number("cluster-node-timeout") or 0 for each in replicas) / 1000
+    if timeout_s and pending_s > timeout_s + ELECTION_S:
+        return f"No replica has won an election in {pending_s:.0f} s; their logs say why."
+    if timeout_s > 3 * ELECTION_S and not any(peer.is_failing for peer in peers):
+        return f"The cluster waits for its cluster-node-timeout of {timeout_s:.0f} s."
+    return ""
+
+
+def election_obstacle(system: SystemWindow, replica: NodeSample) -> str:
     """Why a replica starts no election; empty if nothing is known to keep it from that."""
     if (view := system.cluster_views.get(replica.address)) and view.refuses_failover:
         return NO_FAILOVER
     settings = settings_of(replica)
-    factor, timeout_ms = (
-        settings.number(f"cluster-{name}") for name in ("replica-validity-factor", "node-timeout")
-    )
+    factor = settings.number("cluster-replica-validity-factor")
+    timeout_ms = settings.number("cluster-node-timeout")
     if not factor or not timeout_ms:
         return ""
     if replica.number("master_link_down_since_seconds") == -1:

@@ -6,10 +6,8 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.common.commands import (
-    cli_command,
-    tool_command,
-)
+from gossamer.ops.common.commands import Command, cli_command, tool_command
+from gossamer.ops.diagnosis.actions import Condition, CopyDirectory, RunDoctor, Stop, Task
 from gossamer.ops.diagnosis.best_copy import may_have_keys
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.recovery.role_steps import save_steps
@@ -26,8 +24,11 @@ CLUSTER_VIEWS: Final = Kind(
     "disagree about the owner of a slot.",
 )
 
+UNKNOWN_SERVER: Final = "HOST:PORT"  # for the operator to replace
+
 
 def has_left(node: NodeSample) -> bool:
+    """Whether a node that the cluster lists was reset, or has joined another cluster."""
     view = cluster_view(node)
     if view is None or not view.is_apart:
         return False
@@ -37,7 +38,8 @@ def has_left(node: NodeSample) -> bool:
 
 
 @system_rule(rank=610, topology="cluster")
-def departed(system: SystemWindow) -> Iterator[Finding]:
+def departed_nodes(system: SystemWindow) -> Iterator[Finding]:
+    """Nodes that have left the cluster, and that another node still lists."""
     for node in system.servers:
         if not system.lasts(node, has_left):
             continue
@@ -47,117 +49,168 @@ def departed(system: SystemWindow) -> Iterator[Finding]:
             if not view.is_apart and node.address not in view.unknown
         ]
         if seeds:
-            yield departure(system, node, min(seeds))
+            yield departure_finding(system, node, min(seeds))
 
 
-def departure(system: SystemWindow, node: NodeSample, seed: str) -> Finding:
+def meet_command(system: SystemWindow, newcomer: str, seed: str) -> Command:
+    """The command with which a server joins the cluster of `seed`."""
+    return cli_command(newcomer, "CLUSTER", "MEET", *host_and_port(seed), system.cluster_views[seed].bus_port)
+
+
+def departure_finding(system: SystemWindow, node: NodeSample, seed: str) -> Finding:
     address, view = node.address, system.cluster_views[node.address]
-    forgetting = Step(f"Have the others forget {address}", tool_command("cluster forget", seed, address))
+    forget = Step(f"Have the others forget {address}", tool_command("cluster forget", seed, address))
     severity = CRITICAL
     if view.knows_other_cluster:
         why = "It belongs to another cluster. CLUSTER MEET would merge the two, and one would lose its keys."
-        steps = [forgetting]
-        if node.slots:
-            steps.insert(
-                0, Step(f"Replace {address} as the owner of its slots", tool_command("cluster fix", seed))
-            )
+        reassign = Step(f"Replace {address} as the owner of its slots", tool_command("cluster fix", seed))
+        steps = [reassign, forget] if node.slots else [forget]
     elif may_have_keys(node) or node.number("cluster_slots_assigned"):
         why = "It knows no other node, but has keys or slots of its own, which can replace those of the cluster."
-        steps = [*save_steps(node), Step(f"Stop {address}, and keep it from restarting"), forgetting]
+        steps = [
+            *save_steps(node),
+            Step(f"Stop {address}, and keep it from restarting", Stop((address,))),
+            forget,
+        ]
     else:
         severity, why = WARNING, "It is empty and knows no other node, as after CLUSTER RESET."
-        meeting = cli_command(
-            address, "CLUSTER", "MEET", *host_and_port(seed), system.cluster_views[seed].bus_port
-        )
         steps = [
             Step(f"Finish the removal of {address}", tool_command("cluster del-node", seed, view.node_id)),
             Step(
-                "If it is meant to stay, let it join again as an empty primary", meeting, is_alternative=True
+                "Let it join again as an empty primary",
+                meet_command(system, address, seed),
+                is_alternative=True,
+                condition=Condition("still-member", "If it is meant to stay", (address,)),
             ),
         ]
     return Finding(
-        severity, "cluster-views", Place.of(node), "The cluster lists a node that has left it", why, steps=tuple(steps),
-        explains=("CLUSTERDOWN", "MOVED"), leads_to=("redirects", "quorum-lost"),
-    )  # fmt: skip
+        severity,
+        CLUSTER_VIEWS,
+        Place.of(node),
+        "The cluster lists a node that has left it",
+        why,
+        steps=steps,
+        explains=("CLUSTERDOWN", "MOVED"),
+        leads_to=("redirects", "quorum-lost"),
+        variant="departed",
+    )
+
+
+def uncovered_finding(
+    system: SystemWindow, why: str, steps: Sequence[Step], explains: tuple[str, ...] = ("CLUSTERDOWN",)
+) -> Finding:
+    """The finding for slots without an owner, whatever the cause."""
+    return Finding(
+        CRITICAL,
+        UNCOVERED_SLOTS,
+        system.place(),
+        f"{number_of(system.sample.uncovered_slots, 'slot is', 'slots are')} not covered",
+        why,
+        steps=steps,
+        explains=explains,
+        leads_to=("cluster-down", "cluster-views"),
+    )
 
 
 def lost_owners(system: SystemWindow) -> dict[str, bool]:
-    """As in `ClusterView`, while slots are uncovered."""
+    """The IDs of the owners of uncovered slots that have no address, and whether each has a replica."""
     views = system.cluster_views.values() if system.sample.uncovered_slots else ()
     return {node_id: has_replica for view in views for node_id, has_replica in view.lost_owners.items()}
 
 
-def lost_identity(system: SystemWindow) -> Finding:
-    """A node that starts without its nodes.conf claims the slots of its keys, and keeps them if nobody else does."""
+def lost_identity_finding(system: SystemWindow) -> Finding:
+    """The finding for an owner of slots whose server has answered with a new ID.
+
+    A node that starts without its nodes.conf claims the slots of its keys, and keeps them if nobody else does.
+    """
     owners = lost_owners(system)
     seed = min(address for address, view in system.cluster_views.items() if view.lost_owners)
     fix = tool_command("cluster fix", seed)
+    has_keys = Condition("has-keys", "If it has keys")
     steps = [
         Step(
-            "Find each server that is missing from the cluster (HOST and PORT below). If it has keys, save them",
-            cli_command("HOST:PORT", "SAVE"), phase=SAVE,
+            "Find each server that is missing from the cluster (HOST and PORT below)",
+            Task("find-server"),
+            phase=SAVE,
         ),
-        Step("Copy the data directory of that server, which may have the only copy", phase=SAVE),
-    ]  # fmt: skip
+        Step("Save them", cli_command(UNKNOWN_SERVER, "SAVE"), phase=SAVE, condition=has_keys),
+        Step(
+            "Copy the data directory of that server, which may have the only copy",
+            CopyDirectory(UNKNOWN_SERVER),
+            phase=SAVE,
+        ),
+    ]
     if any(owners.values()):
         steps.append(Step("Promote its replica", fix, "the writes that the replica has not received"))
     else:
         members = [node.address for node in system.servers]
         for node_id in sorted(owners):  # `cluster forget` refuses an owner of slots
             steps += on_each(members, "Forget its old ID", "CLUSTER", "FORGET", node_id)
-        meeting = ("CLUSTER", "MEET", *host_and_port(seed), system.cluster_views[seed].bus_port)
         steps += [
-            Step("Let it join with its keys", cli_command("HOST:PORT", *map(str, meeting))),
-            Step("Wait until CLUSTER NODES lists that server on every node, with slots if it has keys"),
+            Step("Let it join with its keys", meet_command(system, UNKNOWN_SERVER, seed)),
+            Step(
+                "Wait until CLUSTER NODES lists that server on every node, with slots if it has keys",
+                Task("await-gossip"),
+            ),
             Step("Assign the remaining slots", fix, "the keys of a server that has not joined yet"),
         ]
-    return Finding(
-        CRITICAL, "slots", Place(system.name),
-        f"{number_of(system.sample.uncovered_slots, 'slot is', 'slots are')} not covered",
+    why = (
         f"Their owner {listed(sorted(owners))} has no address (noaddr), because its server has answered with a new "
-        "ID: it has lost its nodes.conf, or was reset or replaced. That server may still have the keys.",
-        steps=tuple(steps), explains=("CLUSTERDOWN", "MOVED"), leads_to=("cluster-down", "cluster-views"),
-    )  # fmt: skip
+        "ID: it has lost its nodes.conf, or was reset or replaced. That server may still have the keys."
+    )
+    return uncovered_finding(system, why, steps, explains=("CLUSTERDOWN", "MOVED"))
 
 
-def alone_with_keys(system: SystemWindow, node: NodeSample) -> Finding:
-    return Finding(
-        CRITICAL, "slots", Place(system.name),
-        f"{number_of(system.sample.uncovered_slots, 'slot is', 'slots are')} not covered",
-        "This node has keys, but knows no other node, as after the loss of its nodes.conf.",
-        steps=(
-            *save_steps(node),
-            Step("Run the doctor on another node of its cluster, for the steps that let this one join again"),
-            Step(
-                "If it is meant to be the only node, give it all slots", tool_command("cluster fix", node.address),
-                "its keys or those of the other nodes if it ever meets a cluster", is_alternative=True,
-            ),
+def lone_node_finding(system: SystemWindow, node: NodeSample) -> Finding:
+    """The finding for a node that has keys, but knows no other node."""
+    steps = (
+        *save_steps(node),
+        Step(
+            "Run the doctor on another node of its cluster, for the steps that let this one join again",
+            RunDoctor(),
         ),
-        explains=("CLUSTERDOWN",), leads_to=("cluster-down", "cluster-views"),
-    )  # fmt: skip
+        Step(
+            "Give it all slots",
+            tool_command("cluster fix", node.address),
+            "its keys or those of the other nodes if it ever meets a cluster",
+            is_alternative=True,
+            condition=Condition("only-node", "If it is meant to be the only node", (node.address,)),
+        ),
+    )
+    why = "This node has keys, but knows no other node, as after the loss of its nodes.conf."
+    return uncovered_finding(system, why, steps)
 
 
 def giving_up(dead: NodeSample, replicas: Sequence[NodeSample], nodes: Collection[NodeSample]) -> list[Step]:
-    """The alternative to starting a node without slots. `forget` refuses a move's target, and a replica's primary."""
+    """The alternative to starting a node without slots: removing it. There is none unless a member answers."""
     seed = next((each.address for each in nodes if each.fields and not has_left(each)), None)
     if seed is None:
         return []
-    text, words, loses = "have the others forget it", ["forget", seed, dead.address], ""
-    if any(dead.address in view.move_targets for view in map(cluster_view, nodes) if view):
-        text, words = "end the move of slots to it", ["fix", seed]
-        loses = "the moved keys that reached no replica"
-        if not any(map(may_have_keys, replicas)):
-            words.append("--fix-with-unreachable-primaries")
+    is_move_target = any(dead.address in view.move_targets for view in map(cluster_view, nodes) if view)
+    text, command, loses = removal_of(dead, replicas, seed, is_move_target)
+    is_gone = Condition("gone", "If it is gone for good", (dead.address,))
+    return [Step(text, command, loses, REJOIN, is_alternative=True, condition=is_gone)]
+
+
+def removal_of(
+    dead: NodeSample, replicas: Sequence[NodeSample], seed: str, is_move_target: bool
+) -> tuple[str, Command, str]:
+    """How a dead node is removed: the instruction, its command, and what it loses.
+
+    `cluster forget` refuses the target of a move, and the primary of a replica.
+    """
+    replicas_have_keys = any(map(may_have_keys, replicas))
+    if is_move_target:
+        command, loses = tool_command("cluster fix", seed), "the moved keys that reached no replica"
+        if not replicas_have_keys:
+            command = command.with_arguments("--fix-with-unreachable-primaries")
             loses += ", and all keys of any other absent primary"
-    elif ids := [view.primary_id for view in map(cluster_view, replicas) if view and view.primary_id]:
-        text, words = "remove it, and give its replicas another primary", ["del-node", seed, ids[0]]
-        loses = "the keys of those replicas" if any(map(may_have_keys, replicas)) else ""
-    return [
-        Step(
-            f"If it is gone for good, {text}",
-            tool_command(f"cluster {words[0]}", *words[1:]),
+        return "End the move of slots to it", command, loses
+    if ids := [view.primary_id for view in map(cluster_view, replicas) if view and view.primary_id]:
+        loses = "the keys of those replicas" if replicas_have_keys else ""
+        return (
+            "Remove it, so that its replicas get another primary",
+            tool_command("cluster del-node", seed, ids[0]),
             loses,
-            REJOIN,
-            is_alternative=True,
         )
-    ]
+    return "Have the others forget it", tool_command("cluster forget", seed, dead.address), ""

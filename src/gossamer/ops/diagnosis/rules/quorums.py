@@ -2,32 +2,22 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
-from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.common.amounts import number_of, size_text
-from gossamer.ops.common.commands import (
-    cli_command,
-    tool_command,
-)
+from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.group_links import BrokenLink, broken_links, survives_failure
-from gossamer.ops.diagnosis.best_copy import may_have_keys
+from gossamer.ops.common.quorum_problems import ProblemCode
+from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.config_commands import config_set_command
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
-from gossamer.ops.diagnosis.recovery import quorum_conflicts
-from gossamer.ops.diagnosis.recovery.quorum_steps import Membership, address_of
-from gossamer.ops.diagnosis.recovery.role_steps import (
-    await_sync_step,
-    copy_files_step,
-    relink_steps,
-    save_steps,
-)
+from gossamer.ops.diagnosis.recovery.quorum_completion import completion_steps
+from gossamer.ops.diagnosis.recovery.quorum_conflicts import group_conflict_steps, primary_conflict_steps
+from gossamer.ops.diagnosis.recovery.quorum_steps import Membership
 from gossamer.ops.diagnosis.rule import system_rule
-from gossamer.ops.diagnosis.rules.departed_nodes import has_left
-from gossamer.ops.diagnosis.steps import REJOIN, SAVE, Step
-from gossamer.ops.diagnosis.system_view import SystemWindow, in_file, listed
-from gossamer.ops.sampling.cluster_views import cluster_view
+from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.diagnosis.system_view import SystemWindow, listed
 from gossamer.ops.sampling.samples import NodeSample
 
 QUORUM_LOST: Final = Kind("quorum-lost", "The primary has lost its majority, and refuses reads and writes.")
@@ -52,23 +42,168 @@ GROUP_UNREACHABLE: Final = Kind(
 
 
 COMMIT_LAG_MS: Final = 1000
-NOT_FORWARDED: Final = "clients cannot be forwarded"
-ERRORS: Final = ("NOREPLICAS", "CLUSTERDOWN", "NOMASTERLINK", "MASTERDOWN", "TRYAGAIN")
-# In `quorum_problem` of a replica: its primary has other data.
-OTHER_DATA: Final = re.compile("the replica (belongs to|has writes)|without durability quorum")
+REFUSALS: Final = ("NOREPLICAS", "CLUSTERDOWN", "NOMASTERLINK", "MASTERDOWN", "TRYAGAIN")
 
 
 @system_rule(rank=740)
 def quorums(system: SystemWindow) -> Iterator[Finding]:
+    """What each member reports of its quorum, and the members of a group that cannot connect to each other."""
     for node in system.servers:
         if node.status.quorum.state and not node.status.quorum.is_taking_over:
-            yield from quorum(system, node)
+            yield from MemberCheck(system, node).findings()
     if any(node.status.quorum.is_self_electing for node in system.servers):
-        yield from connections(system)
+        yield from broken_link_findings(system)
 
 
-def connections(system: SystemWindow) -> Iterator[Finding]:
-    """Members of a group that run, but could not elect a primary together."""
+class MemberCheck:
+    """Finds what is wrong with a quorum in the report of one of its servers."""
+
+    def __init__(self, system: SystemWindow, node: NodeSample) -> None:
+        self.system, self.node = system, node
+        self.status = node.status.quorum
+        self.membership = Membership(node, system.window.latest)
+        self.silent = [each.address for each in system.shards[node.shard] if not each.fields]
+
+    def findings(self) -> Iterator[Finding]:
+        status = self.status
+        if (
+            status.is_self_electing
+            and status.has_problem
+            and not status.is_leading
+            and status.state != "pending"
+        ):
+            if status.problem_code is ProblemCode.NOT_FORWARDING:
+                yield self.forwarding_finding()
+            else:
+                yield self.isolation_finding()
+        elif status.state == "conflict":
+            yield self.conflict_finding()
+        elif status.is_unavailable:
+            yield self.lost_quorum_finding()
+        elif status.state == "pending":
+            yield self.pending_finding()
+        elif status.is_follower and status.has_problem:
+            yield self.refused_replica_finding()
+        elif status.is_serving:
+            yield from self.serving_primary_findings()
+
+    def finding(
+        self, severity: str, kind: Kind, text: str, reason: str, steps: Sequence[Step], variant: str = ""
+    ) -> Finding:
+        """A finding at this server, which is only a notice if it is about to pass. `reason` is a clause."""
+        stops_clients = severity == CRITICAL
+        return Finding(
+            NOTICE if self.is_passing() else severity,
+            kind,
+            Place.of(self.node),
+            text,
+            f"{reason[:1].upper()}{reason[1:]}.",
+            steps=steps,
+            explains=REFUSALS if stops_clients else (),
+            leads_to=("cut-off", "cluster-down") if stops_clients else (),
+            variant=variant,
+        )
+
+    def is_passing(self) -> bool:
+        """Whether the state belongs to a handover or a restart: every member answers, and it has only just begun."""
+        system, node = self.system, self.node
+        if self.silent:
+            return False
+        has_returned = len(system.window.answers_of(node)) == 1 < len(system.window.samples)
+        has_begun = system.has_begun(
+            node, lambda each: each.status.quorum.has_problem or each.status.quorum.offline()
+        )
+        return has_returned or (has_begun and system.has_new_role(node.shard))
+
+    def members_text(self) -> str:
+        """Such as `2 of 3 members are online: 10.0.0.3:6379 is absent`."""
+        status = self.status
+        text = f"{status.online} of {number_of(len(status.members), 'member is', 'members are')} online"
+        offline = [f"{member.address} is {self.membership.activity(member)}" for member in status.offline()]
+        return f"{text}: {', '.join(offline)}" if offline else text
+
+    def forwarding_finding(self) -> Finding:
+        address = self.node.address
+        if not self.status.is_member and self.membership.is_partly_listed(self.node):
+            command = tool_command("quorum add", self.membership.best.address, address)
+            steps = [Step(f"Finish adding {address}, which only some members list", command)]
+        else:
+            steps = [
+                Step("Remove that cause on the primary, whose log has the details", Task("allow-forwarding")),
+                Step("Meanwhile, connect the clients to the primary", Task("point-clients")),
+            ]
+        text = "The member cannot forward its clients"
+        return self.finding(CRITICAL, QUORUM_ISOLATED, text, self.status.problem, steps, variant="forwarding")
+
+    def isolation_finding(self) -> Finding:
+        steps = group_conflict_steps(self.node, self.membership) or completion_steps(
+            self.system, self.membership
+        )
+        text = "The member is cut off from its group"
+        return self.finding(CRITICAL, QUORUM_ISOLATED, text, self.status.problem, steps)
+
+    def conflict_finding(self) -> Finding:
+        steps = primary_conflict_steps(self.node, self.membership)
+        text = "The primary conflicts with its replicas' quorum"
+        return self.finding(CRITICAL, QUORUM_CONFLICT, text, self.status.problem, steps)
+
+    def lost_quorum_finding(self) -> Finding:
+        status = self.status
+        return self.finding(
+            WARNING if self.system.kind == "cluster" and not self.node.slots else CRITICAL,
+            QUORUM_LOST,
+            "The primary has no quorum and refuses reads and writes",
+            f"{status.problem}. {self.members_text()}" if status.group else status.problem,
+            completion_steps(self.system, self.membership),
+        )
+
+    def pending_finding(self) -> Finding:
+        answering = [each for each in self.system.shards[self.node.shard] if each.fields]
+        seed = min(answering, key=lambda each: each.address)
+        step = Step(
+            "Form the quorum",
+            config_set_command(self.system.window.latest, seed, "appendonly", "yes", "durability", "quorum"),
+            condition=Condition("two-replicas", "Once two replicas are attached"),
+        )
+        return self.finding(
+            WARNING, QUORUM_PENDING, "A failover can still lose writes", self.status.problem, [step]
+        )
+
+    def refused_replica_finding(self) -> Finding:
+        primary = self.system.upstream_of(self.node)
+        if self.status.problem_code is not ProblemCode.PRIMARY_DIFFERS:
+            address = str(self.node.status.primary)
+            text = f"Remove the cause of that error on {address}; the replica then tries again"
+            steps = [Step(text, Task("remove-cause", address))]
+        elif primary is not None and primary.status.is_primary:
+            steps = primary_conflict_steps(primary, self.membership)
+        else:
+            steps = []
+        text = "The replica cannot take part in its primary's quorum"
+        return self.finding(WARNING, QUORUM_REFUSED, text, self.status.problem, steps)
+
+    def serving_primary_findings(self) -> Iterator[Finding]:
+        status = self.status
+        if not status.failures_tolerated:
+            steps = completion_steps(self.system, self.membership)
+            yield self.finding(
+                WARNING, QUORUM_AT_RISK, "One more failure stops writes", self.members_text(), steps
+            )
+        elif status.offline():
+            steps = completion_steps(self.system, self.membership)
+            yield self.finding(
+                WARNING, QUORUM_ABSENT, "A member of the quorum is missing", self.members_text(), steps
+            )
+        if status.lag_ms >= COMMIT_LAG_MS:
+            reason = f"a reply has waited for {status.lag_ms} ms, and {size_text(status.lag_bytes)} are not committed"
+            if self.silent:
+                reason += f". No answer comes from {listed(self.silent)}"
+            step = Step("Check the members' disks and network", Task("check-host"))
+            yield self.finding(WARNING, QUORUM_LAG, "Commits are slow", reason, [step])
+
+
+def broken_link_findings(system: SystemWindow) -> Iterator[Finding]:
+    """The findings for members of a group that run, but could not elect a primary together."""
     servers = {node.address: node.status.quorum for node in system.servers}
     lasting = [link for link in broken_links(servers) if is_lasting(system, link)]
     effect = {
@@ -78,215 +213,42 @@ def connections(system: SystemWindow) -> Iterator[Finding]:
     }[survives_failure(servers)]
     for source in dict.fromkeys(link.source for link in lasting):
         links = [link for link in lasting if link.source == source]
-        steps = tuple(connecting(system, link) for link in links)
+        targets = listed(link.target for link in links)
         yield Finding(
-            WARNING, "group-unreachable", system.place(source), f"This member cannot reach {listed([each.target for each in links])}",
-            f"{'. '.join(map(str, links))}. {effect}", steps=steps,
-        )  # fmt: skip
+            WARNING,
+            GROUP_UNREACHABLE,
+            system.place(source),
+            f"This member cannot reach {targets}",
+            f"{'. '.join(map(str, links))}. {effect}",
+            steps=[step for link in links for step in link_repair_steps(system, link)],
+            variant=targets,
+        )
 
 
-def connecting(system: SystemWindow, link: BrokenLink) -> Step:
-    target = system.answering(link.target)
+def link_repair_steps(system: SystemWindow, link: BrokenLink) -> list[Step]:
+    address, target = link.target, system.answering(link.target)
     if target is not None and not target.status.quorum.is_self_electing:
         seed = min(each.address for each in system.servers if each.status.quorum.is_self_electing)
-        command = tool_command("quorum add", seed, link.target)
-        return Step(f"Finish adding {link.target}, which has no group-members", command)
-    return Step(
-        f"Let the other members connect to {link.target}: check what the name resolves to on their hosts, "
-        "the firewall, and that server's bind, login and group-members"
-    )
+        command = tool_command("quorum add", seed, address)
+        return [Step(f"Finish adding {address}, which has no group-members", command)]
+    return [
+        Step(f"Check what {address} resolves to on the other members' hosts", Task("check-dns", address)),
+        Step(
+            f"Check the firewall, bind, login and group-members of {address}", Task("open-firewall", address)
+        ),
+    ]
 
 
 def is_lasting(system: SystemWindow, link: BrokenLink) -> bool:
-    """The others need a moment to find a member that has just returned."""
+    """Whether a link is broken in all recent samples. The others need a moment to find a member that has returned."""
     target = system.answering(link.target)
     if target is not None:
         run_id = target.fields.get("run_id")
-        if system.problems.get(link.target) or system.has_begun(
-            target, lambda each: each.fields.get("run_id") == run_id
-        ):
+        has_restarted = system.has_begun(target, lambda each: each.fields.get("run_id") == run_id)
+        if has_restarted or link.target in system.previous_causes:
             return False
 
     def is_broken(answer: NodeSample) -> bool:
         return any(str(each.address) == link.target for each in answer.status.quorum.unconnectable())
 
     return not system.has_begun(system.nodes[link.source], is_broken)
-
-
-def quorum(system: SystemWindow, node: NodeSample) -> Iterator[Finding]:
-    status = node.status.quorum
-    membership = Membership(node, system.window.latest)
-    offline = ", ".join(f"{member.address} is {membership.activity(member)}" for member in status.offline())
-    members = f"{status.online} of {number_of(len(status.members), 'member is', 'members are')} online" + (
-        offline and f": {offline}"
-    )
-    silent = [each.address for each in system.shards[node.shard] if not each.fields]
-    seed = min(each.address for each in system.shards[node.shard] if each.fields)
-    # In a handover and after a restart every member answers, and these states pass within a moment.
-    is_passing = system.has_begun(
-        node, lambda each: each.status.quorum.problem or each.status.quorum.offline()
-    )
-
-    has_returned = len(system.window.answers_of(node)) == 1 < len(system.window.samples)
-    is_harmless = not silent and (has_returned or (is_passing and system.has_new_role(node.shard)))
-
-    def alert(severity: str, name: str, text: str, why: str, *steps: Step) -> Finding:
-        stops_clients = severity == CRITICAL
-        return Finding(
-            NOTICE if is_harmless else severity, f"quorum-{name}", Place.of(node),
-            text, f"{why[:1].upper()}{why[1:]}.", steps=steps, explains=ERRORS if stops_clients else (),
-            leads_to=("cut-off", "cluster-down") if stops_clients else (),
-        )  # fmt: skip
-
-    if status.is_self_electing and status.problem and not status.is_leading and status.state != "pending":
-        if status.problem.startswith(NOT_FORWARDED):
-            step = Step(
-                "Remove that cause on the primary; its log has the details. Meanwhile, connect to the primary"
-            )
-            if not status.is_member and membership.is_partly_listed(node):
-                step = Step(
-                    f"Finish adding {node.address}, which only some members list",
-                    tool_command("quorum add", membership.best.address, node.address),
-                )
-            yield alert(CRITICAL, "isolated", "The member cannot forward its clients", status.problem, step)
-            return
-        steps = quorum_conflicts.in_group(node, membership) or completing(system, membership)
-        yield alert(CRITICAL, "isolated", "The member is cut off from its group", status.problem, *steps)
-    elif status.state == "conflict":
-        yield alert(
-            CRITICAL, "conflict", "The primary conflicts with its replicas' quorum", status.problem,
-            *quorum_conflicts.with_primary(node, membership),
-        )  # fmt: skip
-    elif status.is_unavailable:
-        yield alert(
-            WARNING if system.kind == "cluster" and not node.slots else CRITICAL, "lost",
-            "The primary has no quorum and refuses reads and writes",
-            f"{status.problem}. {members}" if status.group else status.problem,
-            *completing(system, membership),
-        )  # fmt: skip
-    elif status.state == "pending":
-        yield alert(
-            WARNING, "pending", "A failover can still lose writes", status.problem,
-            Step(
-                "With two replicas attached, form the quorum",
-                tool_command("config set", seed, "appendonly", "yes", "durability", "quorum"),
-            ),
-        )  # fmt: skip
-    elif status.is_follower and status.problem:
-        primary = system.upstream_of(node)
-        steps = [
-            Step(f"Remove the cause of that error on {node.status.primary}; the replica then tries again")
-        ]
-        if OTHER_DATA.search(status.problem):
-            steps = (
-                quorum_conflicts.with_primary(primary, membership)
-                if primary and primary.status.is_primary
-                else []
-            )
-        text = "The replica cannot take part in its primary's quorum"
-        yield alert(WARNING, "refused", text, status.problem, *steps)
-    elif status.is_serving:
-        if not status.failures_tolerated:
-            yield alert(
-                WARNING, "at-risk", "One more failure stops writes", members, *completing(system, membership)
-            )
-        elif offline:
-            yield alert(
-                WARNING,
-                "absent",
-                "A member of the quorum is missing",
-                members,
-                *completing(system, membership),
-            )
-        if status.lag_ms >= COMMIT_LAG_MS:
-            why = f"a reply has waited for {status.lag_ms} ms, and {size_text(status.lag_bytes)} are not committed"
-            if silent:
-                why += f". No answer comes from {listed(silent)}"
-            yield alert(WARNING, "lag", "Commits are slow", why, Step("Check the members' disks and network"))
-
-
-def completing(system: SystemWindow, members: Membership) -> list[Step]:
-    """How a quorum gets all its members. `recovery.py` starts those that have the alert `down`."""
-    status, best = members.status, members.best
-    if members.lacks_majority():
-        return members.regaining_majority()
-    if status.is_self_electing and not members.has_primary():
-        if not all(each.fields for each in members.shard):
-            return []
-        names = ", ".join(sorted({*map(str, status.listed())} or {each.address for each in members.shard}))
-        check = "check the firewall, and each one's bind, login and group-members"
-        if len(members.shard) >= MEMBERS_MIN:
-            return [Step(f"All members answer from here, so let {names} connect to each other: {check}")]
-        return [Step(f"Let {names} run and connect to each other: {check}")]
-    steps = [step for each in status.offline() for step in attaching(system, members, address_of(each))]
-    if len(status.members) >= MEMBERS_MIN or has_left(best) or is_absent_member(system, best):
-        return steps
-    if status.is_self_electing:
-        unseen = [members.node_at(each) for each in map(str, status.listed()) if each not in members.nodes]
-        return [*steps, *(step for each in unseen for step in members.returning(each))]
-    able = [each for each in members.shard if not each.fields or "gossamer_version" in each.fields]
-    steps += [
-        step for each in able if each.fields and not each.status.quorum.state for step in enabling(each)
-    ]
-    return [*steps, adding_replica(system, best)] if len(able) < MEMBERS_MIN else steps
-
-
-def enabling(replica: NodeSample) -> list[Step]:
-    command = cli_command(replica.address, "CONFIG", "SET", "appendonly", "yes", "durability", "quorum")
-    return [Step(f"Let {replica.address} take part in the quorum", command), *in_file(replica)]
-
-
-def is_absent_member(system: SystemWindow, node: NodeSample) -> bool:
-    return any(node.address in map(address_of, each.status.quorum.offline()) for each in system.servers)
-
-
-def attaching(system: SystemWindow, members: Membership, address: str) -> list[Step]:
-    """For a member that is not online at its primary."""
-    primary, node = members.best, members.node_at(address)
-    is_reset = node.number("cluster_known_nodes") == 1
-    if address in system.nodes and (is_reset or has_left(node)):
-        return []  # see departed_nodes.py
-    if address in members.nodes and not node.fields:
-        return []  # it has the alert `down`
-    if node.status.is_starting:
-        return []  # it has the alert `loading`
-    if str(node.status.primary) == primary.address or node.status.quorum.is_self_electing:
-        return [await_sync_step(node)] if node.status.quorum.state else enabling(node)
-    if system.kind != "cluster":
-        if not node.fields:
-            return members.returning(node)
-        if node.status.quorum.group not in ("", members.status.group):
-            return [
-                copy_files_step(node, SAVE),
-                quorum_conflicts.emptying("end its part in another quorum", [node]),
-            ]
-        return [*(save_steps(node) if address in members.missing else ()), *relink_steps(node, primary)]
-    if address not in members.missing:
-        return [await_sync_step(node)]
-    is_alone = system.answering(address) and len(system.shards[node.shard]) == 1
-    if is_alone and not node.slots and not may_have_keys(node):
-        command = cli_command(address, "CLUSTER", "REPLICATE", cluster_id(system, primary))
-        return [Step(f"Make the empty {address} a replica of {primary.address} again", command, phase=REJOIN)]
-    if members.is_removable(address):
-        command = tool_command("quorum remove", primary.address, address)
-        return [Step(f"Remove {address}, which has left the shard, from its quorum", command, phase=REJOIN)]
-    return [adding_replica(system, primary)]
-
-
-def adding_replica(system: SystemWindow, primary: NodeSample) -> Step:
-    if system.kind == "cluster":
-        options = ("--replica", "--primary-id", cluster_id(system, primary))
-        return Step(
-            f"Give {primary.address} another replica: an empty node with durability quorum",
-            tool_command("cluster add-node", "NEW_NODE", primary.address, *options), phase=REJOIN,
-        )  # fmt: skip
-    which = "new and empty ones" if primary.status.quorum.group else "its former ones, if it had any"
-    return Step(
-        f"Start replicas of {primary.address} with durability quorum until it has two: {which}", phase=REJOIN
-    )
-
-
-def cluster_id(system: SystemWindow, node: NodeSample) -> str:
-    """Not every node is asked for its view in every round."""
-    views = map(cluster_view, reversed(system.window.answers_of(node)))
-    return next((view.node_id for view in views if view and view.node_id), "PRIMARY_ID")
