@@ -17,6 +17,8 @@ from sim.tools.model import Model
 from sim.tools.progress import ProgressWatch
 from sim.tools.reports import reports_in
 from sim.tools.systems import Replicated
+from sim.tools.world import PASSWORD_FILE
+from support.tools.operator import shell_words
 
 ROUNDS_OF_ADVICE = 3
 
@@ -32,6 +34,7 @@ class Scenario:
     tool_faults, server_faults = TOOL_FAULTS, SERVER_FAULTS
     compat = "redis:7.2"  # of the kit's servers
     runs_on_peers = True
+    has_password = True  # on every server, so that a recommended command fails unless it has the login
     is_for_doctor = False  # the task may be abandoned, and the system left to `gossamer doctor`
     resumes_after_doctor = False  # the task is only interrupted for it
     is_switching = False  # the operator knows that he is moving the clients to another system
@@ -81,8 +84,8 @@ class Scenario:
         return dict.fromkeys(("HOST:PORT", "TARGET"), str(self.systems[0]))
 
     def login(self):
-        """The options with which the doctor and its commands log in."""
-        return []
+        """The options that the operator adds to his own commands, and never to a recommended one."""
+        return ["--password-file", PASSWORD_FILE] if self.world.password else []
 
     def destroyed(self):
         """The servers that no operator can start."""
@@ -116,19 +119,28 @@ class Scenario:
         self.world.before_request.append(guard)
         return system
 
+    def with_login(self, line):
+        """The words of a command that the operator writes himself."""
+        return [*shlex.split(line), *self.login()]
+
     def set_up(self):
+        if self.has_password:
+            self.world.require_password()
         self.build()
         self.add_bystander(Replicated(self.world, 0, "bystander", hz=1))
 
     def operate(self):
         """The task. The steps of a run without faults are where the sweep puts them."""
-        self.last = self.world.run(self.command())
+        self.last = self.world.run(self.task_words())
+
+    def task_words(self):
+        return self.with_login(self.command())
 
     def advice_in(self, run):
         """The commands in backticks that a run has printed."""
-        lines = dict.fromkeys(re.findall(r"`gossamer ([^`]+)`", run.text))
+        lines = dict.fromkeys(re.findall(r"`(gossamer [^`]+)`", run.text))
         known = self.placeholders() if lines else {}
-        return [[known.get(word, word) for word in shlex.split(line)] for line in lines]
+        return [shell_words(line, known) for line in lines]
 
     def follow_advice(self, run):
         for words in self.advice_in(run):

@@ -153,6 +153,8 @@ class Sentinels(Replicated):
         self.sentinels = []
         super().__init__(world, replicas, name, **settings)
         lines = [f"sentinel monitor {SERVICE} {HOST} {self.servers[0].port} 2"]
+        if world.password:
+            lines.append(f"sentinel auth-pass {SERVICE} {world.password}")
         if world.is_simulated:
             lines.append(f"sentinel down-after-milliseconds {SERVICE} {world.failure_s * 1000}")
             lines.append(f"sentinel failover-timeout {SERVICE} {world.failure_s * 5000}")

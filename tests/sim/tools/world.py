@@ -27,6 +27,7 @@ from sim.tools.scheduler import Scheduler
 
 HOST = "127.0.0.1"
 CONFIG_FILE = "server.conf"
+PASSWORD_FILE = "password"
 NOT_SENT = ErrorReply(b"NOTSENT the connection was refused")
 NO_REPLY = ErrorReply(b"NOREPLY the request may have been executed")
 IN_MEMORY = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
@@ -43,7 +44,7 @@ class Server:
         self.directory = world.directory / name
         self.directory.mkdir()
         self.is_sentinel = self.is_frozen = False
-        self.prelude = []  # requests that begin each connection of `call`, such as AUTH
+        self.prelude = []  # requests that begin each connection of `call`, after the world's AUTH
         self.held = None  # while the tools' link to it is cut: what they have sent
 
     def __str__(self):
@@ -56,10 +57,16 @@ class Server:
         """Write the configuration file. A Sentinel's has lines that begin with `sentinel`."""
         self.is_sentinel = any(line.startswith("sentinel ") for line in lines)
         defaults = {} if self.is_sentinel else self.world.settings
-        settings = {"port": self.port, "bind": HOST, **defaults, **settings}
+        settings = {"port": self.port, "bind": HOST, **defaults, **self.login_settings(), **settings}
         lines = [*(f"{name.replace('_', '-')} {value}" for name, value in settings.items()), *lines]
         (self.directory / CONFIG_FILE).write_text("\n".join(lines) + "\n")
         return self
+
+    def login_settings(self):
+        if not self.world.password:
+            return {}
+        names = ["requirepass"] if self.is_sentinel else ["requirepass", "masterauth"]
+        return dict.fromkeys(names, self.world.password)
 
     def restart(self):
         """As a service manager does it: SHUTDOWN, and a kill if that takes too long."""
@@ -86,7 +93,8 @@ class Server:
             sock = BlockingSocket(self.world.scheduler, self.connect(), timeout_s)
         except OSError:
             return [NOT_SENT] * len(requests)
-        requests = [list(words) for words in (*self.prelude, *requests)]
+        prelude = [self.world.auth_words(), *self.prelude] if self.world.password else self.prelude
+        requests = [list(words) for words in (*prelude, *requests)]
         reader, replies = ReplyReader(), []
         with closing(sock), suppress(OSError):
             sock.sendall(requests_bytes(requests))
@@ -94,7 +102,7 @@ class Server:
                 reader.feed(data)
                 while (reply := reader.next()) is not NOTHING:
                     replies.append(reply)
-        return (replies + [NO_REPLY] * (len(requests) - len(replies)))[len(self.prelude) :]
+        return (replies + [NO_REPLY] * (len(requests) - len(replies)))[len(prelude) :]
 
     def call(self, *words, timeout_s=2):
         return self.call_each([words], timeout_s)[0]
@@ -124,6 +132,7 @@ class World(ExitStack):
         self.sleep, self.spawn = self.scheduler.sleep, self.scheduler.spawn
         self.servers = {}  # by name
         self.names = {"localhost": [HOST]}  # DNS
+        self.password = ""  # of every server and Sentinel
         self.runs = []
         self.transcript = []
         self.violations = []
@@ -160,6 +169,15 @@ class World(ExitStack):
     def violate(self, rule, detail):
         self.note(f"VIOLATION {rule}: {detail}")
         self.violations.append(f"{rule}: {detail}")
+
+    def require_password(self):
+        """Call it before the first server is configured. The tools find the password in PASSWORD_FILE."""
+        self.password = "sweep-secret"
+        (self.directory / PASSWORD_FILE).write_text(self.password)
+
+    def auth_words(self):
+        """The request that logs in, which is also an option of MIGRATE."""
+        return ["AUTH", self.password] if self.password else []
 
     def add(self, name, port=0):
         """A server that is neither configured nor started. It may have the port of one that is down."""

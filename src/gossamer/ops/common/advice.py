@@ -169,7 +169,8 @@ def line_with_login(command: Command, sites: Sequence[Target]) -> str:
     addresses = [seed for site in sites for seed in site.seeds]
     entries = [entry for site in sites if (entry := site.access.entry) and is_whole_entry(site, command)]
     is_uniform = all(site.access == sites[0].access for site in sites)
-    if is_uniform and len(entries) < len(sites):
+    has_only_names = entries and len(entries) == sum(bool(site.seeds) for site in sites)
+    if is_uniform and not has_only_names:
         servers: list[Argument] = [*map(address_text, sites, command.servers())]
         return command_line(command, servers, words_for(command, sites[0].access, addresses))
     shared = entries[0].given if entries else shared_access(sites[0].access, sites[1].access)

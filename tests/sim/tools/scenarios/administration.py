@@ -1,5 +1,6 @@
 """`gossamer quorum`, `config` and `keys`."""
 
+import shlex
 import shutil
 
 from gossamer.ops.admin import quorum
@@ -19,7 +20,7 @@ class GroupTask(Administration):
         """Its primary is g0."""
         group = Group(self.world, members)
         if group.primary() is not group.servers[0]:
-            self.world.succeed(f"failover {group} --to {group.servers[0]} --yes")
+            self.world.succeed(self.with_login(f"failover {group} --to {group.servers[0]} --yes"))
         return self.watch(group, KEYS)
 
     def unmet_goal(self):
@@ -166,9 +167,12 @@ class WithPassword(Replicated):
 
 class PasswordChange(ConfigSet):
     name = "config-password"
-    options = "--pass old"
+    options = "--password-file old-password"
+    has_password = False  # it has its own
 
     def build(self):
+        (self.world.directory / "old-password").write_text("old")
+        (self.world.directory / "app-password").write_text("own")
         self.watch(WithPassword(self.world), KEYS)
 
     def placeholders(self):
@@ -176,7 +180,10 @@ class PasswordChange(ConfigSet):
         return super().placeholders() | {"PASSWORD": "old" if password == [b"requirepass", b"old"] else "new"}
 
     def login(self):
-        return ["--user", "app", "--pass", "own"]
+        return ["--user", "app", "--password-file", "app-password"]
+
+    def task_words(self):
+        return shlex.split(self.command())
 
     def wanted(self):
         return {"requirepass": "new", "masterauth": "new"}

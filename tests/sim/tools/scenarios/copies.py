@@ -143,7 +143,7 @@ class RestoreBackup(Copying):
         source = Replicated(self.world, 0)
         self.copied = Model(source, keys_in([0, 1], 4))
         self.copied.ttls_may_pause = True
-        self.world.succeed(f"backup {source} store")
+        self.world.succeed(self.with_login(f"backup {source} store"))
         source.servers[0].kill()
         self.target = self.watch(Cluster(self.world, **self.settings()))
 
@@ -281,7 +281,7 @@ class Follow(Copying):
         run.signal("SIGUSR1")
 
     def operate(self):
-        run = self.last = self.world.start(self.command())
+        run = self.last = self.world.start(self.task_words())
         if run.wait_for_text(" follows ", 300):
             self.meanwhile()
             self.copied.stop()
@@ -383,7 +383,7 @@ class FollowCluster(Follow):
         new.value("CLUSTER", "SETSLOT", MOVED_SLOT, "IMPORTING", old.id)
         old.value("CLUSTER", "SETSLOT", MOVED_SLOT, "MIGRATING", new.id)
         while keys := old.value("CLUSTER", "GETKEYSINSLOT", MOVED_SLOT, 3):
-            old.call("MIGRATE", HOST, new.port, "", 0, 5000, "KEYS", *keys)
+            old.call("MIGRATE", HOST, new.port, "", 0, 5000, *self.world.auth_words(), "KEYS", *keys)
             self.world.sleep(0.2)
         for server in (new, old):
             server.value("CLUSTER", "SETSLOT", MOVED_SLOT, "NODE", new.id)
@@ -434,7 +434,7 @@ class RerunRestore(Copying):
         return f"restore {self.source} {self.target} {self.options}"
 
     def operate(self):
-        self.last = self.world.start(self.command())
+        self.last = self.world.start(self.task_words())
         if self.last.wait_for_text(" follows "):
             self.last.signal("SIGTERM")
         self.last.wait()

@@ -76,7 +76,8 @@ class CopyIntoLeavingNode(RestoreIntoLeavingNode):
     def operate(self):
         texts = "".join(run.text for run in self.world.runs)
         advised = " ".join(option for option in ("--replace", "--allow-shrink") if option in texts)
-        self.last = run = self.world.start(f"restore {self.source} {self.address} --follow {advised}")
+        words = self.with_login(f"restore {self.source} {self.address} --follow {advised}")
+        self.last = run = self.world.start(words)
         run.wait_for_text("follows")
         self.world.sleep(1.5)
         self.injector.wait_until_over()

@@ -18,6 +18,7 @@ from sim.tools.reports import DIVERGED_PRIMARY, TWO_PRIMARIES
 from sim.tools.scenario import ROUNDS_OF_ADVICE, Scenario
 from sim.tools.systems import QUORUM, SERVICE, Cluster, Group, Replicated, Sentinels, keys_in
 from sim.tools.world import CONFIG_FILE, HOST, NO_REPLY
+from support.tools.operator import shell_words
 
 KEYS = [f"key:{number}" for number in range(200)]  # so many that later writes rarely hide a loss
 
@@ -222,12 +223,12 @@ class FailoverToMarked(ForcedFailover):
 
     def operate(self):
         if self.named is None:
-            self.last = self.world.run(super().command())
+            self.last = self.world.run(super().task_words())
             self.named = next(iter(self.advice_in(self.last)), [])
         if self.named:
             super().operate()
 
-    def command(self):
+    def task_words(self):
         return [*self.named, "--yes"]
 
 
@@ -340,7 +341,7 @@ class ClusterFailover(PlannedFailover):
         super().recover()
         if self.world.is_simulated and len(self.injector.crashed) > 1 and not self.injector.down:
             if self.system.settle():
-                for words in self.advice_in(self.world.run(f"doctor {self.marked}")):
+                for words in self.advice_in(self.world.run(self.with_login(f"doctor {self.marked}"))):
                     self.world.run(words)
                 super().recover()
 
@@ -348,7 +349,8 @@ class ClusterFailover(PlannedFailover):
         """From the doctor, the operator takes the promotion in its plan, and leaves the risks for another day."""
         if run.words[0] != "doctor":
             return super().advice_in(run)
-        return [[*line.split(), "--yes"] for line in re.findall(r"gossamer (failover [^`\n]+)", run.text)[:1]]
+        lines = re.findall(r"gossamer failover [^`\n]+", run.text)
+        return [[*shell_words(line), "--yes"] for line in lines[:1]]
 
     def problem_of(self, cluster):
         """Only the first shard has keys and replicas; the others are there to vote."""

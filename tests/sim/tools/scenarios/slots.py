@@ -227,7 +227,9 @@ class FixOpenSlot(SlotScenario):
         source, target, _ = self.primaries
         target.value("CLUSTER", "SETSLOT", 0, "IMPORTING", source.id)
         source.value("CLUSTER", "SETSLOT", 0, "MIGRATING", target.id)
-        source.value("MIGRATE", HOST, target.port, "", 0, 5000, "KEYS", *keys_in([0], 6))
+        source.value(
+            "MIGRATE", HOST, target.port, "", 0, 5000, *self.world.auth_words(), "KEYS", *keys_in([0], 6)
+        )
         self.world.sleep(0.1)
         self.cluster.save()
 
@@ -243,7 +245,7 @@ class FixOpenSlot(SlotScenario):
         return f"cluster fix {self.primaries[2]} --yes"
 
     def unmet_goal(self):
-        run = self.world.run(f"cluster check {self.cluster}")
+        run = self.world.run(self.with_login(f"cluster check {self.cluster}"))
         return "`check` has found a problem" if run.status or "WARNING" in run.text else ""
 
 

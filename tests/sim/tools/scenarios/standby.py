@@ -19,6 +19,7 @@ from sim.tools.scenario import Scenario
 from sim.tools.sites import Applications, accepts_writes, name_of
 from sim.tools.systems import Cluster, Group, Replicated, Sentinels
 from sim.tools.world import HOST
+from support.tools.operator import shell_words
 
 KEY_FAULTS = ("flush", "evict", "fill", "go-back", "forget", "away")
 STEPS = {
@@ -41,6 +42,7 @@ STEPS = {
 }
 COPYING_STEPS = ("announce", "increment", "stamp")  # see standby_copying.py
 REPEATED = ("fence#2", "write#2", "stream#2", "checkpoint#2")  # the same request again
+
 ROUNDS = 10
 PROGRESS_S = 3
 KILLED = 137
@@ -224,20 +226,23 @@ class Sites(Scenario):
 
     def serve(self):
         if self.service is None or self.service.has_ended:
-            self.service = self.world.start(f"standby run {self.both}")
+            self.service = self.world.start(self.with_login(f"standby run {self.both}"))
             self.services.append(self.service)
         return self.service
 
-    def execute(self, line):
-        words, applications = line.split(), self.applications
+    def site_named(self, word):
+        return self.site_of(self.world.server_at(int(re.search(r":(\d+)", word)[1])))
+
+    def execute(self, words):
+        applications = self.applications
         if words[1] == "promote":
             self.check_advice()
-            applications.is_divided &= applications.chosen is self.names[words[2]]
-            applications.choose(self.names[words[2]])
+            applications.is_divided &= applications.chosen is self.site_named(words[2])
+            applications.choose(self.site_named(words[2]))
         elif words[1] == "switchover":
             self.check_advice()
             applications.is_divided = False
-        run = self.world.start(line)
+        run = self.world.start(words)
         while (
             not self.world.scheduler.wait(lambda: run.has_ended, 8) and self.injector and self.injector.down
         ):
@@ -262,7 +267,7 @@ class Sites(Scenario):
     def problems(self):
         lines = [self.service.text.strip().rpartition("\n")[2]] if self.service.has_ended else []
         for name in self.names:
-            run = self.world.run(f"standby status {name}")
+            run = self.world.run(self.with_login(f"standby status {name}"))
             found = re.findall(r"^problem: +(.*)", run.text, re.MULTILINE) if run.status != 1 else [run.text]
             lines += [line for line in found if REPAIRED not in line]
         if sum("; see `gossamer standby run`" in line for line in lines) == 2:  # both sites say so
@@ -280,19 +285,16 @@ class Sites(Scenario):
                 if not self.injector.down:
                     return []
             chosen = self.applications.chosen
-            advice = [re.findall(r"`gossamer (standby (?:promote|rejoin) [^`]+)`", line) for line in problems]
+            advice = [re.findall(r"`(gossamer standby (?:promote|rejoin) [^`]+)`", line) for line in problems]
             lines = next((each for each in advice if each and each in earlier), [])
             earlier = [] if lines else advice
+            known = {"SITE": name_of(chosen), "OTHER": name_of(self.applications.other(chosen))}
             for line in lines:
-                line = re.sub(
-                    r"\S+:(\d+)\S*", lambda at: name_of(self.site_of(self.world.server_at(int(at[1])))), line
-                )
-                line = line.replace("OTHER", name_of(self.applications.other(chosen)))
-                self.execute(line.replace("SITE", name_of(chosen)))
+                self.execute(shell_words(line, known))
         return problems
 
     def operate(self):
-        self.last = self.execute(self.command())
+        self.last = self.execute(self.task_words())
 
     def recover(self):
         for _ in range(3):
@@ -530,7 +532,7 @@ class Rejoin(Sites):
     def prepare(self):
         super().prepare()
         self.service.kill()
-        assert self.execute(f"standby promote {name_of(self.b)}").status == 0
+        assert self.execute(self.with_login(f"standby promote {name_of(self.b)}")).status == 0
         self.applications.write()
 
     def command(self):

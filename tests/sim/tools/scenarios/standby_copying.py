@@ -81,11 +81,11 @@ class Copying(Sites):
     def recover(self):
         pass
 
-    def execute(self, line):
+    def execute(self, words):
         """Only a loss in the active site needs the operator."""
         if self.a not in self.applications.endangered:
-            self.world.violate("false alarm", f"the advice is `{line}`")
-        return super().execute(line)
+            self.world.violate("false alarm", f"the advice is {words}")
+        return super().execute(words)
 
 
 class CopyingClusters(Copying):
@@ -114,7 +114,7 @@ class CopyingClusters(Copying):
         new.value("CLUSTER", "SETSLOT", slot, "IMPORTING", old.id)
         old.value("CLUSTER", "SETSLOT", slot, "MIGRATING", new.id)
         while keys := old.value("CLUSTER", "GETKEYSINSLOT", slot, 1):
-            old.value("MIGRATE", HOST, new.port, "", 0, 5000, "KEYS", *keys)
+            old.value("MIGRATE", HOST, new.port, "", 0, 5000, *self.world.auth_words(), "KEYS", *keys)
             self.applications.is_prompted = True
             self.world.sleep(0.2)
         for each in (new, old):
