@@ -34,10 +34,6 @@ WRITE_COMMANDS: Final = (
     "set restore exists del function|load rename renamenx pexpireat append strlen rpush llen zadd zcard "
     "@set @hash @stream wait"
 )
-SHOWN_OPTIONS: Final = (
-    "user password-file sentinel-user allowed-peers via "
-    "cacert cacertdir cert tls-key sni tls-ciphers tls-ciphersuites"
-)
 
 
 def point_in_time(text: str) -> int:
@@ -91,19 +87,9 @@ def shown_target(word: str, target: Target | str) -> str:
     return f"{'rediss://' * bool(target.access.tls)}{target}{database}"
 
 
-def connection_words(arguments: Arguments) -> tuple[str, ...]:
-    """The connection options of this run, except for passwords."""
-    words: list[str] = [
-        name for name in ("--tls", "--verify-hostname", "--insecure", "--askpass") if name in arguments.given
-    ]
-    for name in SHOWN_OPTIONS.split():
-        if value := getattr(arguments, name.replace("-", "_")):
-            words += [f"--{name}", value]
-    return tuple(words)
-
-
 def restore(arguments: Arguments) -> int:
     from gossamer.ops.backup.restore_jobs import run_restore
+    from gossamer.ops.common.advice import CommandPrinter
     from gossamer.ops.common.progress import Progress
     from gossamer.ops.data.locations import Kind, is_bare_host, locate, locate_destination
 
@@ -113,9 +99,7 @@ def restore(arguments: Arguments) -> int:
         )  # a store named after its server may not exist yet
     origin, destination = locate(arguments.backup), locate_destination(arguments.target)
     check_output(arguments, arguments.target)
-    words = connection_words(arguments)  # reading the password file clears that option
     options = options_of(arguments, origin, destination)
-    options.connection_words = words
     options.replaces, options.allows_loss = arguments.replace or arguments.exact, arguments.allow_loss
     options.is_exact, options.removed_directory = arguments.exact, arguments.save_removed
     options.if_empty, options.if_backup_exists = arguments.if_empty, arguments.if_backup_exists
@@ -129,6 +113,7 @@ def restore(arguments: Arguments) -> int:
     target: Target | str = destination.text
     if destination.kind is Kind.SERVER:
         target = target_of(arguments, destination.text, writes=True, uses_database=True)
+        options.printer = CommandPrinter([target])
     options.target_word = shown_target(arguments.target, target)
     if not arguments.follow:
         return run_restore(

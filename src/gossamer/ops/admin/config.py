@@ -26,8 +26,10 @@ from gossamer.ops.admin.group_members import GROUP_MEMBERS, GroupSwitch
 from gossamer.ops.admin.named_servers import add_named
 from gossamer.ops.admin.replication_login import stale_logins
 from gossamer.ops.admin.served_certificates import ServedCertificates
+from gossamer.ops.common.advice import target_text
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
+from gossamer.ops.common.commands import NEW_PASSWORD, tool_command
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.replication import status_of
@@ -290,8 +292,9 @@ def warn_of_stale_logins(session: Session, opened: OpenSystem, target: Target, w
         for server in opened.servers
         if not status_of(server).quorum.has_member_key
     }
+    command = tool_command("config set", target_text(target), "masterauth", NEW_PASSWORD)
     warnings = [
-        f"{stale} Run `gossamer config set TARGET masterauth ...`."
+        f"{stale} Run {session.printer.quoted(command)}."
         for stale in stale_logins(system.kind, system.shards, settings, target.access, session.connect)
     ]
     if "requirepass" in wanted and system.sentinels:

@@ -6,7 +6,6 @@ copy of the replication stream, and a term is the period of one primary. See doc
 
 from __future__ import annotations
 
-import shlex
 from contextlib import suppress
 from dataclasses import asdict
 from typing import Final
@@ -27,6 +26,7 @@ from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, requi
 from gossamer.ops.cluster.takeover import read_candidate
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Unreachable
+from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.group_links import broken_links, survives_failure, unreporting
 from gossamer.ops.common.quorum import LAST_RESORT, QuorumMember, QuorumStatus
 from gossamer.ops.common.session import Session, Stop
@@ -267,9 +267,10 @@ def run_remove(session: Session, target: Target, name: str) -> int:
         if not named and listed:
             members = [each.parsed_address() for each in primaries[0].status.members]
             value = ",".join(str(each) for each in members if each)
+            command = tool_command("config set", primaries[0].server, GROUP_MEMBERS, value)
             session.print_line(
                 "*** If its removal was interrupted on another machine, save the list of the members with "
-                f"`gossamer config set {primaries[0].server} {GROUP_MEMBERS} {shlex.quote(value)}`."
+                f"{session.printer.quoted(command)}."
             )
         if len(named) != 1:
             raise Stop(

@@ -24,6 +24,8 @@ from gossamer.ops.backup.archive import (
 )
 from gossamer.ops.backup.evidence import ALL_SLOTS
 from gossamer.ops.backup.flush_watch import FLUSH_REQUEST, SIMULTANEOUS_MS
+from gossamer.ops.common.advice import PLAIN_PRINTER, CommandPrinter
+from gossamer.ops.common.commands import restore_command
 from gossamer.ops.stores.backup_records import Manifest, has_other_key, mask_ranges, mask_text, slot_mask
 from gossamer.ops.stores.stores import Absent, Store, StoreError
 
@@ -43,6 +45,7 @@ class Request:
     options: tuple[str, ...] | None = None  # None: add the missing keys, and overwrite nothing
     db_index: int = -1  # flushes of other databases do not matter
     slots: int = 0  # a `slot_mask`; unless it is 0, flushes of other slots do not matter
+    printer: CommandPrinter = PLAIN_PRINTER  # has the login of `target`; an address from a store gets none
 
 
 @dataclass(frozen=True)
@@ -76,8 +79,8 @@ class Recovery:
         backup, (where, *to) = self.backup, self.source_words(store)
         named = backup if backup.source.startswith("@") else self.newest or backup
         address = named.source if named.source.startswith("@") else named.primary or named.source
-        words = ["gossamer", "restore", where if "://" in where else os.path.abspath(where)]
-        words += [request.target or address, *to]
+        source = where if "://" in where else os.path.abspath(where)
+        words = list(to)
         if request.options is not None:
             words += request.options
         else:
@@ -88,7 +91,7 @@ class Recovery:
             words += ["--key-file", os.path.abspath(request.key_file) if fits else "KEY_FILE"]
         if to and (request.replay_server or (self.window and self.window.has_unknown_commands)):
             words += ["--replay-server", request.replay_server or "COMMAND"]
-        return shlex.join(words)
+        return request.printer.line(restore_command(source, request.target or address, *words))
 
     def slots_advice(self, request: Request) -> str:
         """A sentence for a command that would also restore intact shards."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
 from collections.abc import Callable, Generator, Iterable
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
@@ -12,7 +11,9 @@ from typing import Any, Final
 
 from gossamer.ops.backup.flushes import Request
 from gossamer.ops.backup.origins import Choice
+from gossamer.ops.common.advice import PLAIN_PRINTER, CommandPrinter
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.commands import restore_command
 from gossamer.ops.common.key_names import pattern_text
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import (
@@ -56,9 +57,7 @@ class BackupRestoreOptions(Choice):
     flush_number: int = 0  # 0: the only flush
     merges: bool = True  # whether several databases may go into `into_db`
     target_word: str = ""  # the target as a recommended command names it
-    connection_words: tuple[
-        str, ...
-    ] = ()  # the options that such a command needs to connect, without secrets
+    printer: CommandPrinter = PLAIN_PRINTER  # for such a command
 
     def recommend_address(self, address: Address) -> None:
         """Name another server in recommended commands. An entry of the targets file stays, because it has the login."""
@@ -66,9 +65,12 @@ class BackupRestoreOptions(Choice):
 
     def command_for(self, paths: Iterable[str], ttl: str = "keep") -> str:
         """The command line that writes the keys of these files, and no others, into the target."""
-        words = [self.target_word, "--replace", "--ttl", ttl, *self.connection_words]
-        words += ["--save-removed", self.removed_directory] * bool(self.removed_directory)
-        return " && ".join(shlex.join(["gossamer", "restore", path, *words]) for path in paths)
+        words = ["--replace", "--ttl", ttl]
+        if self.removed_directory:
+            words += ["--save-removed", self.removed_directory]
+        return " && ".join(
+            self.printer.line(restore_command(path, self.target_word, *words)) for path in paths
+        )
 
     def request(self, has_written: bool) -> Request:
         """The same restore. It must overwrite the keys that this one wrote into an empty target, but no client's."""
@@ -85,9 +87,9 @@ class BackupRestoreOptions(Choice):
         elif not self.is_selective() and not self.target_word.endswith(".rdb"):
             words += ["--keys", "*"]  # the target need not be empty
         request = super().request(has_written)
-        return (
-            replace(request, target=self.target_word, options=tuple(words)) if self.target_word else request
-        )
+        if not self.target_word:
+            return request
+        return replace(request, target=self.target_word, options=tuple(words), printer=self.printer)
 
     def is_unattended(self) -> bool:
         return self.if_empty or self.if_backup_exists or self.is_exact

@@ -42,7 +42,7 @@ def refuse_last_copy(view: ClusterView, replica: Member, leaving: Iterable[Membe
     if not status.is_linked and all(why_worse_than(each, [replica]) for each in staying):
         raise Stop(
             f"[ERR] {replica} has {number_of(status.copy.keys, 'key')} that no other reachable node has. Promote it "
-            f"with `gossamer cluster fix {replica}`, or stop it to give them up."
+            f"with {replica.recommend('cluster fix')}, or stop it to give them up."
         )
 
 

@@ -171,7 +171,7 @@ def report_strays(session: Session, view: ClusterView, findings: Findings) -> No
             findings.warn(
                 f"{member} has {number_of(sum(counts.values()), 'key')} in slots that it does not own: "
                 f"{ranges_text(counts)}. "
-                f"Unless a migration is running, `gossamer cluster fix {member}` returns them to their owners."
+                f"Unless a migration is running, {member.recommend('cluster fix')} returns them to their owners."
             )
 
 

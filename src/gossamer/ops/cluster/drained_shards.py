@@ -17,9 +17,6 @@ from gossamer.ops.cluster.known_owners import GOSSIP_S, listed_slots
 from gossamer.ops.cluster.resetting import reset_softly
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.commands import (
-    cli_command,
-)
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.server_work import WorkWatch
@@ -116,7 +113,7 @@ def attach(member: Member, primary_id: str) -> None:
             is_raised = False
     finally:
         if is_raised:
-            command = cli_command(str(member), "CONFIG", "SET", VALIDITY, 0)
+            command = member.recommend("cli", "CONFIG", "SET", VALIDITY, 0)
             print_error(
                 f"*** {member} keeps `{VALIDITY} {DEFAULT_VALIDITY}`. Once it is in sync, run {command}."
             )

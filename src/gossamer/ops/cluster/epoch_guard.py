@@ -69,7 +69,8 @@ def return_advice(view: ClusterView, primary: Member) -> str:
     seed = next(member for member in view.members if member is not primary)
     return (
         f"If a replica replaces it, stop {primary} before it reconnects, and add it again as a new node; otherwise it "
-        f"can win its slots back with old data. Then run `gossamer cluster fix {seed}`, and the same command again."
+        f"can win its slots back with old data. Then run {seed.recommend('cluster fix')}, and the same "
+        "command again."
     )
 
 

@@ -38,9 +38,6 @@ from gossamer.ops.cluster.view import (
 )
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.commands import (
-    cli_command,
-)
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
@@ -557,7 +554,7 @@ class Fixer:
         if choice.objection and not self.session.options.yes:  # the question that follows names it
             self.session.print_line(f"*** {best} {choice.objection}.")
             return best
-        command = cli_command(str(best), "CLUSTER", "FAILOVER", "TAKEOVER")
+        command = best.recommend("cli", "CLUSTER", "FAILOVER", "TAKEOVER")
         advice = (
             f"Promote it with {command}, or stop it to give its data up. Then run the same command again."
         )

@@ -34,10 +34,6 @@ from gossamer.ops.cluster.steps import (
 )
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text, replicas_of, serving
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.common.commands import (
-    cli_command,
-    tool_command,
-)
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode, unowned_slots
 from gossamer.ops.topology.successor import (
     choose_successor,
@@ -198,7 +194,7 @@ def unfinished_job(state: State, members: Sequence[Member], wanted: DesiredLayou
 
 
 def fix_command(members: Sequence[Member]) -> str:
-    return tool_command("cluster fix", (serving(members) or members)[0])
+    return (serving(members) or members)[0].recommend("cluster fix")
 
 
 def drained_with_keys(state: State, members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
@@ -209,7 +205,7 @@ def drained_with_keys(state: State, members: Sequence[Member], wanted: DesiredLa
                 return Wait(
                     f"{member} has keys of slots {ranges_text(member.me.importing)}, which nobody moves to it. If it "
                     "has loaded an old snapshot, from before they were moved away, copy its files and empty it: "
-                    f"{cli_command(str(member), 'FLUSHALL')}. Then run {fix_command(members)}"
+                    f"{member.recommend('cli', 'FLUSHALL')}. Then run {fix_command(members)}"
                 )
     return None
 

@@ -253,8 +253,8 @@ def run_del_node(session: Session, node_id: str, stops_node: bool) -> int:
             raise Stop(f"[ERR] No such node ID {node_id}")
         if journaled and member is not None and member.me.slots:
             raise Stop(
-                f"[ERR] {member} has become a {session.primary}. Run `gossamer failover {member} --step-down`, and "
-                "then the same command again."
+                f"[ERR] {member} has become a {session.primary}. "
+                f"Run {member.recommend('failover', '--step-down')}, and then the same command again."
             )
         if (member is not None and member.me.slots) or (absent is not None and absent.slots):
             name = member or (format_address(absent.address) if absent else node_id)
@@ -263,7 +263,7 @@ def run_del_node(session: Session, node_id: str, stops_node: bool) -> int:
             refuse_move_target(view, absent)
         if member is not None and member.is_primary and member.databases():
             raise Stop(
-                f"[ERR] Node {member} has no slots but still has keys: run `gossamer cluster fix {member}` first."
+                f"[ERR] Node {member} has no slots but still has keys: run {member.recommend('cluster fix')} first."
             )
         if member is not None:
             refuse_last_copy(view, member)
@@ -474,16 +474,18 @@ def refuse_needed(session: Session, view: ClusterView, node: DiscoveredNode) -> 
     if node.slots:
         raise Stop(
             f"[ERR] Node {format_address(node.address)} still owns {number_of(node.slot_count(), 'slot')}: "
-            f"run `gossamer cluster fix {view.members[0]}` first."
+            f"run {view.members[0].recommend('cluster fix')} first."
         )
     refuse_move_target(view, node)
     if view.find(node.node_id) is None and view.replicas_of(node.node_id):
         replicas = ", ".join(map(str, view.replicas_of(node.node_id)))
-        remedy = f"`gossamer cluster del-node {view.members[0]} {node.node_id}`, which gives them another one"
+        remedy = (
+            f"{view.members[0].recommend('cluster del-node', node.node_id)}, which gives them another one"
+        )
         if is_empty_shard(view, node) and not all(
             each.refuses_failover for each in view.replicas_of(node.node_id)
         ):
-            remedy = f"`gossamer cluster fix {view.members[0]}` first, which replaces it"
+            remedy = f"{view.members[0].recommend('cluster fix')} first, which replaces it"
         raise Stop(
             f"[ERR] Node {format_address(node.address)} is still the {session.primary} of {replicas}: "
             f"run {remedy}."
@@ -505,7 +507,7 @@ def refuse_move_target(view: ClusterView, node: DiscoveredNode) -> None:
     if not all(quorum_of(source).state for source in sources):
         raise Stop(
             f"[ERR] Slots {ranges_text(view.slots_moving_to(node.node_id))} were moving to "
-            f"{format_address(node.address)}: run `gossamer cluster fix {view.members[0]}` first, "
+            f"{format_address(node.address)}: run {view.members[0].recommend('cluster fix')} first, "
             "which collects their keys."
         )
 

@@ -29,9 +29,12 @@ from gossamer.ops.cluster.plan import RESUME, Journal, Move, moves_from_journal
 from gossamer.ops.cluster.replaced_targets import replacement_text
 from gossamer.ops.cluster.slot_mover import Mover, resumable
 from gossamer.ops.cluster.view import Member, join_member, ranges_text, serving
+from gossamer.ops.common.advice import printer_for
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.commands import file_command, restore_command
 from gossamer.ops.common.discovery import OTHER_SERVER
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.waiting import retry_refused
@@ -220,7 +223,7 @@ class MoveJob:
                 with suppress(Unreachable, Refused):  # it then stays absent
                     member = join_member(self.session, node.address, heir.cluster_ids)
                     if member.node_id != node.node_id:
-                        raise member.connection.lost(OTHER_SERVER)
+                        raise member.connection.lost(OTHER_SERVER, ErrorCause.OTHER_SERVER)
                     view.members.append(member)
                     view.absent.remove(node)
 
@@ -248,7 +251,7 @@ class MoveJob:
             if old.is_primary:
                 if old.databases():
                     raise Stop(
-                        f"[ERR] {old} has keys of other nodes' slots. Run `gossamer cluster fix {heir}`, and then "
+                        f"[ERR] {old} has keys of other nodes' slots. Run {heir.recommend('cluster fix')}, and then "
                         "the same command again."
                     )
                 old.cluster("REPLICATE", heir.node_id)
@@ -424,9 +427,12 @@ class MoveJob:
         """A restore of the whole snapshot would bring back the deleted keys of all slots."""
         if not (slots := self.mover.incomplete_slots):
             return ""
+        split = file_command("rdb split", "source.rdb", "slots.rdb", "--slots", ranges_text(slots))
+        seed = self.view.members[0]
+        restore = restore_command("slots.rdb", seed, "--keys", "*", "--ttl", "keep")
         return (
             "\nThe source's snapshot may have missing keys until its next save, so copy it to source.rdb now. These "
             "commands add its keys of the affected slots, including any that clients have deleted since it was saved:\n"
-            f"    gossamer rdb split source.rdb slots.rdb --slots {ranges_text(slots)}\n"
-            f"    gossamer restore slots.rdb {self.view.members[0]} --keys '*' --ttl keep"
+            f"    {split.line()}\n"
+            f"    {printer_for(seed.connection.access).line(restore)}"
         )

@@ -212,8 +212,8 @@ class Journal:
             except KeyboardInterrupt as interrupt:
                 if self.unwritten:
                     interrupt.add_note(
-                        f"The steps so far remain, and there is no journal. `gossamer cluster fix {view.members[0]}` "
-                        "closes any open slots."
+                        f"The steps so far remain, and there is no journal. "
+                        f"{view.members[0].recommend('cluster fix')} closes any open slots."
                     )
                 elif self.read():
                     interrupt.add_note(f"The steps so far remain{RESUME}.")

@@ -11,7 +11,9 @@ from contextlib import suppress
 
 from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.cluster.view import ClusterView, Member, serving
+from gossamer.ops.common.advice import recommended
 from gossamer.ops.common.client import Refused
+from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.inquiries import ServerInfo, info_of
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.server_work import wait_for_work
@@ -74,11 +76,11 @@ def refuse_non_member(successor: ServerInfo, others: Iterable[ServerInfo]) -> No
     `others` is the successor's primary or, if that is down, the other replicas.
     """
     if not quorum_of(successor).is_member and any(quorum_of(other).group for other in others):
-        remedy = (
-            "wait until it has joined"
-            if quorum_of(successor).state
-            else "first run `gossamer config set TARGET durability async`"
-        )
+        remedy = "wait until it has joined"
+        if not quorum_of(successor).state:
+            connection = successor.open()
+            command = tool_command("config set", connection.address, "durability", "async")
+            remedy = f"first run {recommended(connection.access, command)}"
         raise Stop(
             f"[ERR] {successor} is not a member of the shard's quorum, so it may lack acknowledged writes. "
             f"Promote a member, or {remedy}."

@@ -167,9 +167,9 @@ def without_slots(session: Session, named: Member, addresses: Sequence[Address])
     if joined is None:
         return Stop(text)
     if len(new) == len(addresses) and ids_in(joined.known) == {member.node_id for member in new}:
-        return Stop(f"{text} If it has moved already, run `gossamer cluster check {joined}`.")
-    command = f"gossamer cluster move {joined} --to {' '.join(map(str, addresses))}"
-    return Stop(f"{text} To finish an interrupted move, run `{command}`.")
+        return Stop(f"{text} If it has moved already, run {joined.recommend('cluster check')}.")
+    command = joined.recommend("cluster move", "--to", *addresses)
+    return Stop(f"{text} To finish an interrupted move, run {command}.")
 
 
 def addresses_in(view: ClusterView, journaled: dict[str, Any]) -> dict[str, str]:
@@ -268,7 +268,7 @@ def refuse_without_quorum(old: Member, new: Sequence[Member]) -> None:
         reason = f"{', '.join(missing)} does not" if missing else "needs three new nodes for each shard"
         raise Stop(
             f"[ERR] {old} has durability quorum, and {reason}. To move to Redis, Valkey or fewer nodes, first run "
-            f"`gossamer config set {old} durability async`."
+            f"{old.recommend('config set', 'durability', 'async')}."
         )
 
 

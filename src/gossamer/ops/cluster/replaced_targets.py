@@ -37,6 +37,6 @@ def reason_after_promotion(replica: Member, primary: DiscoveredNode) -> str:
 def replacement_text(target: Member, verb: str, node: DiscoveredNode) -> str:
     return (
         f"{target} {verb} replaced {node.address}, which could return with old data and win its slots back. "
-        f"Before it restarts, run `gossamer cluster forget {target} {node.node_id}`, and then the same command "
+        f"Before it restarts, run {target.recommend('cluster forget', node.node_id)}, and then the same command "
         "again. Delete that node's files before you add it again"
     )

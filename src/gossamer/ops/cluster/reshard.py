@@ -61,8 +61,8 @@ def run_reshard(
             session.print_error("*** Please fix your cluster problems before resharding")
             if view.open_slots():
                 session.print_error(
-                    f"*** After a reshard on another machine, run `gossamer cluster fix {view.members[0]}`. Then "
-                    "pass the --ranges that the reshard has printed: --slots would move the full number again."
+                    f"*** After a reshard on another machine, run {view.members[0].recommend('cluster fix')}. "
+                    "Then pass the --ranges that the reshard has printed: --slots would move the full number again."
                 )
             return 1
         count = len(named) or ask_count(slots)

@@ -224,10 +224,10 @@ class Mover:
         if node and "fail" in node.flags and node.is_connected:
             remedy = "If it is back, wait two node timeouts, until it no longer counts as failed. Otherwise restart it"
         if self.view.replicas_of(node_id):
-            remedy += f", or promote its replica with `gossamer cluster fix {seed}`"
+            remedy += f", or promote its replica with {seed.recommend('cluster fix')}"
         return Stop(
             f"\n[ERR] Node {node.address if node else node_id} does not answer; {consequence}. {remedy}. If it is "
-            f"gone for good, run `gossamer cluster forget {seed} {node_id}`. Then run the same command again."
+            f"gone for good, run {seed.recommend('cluster forget', node_id)}. Then run the same command again."
         )
 
     def report_damage(self, *texts: str) -> None:

@@ -16,8 +16,10 @@ from gossamer.ops.cluster.quorum_checks import refuse_non_member, wait_until_ser
 from gossamer.ops.cluster.tied_epochs import raise_epoch, tied_primaries
 from gossamer.ops.cluster.view import ClusterView, Member, serving
 from gossamer.ops.common import runtime
+from gossamer.ops.common.advice import recommended
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable, text_of
+from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.inquiries import ServerInfo
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.server_work import await_small_lag
@@ -56,12 +58,16 @@ def accept_choice(session: Session, choice: Choice[Replica], advice: str) -> Rep
 
 def rejected_writes(replica: ServerInfo) -> str:
     """Why a Redis or Valkey replica may lack writes; else empty. A full sync does not reset its error count."""
-    count = status_of(replica).rejected_writes
+    status = status_of(replica)
+    count = status.rejected_writes
     if not count:
         return ""
+    connection = replica.open()
+    command = tool_command("compare", status.primary or "PRIMARY", connection.address)
     return (
-        f"{replica} has rejected {number_of(count, 'write')} of its primary and may lack them. Once `gossamer compare "
-        "PRIMARY REPLICA` finds them equal, CONFIG RESETSTAT on the replica clears this."
+        f"{replica} has rejected {number_of(count, 'write')} of its primary and may lack them. "
+        f"Once {recommended(connection.access, command)} finds them equal, "
+        "CONFIG RESETSTAT on the replica clears this."
     )
 
 
@@ -77,9 +83,11 @@ def refuse_diverged(replica: ServerInfo) -> None:
 
 def refuse_outdated(primary: ServerInfo) -> None:
     if status_of(primary).guard == "outdated":
+        connection = primary.open()
+        doctor = recommended(connection.access, tool_command("doctor", connection.address))
         raise Stop(
             f"[ERR] {primary} has restarted with less data than a replica, and cannot hand over. "
-            f"`gossamer doctor {primary}` names the replica to promote."
+            f"{doctor} names the replica to promote."
         )
 
 
@@ -308,5 +316,5 @@ def take_over_without_votes(session: Session, view: ClusterView, successor: Memb
         raise_epoch(view, successor)
     takeover = Takeover(session, view, successor, successor, True)
     if not wait_for(takeover.is_done, session.options.wait_s):
-        raise takeover.failure(f"run `gossamer cluster fix {successor}`.")
+        raise takeover.failure(f"run {successor.recommend('cluster fix')}.")
     wait_until_serving(session, successor)

@@ -20,8 +20,9 @@ from typing import Final
 
 from gossamer.ops.cluster.host_loss import announced_place
 from gossamer.ops.common import runtime
-from gossamer.ops.common.channel import OUT_OF_FILES
+from gossamer.ops.common.advice import recommended
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, pairs, text_of
+from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.discovery import (
     OTHER_SERVER,
     DiscoveredNode,
@@ -30,6 +31,7 @@ from gossamer.ops.common.discovery import (
     parse_nodes,
     unowned_slots,
 )
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.inquiries import databases_of
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.reports import Info
@@ -57,7 +59,7 @@ UNADDRESSED: Final = frozenset(("MEET", "RESET", "FAILOVER", "ADDSLOTS", "BUMPEP
 
 class OtherCluster(Unreachable):
     def __init__(self, address: Address) -> None:
-        super().__init__(address, OTHER_CLUSTER)
+        super().__init__(address, OTHER_CLUSTER, cause=ErrorCause.OTHER_SERVER)
 
 
 class NoCluster(Stop):
@@ -125,6 +127,10 @@ class Member(ConnectedServer):
     cluster_ids: frozenset[str] = frozenset()  # the nodes of the job's cluster, if that is known yet
     has_joined: bool = False  # it has been seen in that cluster
     checked_s: float = 0.0
+
+    def recommend(self, subcommand: str, *arguments: object) -> str:
+        """A command for this node, within a sentence and with the options by which it was reached."""
+        return recommended(self.connection.access, tool_command(subcommand, self, *arguments))
 
     @property
     def machine(self) -> str:
@@ -332,7 +338,7 @@ def join_member(session: Session, address: Address, cluster_ids: frozenset[str] 
     try:
         connection = session.connect(address, session.options.access)
     except Unreachable as error:
-        if error.reason == OUT_OF_FILES:  # the node must not count as absent: it could be replaced
+        if error.cause is ErrorCause.OUT_OF_FILES:  # the node must not count as absent: it could be replaced
             raise Stop(f"[ERR] {error}") from None
         raise
     with cleanup_on_error(connection.close):
@@ -392,11 +398,11 @@ class ClusterView:
             try:
                 member = join_member(session, node.address, first.cluster_ids)
             except (OtherCluster, NoCluster):
-                return Unreachable(node.address, OTHER_SERVER)
+                return Unreachable(node.address, OTHER_SERVER, cause=ErrorCause.OTHER_SERVER)
             except Unreachable as error:
                 return error
             if all(each.node_id != node.node_id for each in member.known):
-                return member.connection.lost(OTHER_SERVER)
+                return member.connection.lost(OTHER_SERVER, ErrorCause.OTHER_SERVER)
             joined.append(member)
             return member
 
@@ -419,8 +425,8 @@ class ClusterView:
 
     def lacks_primary(self, shard: str) -> Stop:
         return Stop(
-            f"[ERR] No primary of {shard} answers. Restart it, or run `gossamer cluster fix {self.members[0]}` if no "
-            "replica takes over. Then run the same command again."
+            f"[ERR] No primary of {shard} answers. Restart it, or run {self.members[0].recommend('cluster fix')} "
+            "if no replica takes over. Then run the same command again."
         )
 
     def reread(self) -> None:

@@ -133,6 +133,11 @@ def printer_for(access: Access) -> CommandPrinter:
     return CommandPrinter([Target((), access)])
 
 
+def recommended(access: Access, command: Command) -> str:
+    """A command within a sentence, for a server of the system with this access."""
+    return printer_for(access).quoted(command)
+
+
 def parsed_server(server: str, targets: Sequence[Target]) -> Target:
     """The addresses that a command's server stands for. A placeholder such as HOST:PORT has none."""
     if server.startswith("@"):
@@ -166,12 +171,16 @@ def line_without_login(command: Command, sites: Sequence[Target]) -> str:
 
 def line_with_login(command: Command, sites: Sequence[Target]) -> str:
     """The command with the options that its sites share. A site that needs others is @NAME or a URL."""
-    addresses = [seed for site in sites for seed in site.seeds]
     entries = [entry for site in sites if (entry := site.access.entry) and is_whole_entry(site, command)]
     is_uniform = all(site.access == sites[0].access for site in sites)
     has_only_names = entries and len(entries) == sum(bool(site.seeds) for site in sites)
     if is_uniform and not has_only_names:
-        servers: list[Argument] = [*map(address_text, sites, command.servers())]
+        named_sites = [with_certificate_names(site, command) for site in sites]
+        servers: list[Argument] = [
+            server if named == site and not site.name else target_text(named)
+            for site, named, server in zip(sites, named_sites, command.servers(), strict=True)
+        ]
+        addresses = [seed for site in named_sites for seed in site.seeds]
         return command_line(command, servers, words_for(command, sites[0].access, addresses))
     shared = entries[0].given if entries else shared_access(sites[0].access, sites[1].access)
     servers = []
@@ -183,6 +192,7 @@ def line_with_login(command: Command, sites: Sequence[Target]) -> str:
             servers.append(site_url(site, "" if is_shared else variable))
         else:
             servers.append(server)
+    addresses = [seed for site in sites for seed in site.seeds]
     return command_line(command, servers, words_for(command, shared, addresses))
 
 
@@ -195,10 +205,18 @@ def is_whole_entry(site: Target, command: Command) -> bool:
     return is_same or site.name == entry.name
 
 
-def address_text(site: Target, server: str) -> str:
-    """The command's name for a site, with addresses in place of @NAME."""
-    if not site.name:
-        return server
+def with_certificate_names(site: Target, command: Command) -> Target:
+    """Name each server as its own certificate does, because --sni would demand one name of all the servers."""
+    tls = site.access.tls
+    if tls is None or command.subcommand == "cli":  # which contacts only one
+        return site
+    names = {address: name for address, name in tls.accepted_names.copy().items() if name != tls.seed_name}
+    seeds = tuple(replace(seed, host=names.get(seed, seed.host)) for seed in site.seeds)
+    return replace(site, seeds=seeds)
+
+
+def target_text(site: Target) -> str:
+    """A target as a command names it: by all its seeds, without a login or a database."""
     seeds = ",".join(map(str, site.seeds))
     return f"sentinel://{seeds}/{site.sentinel_name}" if site.sentinel_name else seeds
 

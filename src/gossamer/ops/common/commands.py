@@ -25,7 +25,7 @@ SUBCOMMAND_RIGHTS: Final = {
     "keys expire": ("pexpire",),
     **dict.fromkeys(("cluster check", "cluster info"), ("cluster|nodes",)),
     **dict.fromkeys(("cluster create", "cluster join", "cluster add-node"), ("cluster|meet",)),
-    **dict.fromkeys(("cluster del-node", "cluster forget"), ("cluster|forget",)),
+    **dict.fromkeys(("cluster del-node", "cluster forget", "cluster move"), ("cluster|forget",)),
     **dict.fromkeys(("cluster fix", "cluster rebalance", "cluster reshard"), ("cluster|setslot",)),
     "standby status": ("hgetall",),
     **dict.fromkeys(
@@ -90,6 +90,8 @@ class Command:
 
     def rights(self) -> tuple[str, ...]:
         """The server commands that its login must be allowed to run, in ACL syntax."""
+        if self.subcommand == "restore" and not self.source:  # the server is the source
+            return SUBCOMMAND_RIGHTS["backup"]
         if self.subcommand != "cli":
             return SUBCOMMAND_RIGHTS.get(self.subcommand, ())
         request = [str(word).lower() for word in self.arguments[len(self.own_options()) :]]
@@ -149,6 +151,11 @@ def cli_command(server: object, *request: object) -> Command:
 
 def restore_command(source: object, server: object, *options: object) -> Command:
     return Command("restore", str(server), source=str(source)).with_arguments(*options)
+
+
+def save_command(server: object, file: object, *options: object) -> Command:
+    """The restore that writes the keys of a server into a snapshot file."""
+    return tool_command("restore", server, file, *options)
 
 
 def argument_of(value: object) -> Argument:

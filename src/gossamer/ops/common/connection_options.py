@@ -98,10 +98,11 @@ def site_url(site: Target, password_variable: str) -> Argument:
     """
     access = site.access
     scheme = "sentinel" if site.sentinel_name else "redis"
-    parameters = {}
+    has_variable = bool(access.password and password_variable)
+    parameters = {} if has_variable else {"username": access.user}
     if access.tls is not None:
         scheme += "s"
-        parameters = {name: getattr(access.tls, setting) for name, setting in TLS_PARAMETERS.items()}
+        parameters |= {name: getattr(access.tls, setting) for name, setting in TLS_PARAMETERS.items()}
     location = ",".join(map(str, site.seeds))
     if site.seeds[0].path:
         scheme, location = "unix", quote(location)
@@ -109,7 +110,6 @@ def site_url(site: Target, password_variable: str) -> Argument:
         location += f"/{quote(site.sentinel_name)}"
     if query := urlencode({name: value for name, value in parameters.items() if value}, quote_via=quote):
         location += f"?{query}"
-    user = quote(access.user, safe="")
-    if access.password and password_variable:
-        return Secret(password_variable, f"{scheme}://{user}:", f"@{location}")
-    return f"{scheme}://{user}:@{location}" if user else f"{scheme}://{location}"
+    if has_variable:
+        return Secret(password_variable, f"{scheme}://{quote(access.user, safe='')}:", f"@{location}")
+    return f"{scheme}://{location}"

@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import math
 import re
-import shlex
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.base.limits import REPLICA_HARD_BYTES, REPLICA_SOFT_BYTES, REPLICA_SOFT_S
+from gossamer.ops.common.advice import recommended
 from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.commands import Command, tool_command
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.inquiries import info_of, lacks_right
 from gossamer.ops.common.quorum import number
@@ -42,10 +43,16 @@ class Limit:
     evidence: str
     present: str | None = None  # its value, if the server tells
     recurs: bool = False  # at the same rate of writes, the next full sync would fail too
+    access: Access = field(default=Access(), compare=False)  # for the recommended command
+
+    def command(self) -> Command:
+        return tool_command("config set", self.address, self.setting, self.sufficient)
+
+    def quoted_command(self) -> str:
+        return recommended(self.access, self.command())
 
     def __str__(self) -> str:
-        address, value = shlex.quote(str(self.address)), shlex.quote(self.sufficient)
-        return f"{self.evidence}; run `gossamer config set {address} {self.setting} {value}`"
+        return f"{self.evidence}; run {self.quoted_command()}"
 
 
 def megabytes(size_bytes: float) -> str:
@@ -120,7 +127,9 @@ class LinkEvidence:
         if disk_bytes is not None and allows_disk(found):
             if exceeds_disk or (is_certain and found and not disk_bytes):
                 size = megabytes(max(needed_bytes, now.number("used_memory") or 0))
-                return Limit(self.address, DISK, size, f"{text} {DISK}", self.setting(DISK), is_certain)
+                return Limit(
+                    self.address, DISK, size, f"{text} {DISK}", self.setting(DISK), is_certain, self.access
+                )
             if error := now.get("repl_backlog_disk_error"):
                 text = f"its backlog on disk has failed ({error}), and {text}"
             elif disk_bytes and found:
@@ -130,7 +139,7 @@ class LinkEvidence:
         is_bounded = self.share and needed_bytes < (now.number("total_system_memory") or math.inf)
         value = f"replica {megabytes(needed_bytes) if is_bounded else 0} 0 0"
         text = f"{'' if is_certain else 'probably, '}{text} {BUFFER} (it keeps them in memory)"
-        return Limit(self.address, BUFFER, value, text, present, is_certain)
+        return Limit(self.address, BUFFER, value, text, present, is_certain, self.access)
 
     def exceeded_timeout(self) -> Limit | None:
         if self.pause_s < 1:
@@ -140,4 +149,4 @@ class LinkEvidence:
             return None
         sufficient_s = max(math.ceil(MARGIN * self.pause_s), DEFAULT_TIMEOUT_S)
         text = f"a pause of {self.pause_s:.0f} s exceeded its {TIMEOUT}"
-        return Limit(self.address, TIMEOUT, str(sufficient_s), text, present)
+        return Limit(self.address, TIMEOUT, str(sufficient_s), text, present, access=self.access)

@@ -86,6 +86,10 @@ def without_passwords(text: str) -> str:
     """Hide the passwords in a text, so that it can be logged: `redis://ada:***@host`."""
     import re
 
+    # A recommended command has a quoted shell variable in place of a password (`commands.Secret`).
+    before, *rest = re.split(r'("[^"\s]*\$\{[A-Z_]+:\?\}[^"\s]*")', text, maxsplit=1)
+    if rest:
+        return without_passwords(before) + rest[0] + without_passwords(rest[1])
     text = re.sub(r"([?&]\w*password=)\S+", r"\1***", text)
     text = re.sub(r"(://[^/\s:@]*):\S*@", r"\1:***@", text)
     text = re.sub(r"(?i)((?:redis|valkey|sentinel)s?://)(?![^/\s:@]*:\*\*\*@)\S+@", r"\1***@", text)

@@ -108,15 +108,18 @@ class InfoSnapshot:
         return ", ".join(found)
 
 
-def check_databases(router: Router, scope: Scope, databases: Iterable[int]) -> None:
-    """Raise DataError unless the target can select a database for each of these source databases."""
+def select_databases(router: Router, scope: Scope, databases: Iterable[int]) -> None:
+    """Raise NoDatabase unless the target can select a database for each of these source databases."""
     for db_index in sorted(filter(scope.covers_db, databases)):
-        try:
-            router.on_primaries(partial(RouterLink.select, db_index=scope.target_db(db_index)))
-        except NoDatabase as error:
-            raise NoDatabase(
-                f"{error}; --db chooses one database of the source, --into-db 0 moves it"
-            ) from None
+        router.on_primaries(partial(RouterLink.select, db_index=scope.target_db(db_index)))
+
+
+def check_databases(router: Router, scope: Scope, databases: Iterable[int]) -> None:
+    """`select_databases`, for the tools that have options to choose databases."""
+    try:
+        select_databases(router, scope, databases)
+    except NoDatabase as error:
+        raise NoDatabase(f"{error}; --db chooses one database of the source, --into-db 0 moves it") from None
 
 
 def carry_libraries(

@@ -10,7 +10,9 @@ from typing import Final, TypeVar
 
 from gossamer.base.copies import has_collapsed, objection
 from gossamer.base.errors import CorruptError
+from gossamer.ops.common.advice import recommended
 from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.commands import save_command
 from gossamer.ops.common.discovery import DiscoveredNode, Shard, System
 from gossamer.ops.common.inquiries import counted_info_of, info_of
 from gossamer.ops.common.readable import Readable
@@ -191,7 +193,7 @@ class LiveSource:
             named = self.named.address
             line = f"note: reading {node.address}, because {named} cannot give the current data"
             if not node.node_id and not ReplicationStatus(self.info).quorum.state:
-                line += f"; `gossamer restore {named} FILE.rdb` saves its own data"
+                line += f"; {recommended(self.access, save_command(named, 'FILE.rdb'))} saves its own data"
             self.print_line(line)
         elif (
             node is not shard.primary

@@ -74,13 +74,15 @@ def reported_ms(call: Callable[..., Reply]) -> int:
 
 def warn_of_clocks(clocks: Iterable[ServerClock], print_line: Callable[[str], None]) -> None:
     """Warn if the servers of a job do not report their time, or disagree about it."""
+    for line in clock_warnings(clocks):
+        print_line(f"warning: {line}")
+
+
+def clock_warnings(clocks: Iterable[ServerClock]) -> list[str]:
     ordered = sorted(clocks)
     if any(clock.is_assumed for clock in ordered):
-        print_line(
-            "warning: a server does not report its time, so this host's clock decides what has expired"
-        )
-    elif ordered and (lead_ms := ordered[-1].lead_ms(ordered[0])):
-        print_line(
-            f"warning: the servers' clocks differ by {duration_text(lead_ms / 1000)}, "
-            "so equal expiry times give different TTLs"
-        )
+        return ["a server does not report its time, so this host's clock decides what has expired"]
+    if ordered and (lead_ms := ordered[-1].lead_ms(ordered[0])):
+        lead = duration_text(lead_ms / 1000)
+        return [f"the servers' clocks differ by {lead}, so equal expiry times give different TTLs"]
+    return []

@@ -9,7 +9,9 @@ import json
 from contextlib import suppress
 from dataclasses import dataclass
 
+from gossamer.ops.common.advice import recommended, target_text
 from gossamer.ops.common.client import pairs, text_of, unless_denied
+from gossamer.ops.common.commands import tool_command
 from gossamer.ops.data.dataset import ANCHOR_KEY, DataError, Scope
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import Request, SystemRouter
@@ -38,9 +40,10 @@ class TargetSite:
 
     def check_writable(self) -> None:
         if self.active is not None:
+            promote = tool_command("standby promote", target_text(self.router.target))
             raise DataError(
                 f"{self.router.target} is a read-only site of `gossamer standby`; write to the active site, "
-                f"{self.active}, or first run `gossamer standby promote {self.router.target}`"
+                f"{self.active}, or first run {recommended(self.router.target.access, promote)}"
             )
 
     def key_count(self, infos: InfoSnapshot, db_index: int = -1) -> int:

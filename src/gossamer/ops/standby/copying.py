@@ -45,6 +45,7 @@ from gossamer.ops.standby.pair import Pair
 from gossamer.ops.standby.progress import StoredProgress
 from gossamer.ops.standby.recorder import StandbyRecorder, continuous
 from gossamer.ops.standby.records import ANCHOR, Heartbeat, record_key
+from gossamer.ops.standby.remedies import ALLOW_LOSS, Remedies, WithRemedies, promote_command, rejoin_command
 from gossamer.ops.standby.site import Site, StandbyChanged, Superseded
 from gossamer.ops.standby.stamps import Stamps
 
@@ -58,6 +59,10 @@ ENDING_S: Final = 1.0
 
 class Ended(Exception):
     """The copy was ended on purpose."""
+
+
+class ActiveSiteLostData(SourceLostData, WithRemedies):
+    """The standby has keys that the active site has lost, so the operator decides which site goes on."""
 
 
 class StandbyGuard(SourceGuard):
@@ -111,15 +116,19 @@ class StandbyGuard(SourceGuard):
     def refusal(self, text: str) -> SourceLostData:
         active, standby = self.pair.active, self.pair.standby
         standby.read()
-        if not StoredProgress.of(standby).was_complete:  # its keys may be from before a promotion
-            return SourceLostData(
-                f"{text}. {standby} keeps its keys, but has no complete copy. To save them and go on with {active}, "
-                f"run `gossamer standby promote {active} --allow-loss` and `gossamer standby rejoin {standby} {active}`"
+        remedies = Remedies(active, standby)
+        if StoredProgress.of(standby).was_complete:
+            text += (
+                f". {standby} keeps its keys. To go on with them, run {remedies.quoted(promote_command(standby))}; "
+                "to discard them, start `gossamer standby run` once with --allow-shrink"
             )
-        return SourceLostData(
-            f"{text}. {standby} keeps its keys. To go on with them, run `gossamer standby promote {standby}`; "
-            "to discard them, start `gossamer standby run` once with --allow-shrink"
-        )
+        else:  # its keys may be from before a promotion
+            promote, rejoin = promote_command(active, ALLOW_LOSS), rejoin_command(standby, active)
+            text += (
+                f". {standby} keeps its keys, but has no complete copy. To save them and go on with {active}, "
+                f"run {remedies.quoted(promote)} and {remedies.quoted(rejoin)}"
+            )
+        return ActiveSiteLostData(text).recommending(remedies)
 
 
 class StandbyCopy(CopyJob):

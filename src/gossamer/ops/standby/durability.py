@@ -20,6 +20,7 @@ from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.standby.marks import needs_mark
 from gossamer.ops.standby.records import ACTIVE, ANCHOR, STANDBY, Saved
+from gossamer.ops.standby.remedies import Remedies, promote_command
 from gossamer.ops.standby.server_protection import FIELD, MARK_FIELD, mark_in
 from gossamer.ops.standby.site import Site
 from gossamer.ops.standby.watch import LEASE_S, WATCHER
@@ -119,7 +120,7 @@ def would_know_of_promotion(site: Site, node: DiscoveredNode, saved: Saved) -> b
         return False
     site.watch.warn(
         f"{node.address} has restarted without its role mark, and stays in the standby, as its data says. If its "
-        f"files were restored from before a promotion, repeat `gossamer standby promote {site}`"
+        f"files were restored from before a promotion, repeat {Remedies(site).quoted(promote_command(site))}"
     )
     return True
 

@@ -17,7 +17,8 @@ class FoundMarks:
     def __init__(self, system: System, access: Access, connect: Connect) -> None:
         self.protection = WriteProtection(access, connect)
         with closing(self.protection):
-            self.problems = self.protection.read(nodes_of(system))
+            unread = self.protection.read(nodes_of(system))
+            self.problems = {address: node.problem for address, node in unread.items()}
             self.nodes: list[Address] = [
                 at for at, mark in self.protection.marks(nodes_of(system)).items() if mark
             ]

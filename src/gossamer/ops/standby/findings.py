@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from itertools import chain
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.commands import Command
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import PrintLine
 from gossamer.ops.data.router import Router
@@ -32,6 +33,8 @@ class Findings:
     writable_s: float = 0.0  # when a primary of the standby was last seen to accept applications' writes
     foreign_write_s: float = 0.0  # when one was last found
     described: set[str] = field(default_factory=set)  # the sites whose backlog was described
+    commands: dict[str, Command] = field(default_factory=dict)  # those in `problems`, by their printed text
+    unprotected: dict[str, list[str]] = field(default_factory=dict)  # by subject; see `Report`
 
     def set_problems(self, subject: str, lines: list[str]) -> None:
         self.replace(self.problems, subject, lines, "")
@@ -59,7 +62,13 @@ class Findings:
         losses = self.losses.copy()
         for kind, line in losses.items():
             (warnings if self.accepts_losses or kind == CACHE_EVICTED else problems).append([line])
-        return Report(list(chain(*problems)), list(chain(*warnings)), losses, self.needs_audit)
+        report = Report(list(chain(*problems)), list(chain(*warnings)), losses, self.needs_audit)
+        report.unprotected = list(chain(*self.unprotected.copy().values()))
+        for printed, command in self.commands.copy().items():
+            if any(printed in line for line in report.problems):  # stored text has no connection options
+                report.problems = [line.replace(printed, str(command)) for line in report.problems]
+                report.commands.append([command.subcommand, command.server, *map(str, command.arguments)])
+        return report
 
 
 def restart_warnings(nodes: dict[Address, NodeProtection]) -> list[str]:

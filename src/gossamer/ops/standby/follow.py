@@ -40,6 +40,7 @@ from gossamer.ops.standby.pair import (
     roles_of,
 )
 from gossamer.ops.standby.preconditions import check_run
+from gossamer.ops.standby.remedies import Remedies, commands_in
 from gossamer.ops.standby.site import Site, StandbyChanged, Superseded
 from gossamer.ops.standby.upkeep import Upkeep
 
@@ -148,6 +149,7 @@ class Follower:
                 if self.stop.is_set() and not self.retry_limit.is_counting():  # the stop may be its cause
                     self.print_line(str(error))
                     return 0.0
+                self.findings.commands.update(commands_in(error))
                 self.findings.set_problems("copy", [str(error)])
                 if isinstance(error, SyncLimited):
                     self.await_setting(error, sites)
@@ -209,7 +211,8 @@ class Follower:
             end_switchover(pair, self.print_line)
         if pair.is_divided():
             demote(pair)
-            raise Waiting(pair.division_text())
+            remedies = Remedies(first, second)
+            raise Waiting(pair.division_text(remedies)).recommending(remedies)
         check_change(f"continue the copy from {pair.active} to {pair.standby}")
         with self.keepers[0 if pair.standby is first else 1].receiving(pair.standby.token):
             self.copy(pair)

@@ -211,6 +211,7 @@ class SiteKeeper:
         site.renew_marks()
         self.findings.set_warnings(f"protection {self.target}", node_warnings(nodes))
         self.findings.set_problems(f"protection {self.target}", [])
+        self.findings.unprotected[f"protection {self.target}"] = []
         if all(node.is_protected is False or node.problem for node in nodes.values()):
             self.opening_s = runtime.monotonic() + ACTIVE_PERIOD_S
 
@@ -223,6 +224,7 @@ class SiteKeeper:
         site.renew_marks()
         writable = {address: node.problem for address, node in nodes.items() if node.is_protected is False}
         if site.known_state.role == FORMER:
+            findings.unprotected[subject] = []
             findings.set_warnings(subject, node_warnings(nodes))
             findings.set_problems(subject, [f"{at} accepts writes: {why}" for at, why in writable.items()])
             return
@@ -230,6 +232,7 @@ class SiteKeeper:
             f"{address} cannot refuse applications' writes, so the sites are compared regularly: {problem}"
             for address, problem in writable.items()
         ]
+        findings.unprotected[subject] = list(map(str, writable))
         findings.set_problems(subject, [])
         findings.set_warnings(subject, lines + restart_warnings(nodes) + node_warnings(nodes))
 

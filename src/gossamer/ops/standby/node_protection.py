@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from gossamer.ops.common.errors import ErrorCause
+
 
 @dataclass(frozen=True)
 class NodeProtection:
@@ -12,3 +14,4 @@ class NodeProtection:
     restart_warning: str = ""  # why the present state would not survive a restart, with the remedy
     was_changed: bool = False  # this call had to change the node
     warnings: tuple[str, ...] = ()  # whole sentences about its logins, and about checks that it denies
+    cause: ErrorCause | None = None  # of `problem`, if the node did not answer or refused a request

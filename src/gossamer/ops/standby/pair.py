@@ -21,17 +21,18 @@ from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.standby.durability import doubt_about_role, is_watched, make_durable
 from gossamer.ops.standby.progress import StoredProgress
 from gossamer.ops.standby.records import ACTIVE, FORMER, STANDBY, SiteState
+from gossamer.ops.standby.remedies import ALLOW_LOSS, Remedies, WithRemedies, promote_command, rejoin_command
 from gossamer.ops.standby.site import Site, new_token
 from gossamer.ops.standby.watch import RoleWatch
 
 COPY_FIELDS: Final = (b"saved", b"sent", b"idle", b"report", b"reporter", b"switched")
 
 
-class PairError(DataError):
+class PairError(DataError, WithRemedies):
     """The two sites cannot be a pair as they are."""
 
 
-class Waiting(Exception):
+class Waiting(WithRemedies):
     """The copy cannot run until something else happens."""
 
 
@@ -48,13 +49,14 @@ class Pair:
             return self.is_replaced
         return ours.role != STANDBY or ours.generation < theirs.generation
 
-    def division_text(self) -> str:
+    def division_text(self, remedies: Remedies) -> str:
         cause = (
             "was promoted, and has no standby"
             if self.active.known_state.is_promoted
             else "has a later generation than the other site"
         )
-        return f"{self.active} {cause}. {rejoin_hint(self.standby, self.active)}"
+        rejoin = remedies.quoted(rejoin_command(self.standby, self.active))
+        return f"{self.active} {cause}. {rejoin} saves the keys that only {self.standby} has, and makes it the standby"
 
     def is_new(self) -> bool:
         ours, theirs = self.standby.state, self.active.state
@@ -100,20 +102,20 @@ def open_site(target: Target, watch: RoleWatch | None = None) -> Site:
     return site
 
 
-def rejoin_hint(old: Site, active: Site) -> str:
-    return f"`gossamer standby rejoin {old} {active}` saves the keys that only {old} has, and makes it the standby"
-
-
-def undecided(reason: str) -> PairError:
-    """It names no direction, because either site may have the newer data."""
+def undecided(reason: str, first: Site, second: Site) -> PairError:
+    """The error that leaves the choice of the active site to the operator, because either may have the newer data."""
+    remedies = Remedies(first, second)
+    promote, rejoin = promote_command("SITE", ALLOW_LOSS), rejoin_command("OTHER", "SITE")
     return PairError(
         f"{reason}. Both sites keep their data. Choose the one that applications have used last with "
-        "`gossamer standby promote SITE --allow-loss`, and then run `gossamer standby rejoin OTHER SITE`"
+        f"{remedies.quoted(promote)}, and then run {remedies.quoted(rejoin)}"
+    ).recommending(remedies)
+
+
+def lost_role(site: Site, peer: Site) -> PairError:
+    return undecided(
+        f"{site} has no role: it is new, or has lost its role and may have been promoted", site, peer
     )
-
-
-def lost_role(site: Site) -> PairError:
-    return undecided(f"{site} has no role: it is new, or has lost its role and may have been promoted")
 
 
 def check_distinct(first: Site, second: Site) -> None:
@@ -130,16 +132,16 @@ def is_unused(site: Site) -> bool:
 def roles_of(first: Site, second: Site, were_paired: bool = False) -> Pair:
     """The roles that the sites have or will get. It changes nothing. Raises PairError."""
     if were_paired and first.state is None and second.state is None:
-        raise undecided(f"{first} and {second} have lost their roles")
+        raise undecided(f"{first} and {second} have lost their roles", first, second)
     pair = stored_roles(first, second)
     active, standby = pair.active.state, pair.standby
     if pair.is_divided() or (active is not None and active.is_promoted):
         return pair
     if doubt := doubt_about_role(standby):
-        raise undecided(doubt)
+        raise undecided(doubt, first, second)
     if standby.state is None and active is not None and (were_paired or may_be_standby_of(active, standby)):
         if not (is_watched(standby) or standby.is_protected()):
-            raise lost_role(standby)
+            raise lost_role(standby, pair.active)
     return pair
 
 
@@ -182,9 +184,11 @@ def stored_roles(first: Site, second: Site) -> Pair:
     for site, peer in ((first, second), (second, first)):
         if site.state is not None and site.state.role == ACTIVE:
             if peer.state is None and may_be_standby_of(site.state, peer):
-                raise lost_role(peer)
-            raise undecided(f"{peer} is not the standby of {site}, and has keys or a role of its own")
-    raise undecided(f"neither {first} nor {second} is an active site")
+                raise lost_role(peer, site)
+            raise undecided(
+                f"{peer} is not the standby of {site}, and has keys or a role of its own", first, second
+            )
+    raise undecided(f"neither {first} nor {second} is an active site", first, second)
 
 
 def roles_in_pair(first: Site, second: Site) -> Pair:
@@ -198,15 +202,18 @@ def roles_in_pair(first: Site, second: Site) -> Pair:
         if not all(slot in old.records and b"switched" in old.records[slot].values for slot in old.slots):
             reason = f"no site is active, because {old} has gone back to the data of an earlier generation"
             if not StoredProgress.of(new).was_complete:
-                raise undecided(reason)
+                raise undecided(reason, first, second)
+            remedies = Remedies(first, second)
             raise PairError(
-                f"{reason}. {new} has the newer data: run `gossamer standby promote {new}` and "
-                f"`gossamer standby rejoin {old} {new}`"
-            )
+                f"{reason}. {new} has the newer data: run {remedies.quoted(promote_command(new))} and "
+                f"{remedies.quoted(rejoin_command(old, new))}"
+            ).recommending(remedies)
         return Pair(old, new)  # a switchover has taken effect
     raise undecided(
         f"the roles contradict each other: {old} is {earlier.role} in generation {earlier.generation}, and {new} is "
-        f"{later.role} in generation {later.generation}"
+        f"{later.role} in generation {later.generation}",
+        first,
+        second,
     )
 
 

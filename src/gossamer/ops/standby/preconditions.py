@@ -15,7 +15,7 @@ from gossamer.ops.common.client import Refused, text_of, unless_denied
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import DataError, PrintLine, Scope
-from gossamer.ops.data.destination import InfoSnapshot, check_databases
+from gossamer.ops.data.destination import InfoSnapshot, select_databases
 from gossamer.ops.data.removed_keys import NOWHERE
 from gossamer.ops.data.router import NoDatabase
 from gossamer.ops.data.shards import data_shards
@@ -91,9 +91,9 @@ def unmet(reason: str) -> PairError:
 
 def check_target_databases(pair: Pair) -> None:
     try:
-        check_databases(pair.standby.router, Scope(), InfoSnapshot(pair.active.router).databases())
+        select_databases(pair.standby.router, Scope(), InfoSnapshot(pair.active.router).databases())
     except NoDatabase as error:
-        raise unmet(str(error).partition("; --db")[0]) from None
+        raise unmet(str(error)) from None
 
 
 def check_replication(site: Site, needs_primaries: bool = False, history: str = ANY_HISTORY) -> None:
@@ -149,7 +149,7 @@ def check_site(
     for address, result in nodes.items():
         if result.is_protected is None:
             if address in site.router.addresses:
-                raise DataError(f"{address}: {result.problem}")
+                raise DataError(f"{address}: {result.problem}", result.cause)
         elif result.problem:
             raise unmet(f"{address} {result.problem}")
     if print_line is not None:

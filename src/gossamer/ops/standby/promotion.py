@@ -31,6 +31,7 @@ from gossamer.ops.standby.pair import (
 from gossamer.ops.standby.preconditions import check_rejoin, check_site
 from gossamer.ops.standby.progress import StoredProgress
 from gossamer.ops.standby.records import ACTIVE, FORMER, STANDBY, SiteState
+from gossamer.ops.standby.remedies import Remedies, rejoin_command
 from gossamer.ops.standby.site import Site, Superseded, new_token
 from gossamer.ops.standby.status import INCONSISTENT, moment_text, repair_text, unreported_evictions
 
@@ -113,9 +114,8 @@ def consistency_warnings(progress: StoredProgress) -> list[str]:
 
 def promote_without_role(site: Site, print_line: PrintLine) -> Promoted:
     """It begins a new pair, because its generation in the earlier one is unknown."""
-    warning = (
-        f"the other site may accept writes until you run `gossamer standby rejoin {UNKNOWN_PEER} {site}`"
-    )
+    rejoin = Remedies(site).quoted(rejoin_command(UNKNOWN_PEER, site))
+    warning = f"the other site may accept writes until you run {rejoin}"
     print_line(f"warning: {warning}")
     check_change(f"make {site} an active site")
     site.claim(SiteState(new_token(), 2, ACTIVE, str(site), UNKNOWN_PEER, is_promoted=True))
@@ -196,7 +196,9 @@ def rejoin(old: Site, active: Site, directory: str, print_line: PrintLine) -> Re
         if ours.pair == state.pair and ours.role != FORMER:
             raise PairError(f"{old} has the newer data; name the site that is to become the standby first")
         if ours.role == ACTIVE and not state.is_promoted:  # a new standby has given it a new pair ID
-            raise undecided(f"{old} is active in another pair, and has a later generation than {active}")
+            raise undecided(
+                f"{old} is active in another pair, and has a later generation than {active}", old, active
+            )
     if ours is not None and ours.pair == state.pair:
         if (ours.role, ours.generation) == (STANDBY, state.generation) and old.has_live_owner():
             print_line(f"{old} follows {active} already")
@@ -209,7 +211,9 @@ def rejoin(old: Site, active: Site, directory: str, print_line: PrintLine) -> Re
     old.claim(former)
     for address, node in old.protection.protect(old.nodes()).items():
         if node.is_protected is None and address in old.router.addresses:
-            raise PairError(f"{address} may still accept writes ({node.problem}); run the same command again")
+            raise PairError(
+                f"{address} may still accept writes ({node.problem}); run the same command again", node.cause
+            )
         if node.is_protected is False:
             print_line(f"warning: {address} still accepts writes, which will be lost: {node.problem}")
     for line in disconnect_clients(old):

@@ -10,9 +10,9 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common import runtime
-from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.client import Connection, Refused, Unreachable, unless_denied
 from gossamer.ops.common.discovery import Connect
+from gossamer.ops.common.errors import TIMEOUTS
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.suppress import cleanup_on_error
@@ -54,10 +54,10 @@ class WriteProtection:
         # Decides by a node's role mark whether a step may run there.
         self.accepts_mark: Callable[[Address, str], bool] = lambda address, mark: True
 
-    def read(self, nodes: Sequence[Address]) -> dict[Address, str]:
-        """Renew `readings`. Returns the reason for each node that gave none."""
+    def read(self, nodes: Sequence[Address]) -> dict[Address, NodeProtection]:
+        """Renew `readings`. Returns the problem of each node that gave none."""
         results = self.on_each(nodes, lambda node, reading: NodeProtection(None))
-        return {address: each.problem for address, each in results.items() if each.problem}
+        return {address: each for address, each in results.items() if each.problem}
 
     def marks(self, nodes: Sequence[Address]) -> dict[Address, str]:
         """The role marks of those nodes that have answered, as of their last step."""
@@ -154,12 +154,12 @@ class WriteProtection:
             return self.run_step(address, step)
         except Refused as error:
             self.drop(address)
-            return NodeProtection(None, error.text)
+            return NodeProtection(None, error.text, cause=error.cause)
         except Unreachable as error:
             self.drop(address)
-            if was_open and TIMED_OUT not in error.reason:  # it may have restarted
+            if was_open and error.cause not in TIMEOUTS:  # it may have restarted
                 return self.on_node(address, step)
-            return NodeProtection(None, error.reason)
+            return NodeProtection(None, error.reason, cause=error.cause)
         except BaseException:
             self.drop(address)  # replies may be pending
             raise

@@ -144,6 +144,18 @@ class Report(Stored):
     losses: dict[str, str] = field(default_factory=dict)  # by kind: a line about data that the standby lacks
     needs_audit: bool = False  # applications could write to the standby since the sites were last compared
     complete_ms: int = 0  # only in the active site, by its clock
+    commands: list[list[str]] = field(
+        default_factory=list
+    )  # those in `problems`: the subcommand and its words
+    unprotected: list[str] = field(
+        default_factory=list
+    )  # the nodes that `warnings` name as unable to refuse writes
+
+    def excuses_writes(self, address: str) -> bool:
+        """Whether it warns that this node cannot refuse writes. Reports of release 0.7.0 say so only in words."""
+        return address in self.unprotected or any(
+            line.startswith(f"{address} cannot refuse") for line in self.warnings
+        )
 
 
 @dataclass

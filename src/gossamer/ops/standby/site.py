@@ -218,11 +218,10 @@ class Site:
         """Like `read`, but also asks every node for its role mark. Raises Unreachable if a primary gives none."""
         with self.lock:
             self.read()  # it waits for a failover
-            for address, problem in self.inspector.read(
-                self.nodes() if asks_all else self.live_nodes()
-            ).items():
+            nodes = self.nodes() if asks_all else self.live_nodes()
+            for address, node in self.inspector.read(nodes).items():
                 if address in self.router.addresses:
-                    raise Unreachable(address, problem)
+                    raise Unreachable(address, node.problem, cause=node.cause)
             return self.adopt_marks(self.inspector)
 
     def adopt_marks(self, protection: WriteProtection) -> SiteState | None:
@@ -529,7 +528,7 @@ class Site:
         for address, node in nodes.items():
             is_excused = node.is_protected is None and address not in self.router.addresses
             if node.is_protected is not is_protected and not is_excused:
-                raise DataError(f"{address} {failure}: {node.problem}")
+                raise DataError(f"{address} {failure}: {node.problem}", node.cause)
 
     def close(self) -> None:
         self.protection.close()

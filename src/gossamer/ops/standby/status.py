@@ -18,6 +18,13 @@ from gossamer.ops.standby.logins import outdated_copies
 from gossamer.ops.standby.progress import StoredProgress
 from gossamer.ops.standby.protection import NodeProtection, WriteProtection
 from gossamer.ops.standby.records import ACTIVE, ANCHOR, FORMER, STANDBY, record_key
+from gossamer.ops.standby.remedies import (
+    Remedies,
+    promote_command,
+    rejoin_command,
+    reported_problems,
+    status_printer,
+)
 from gossamer.ops.standby.site import STALLED_MS, Site
 
 MAX_LAG_S: Final = 10.0
@@ -98,9 +105,13 @@ def read_status(
         (str(site), state.peer) if state.role == ACTIVE else (state.peer, str(site))
     )
     report = site.anchor().report()
-    status.problems, status.warnings = list(report.problems), list(report.warnings)
+    printer = status_printer(site)
+    status.problems, status.warnings = reported_problems(report, printer), list(report.warnings)
     if state.role == FORMER or state.is_promoted:
-        hint = f"`gossamer standby rejoin {status.standby} {status.active}` makes the old site its standby"
+        rejoin = (
+            rejoin_command(state.peer, site) if state.role == ACTIVE else rejoin_command(site, state.peer)
+        )
+        hint = f"{printer.quoted(rejoin)} makes the old site its standby"
         status.state, status.standby = "promoted", None
         status.problems = [f"{status.active} was promoted, and has no standby; {hint}"]
     else:
@@ -172,13 +183,13 @@ def check_protection(site: Site, status: SiteStatus, nodes: dict[Address, NodePr
             lines.append(f"it is unknown whether {address} accepts writes: {node.problem}")
         elif status.role == ACTIVE and node.is_protected and status.state != "switching":
             remedy = (
-                f"`gossamer standby promote {site}` opens it"
+                f"{Remedies(site).quoted(promote_command(site))} opens it"
                 if status.state == "promoted"
                 else "`gossamer standby run` opens it unless the other site is active; if that is lost, use promote"
             )
             status.problems.append(f"{address} refuses writes; {remedy}")
         elif status.role != ACTIVE and not node.is_protected:
-            if not any(line.startswith(f"{address} cannot refuse") for line in status.warnings):
+            if not site.anchor().report().excuses_writes(str(address)):
                 reason = f": {node.problem}" if node.problem else ""
                 status.problems.append(f"{address} accepts applications' writes{reason}")
 

@@ -21,6 +21,7 @@ from gossamer.ops.backup.restore_source import BackupRestoreOptions
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.inquiries import info_of
@@ -54,6 +55,7 @@ from gossamer.ops.standby.pair import (
 from gossamer.ops.standby.preconditions import check_switchover
 from gossamer.ops.standby.progress import StoredProgress, layout_of
 from gossamer.ops.standby.records import ACTIVE, STANDBY, Saved, Sent, record_key
+from gossamer.ops.standby.remedies import Remedies
 from gossamer.ops.standby.site import Site, StandbyChanged, Superseded, new_token, primary_names
 from gossamer.ops.standby.upkeep import SHORT_OUTAGE_S, WriteRates, backlog_bytes
 
@@ -80,16 +82,15 @@ def checked_roles(first: Site, second: Site) -> tuple[Pair, bool]:
     """The roles, and whether an interrupted switchover has already taken effect. Raises PairError."""
     pair = roles_of(first, second)
     if not (pair.is_new() or pair.is_divided()) and pair.active.has_lost_records():
-        raise PairError(
-            f"{pair.active} was flushed or has lost its data; see `gossamer standby status {pair.standby}`"
-        )
+        status = Remedies(first, second).quoted(tool_command("standby status", pair.standby))
+        raise PairError(f"{pair.active} was flushed or has lost its data; see {status}")
     if pair.is_new():
         raise PairError(f"{first} and {second} are no pair yet; start `gossamer standby run` first")
     for site in (first, second):
         if (heartbeat := site.anchor().heartbeat()) and heartbeat.is_switching and site.has_live_owner():
             raise PairError("another switchover is running")
     if pair.is_divided():
-        raise PairError(pair.division_text())
+        raise PairError(pair.division_text(Remedies(first, second)))
     state = pair.active.known_state
     is_decided = state.role != ACTIVE or (not state.is_closing and pair.active.is_protected())
     return pair, is_decided
@@ -221,7 +222,7 @@ class Switchover:
             answers = site.protection.prepare(site.nodes())
             for address, node in answers.items():
                 if site is self.old and node.is_protected is False and node.problem:
-                    raise DataError(f"{address} cannot stop its writes: {node.problem}")
+                    raise DataError(f"{address} cannot stop its writes: {node.problem}", node.cause)
                 if node.is_protected is None:
                     self.print_line(
                         f"warning: `gossamer standby run` must change {address} later: {node.problem}"

@@ -17,7 +17,7 @@ from gossamer.ops.copy.copy_leftovers import index_names, library_names
 from gossamer.ops.data.dataset import DataError, key_text
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import Router
-from gossamer.ops.data.server_clock import warn_of_clocks
+from gossamer.ops.data.server_clock import clock_warnings
 from gossamer.ops.data.surplus import delete_keys
 from gossamer.ops.standby.audit import audit
 from gossamer.ops.standby.copying import StandbyCopy
@@ -222,9 +222,7 @@ class Upkeep:
         with self.active.new_router() as source, self.standby.new_router() as target:
             self.findings.set_warnings("logins", login_warnings(source, target))
             self.findings.set_warnings("definitions", surplus_warnings(source, target))
-            lines: list[str] = []
-            warn_of_clocks([*source.clocks(), *target.clocks()], lines.append)
-        self.findings.set_warnings("clocks", [line.removeprefix("warning: ") for line in lines])
+            self.findings.set_warnings("clocks", clock_warnings([*source.clocks(), *target.clocks()]))
 
     def report(self) -> None:
         """Tell the active site how far the standby is. The name of a connection carries that without a write."""

@@ -14,6 +14,7 @@ from typing import Final
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.dataset import DataError, PrintLine
@@ -94,7 +95,7 @@ class RoleWatch:
     def renew(self, address: Address, lease: Lease, reader: WriteProtection) -> bool:
         """Returns whether the lease goes on. Only an answer extends it: a firewall can refuse connections too."""
         began_s, is_new = runtime.monotonic(), lease.until_s == -math.inf
-        problem = reader.read([address]).get(address, "")
+        problem = reader.read([address]).get(address)
         if (mark := reader.marks([address]).get(address)) and (state := state_in(mark)).role == ACTIVE:
             self.active = state
             self.watch({})
@@ -103,6 +104,6 @@ class RoleWatch:
         may_restart = lease.is_primary and not is_new  # a replica may miss a promotion meanwhile
         if not (is_same_process or may_restart) or not (is_new or runtime.monotonic() < lease.until_s):
             return False
-        if not problem or problem.startswith("LOADING"):
+        if not problem or problem.cause is ErrorCause.LOADING:
             lease.until_s = began_s + LEASE_S
         return True

@@ -108,7 +108,8 @@ class ConfigApply(GroupTask):
 
     def build(self):
         self.build_group().primary().value("ACL", "SETUSER", "former", "on", ">secret")
-        (self.world.directory / "wanted.conf").write_text("lfu-log-factor 11\nuser app on >secret ~* +get\n")
+        lines = ["lfu-log-factor 11", "user app on >secret ~* +get", f"requirepass {self.world.password}"]
+        (self.world.directory / "wanted.conf").write_text("\n".join(lines) + "\n")
 
     def command(self):
         return f"config apply {self.everyone()} wanted.conf --yes --wait 10"

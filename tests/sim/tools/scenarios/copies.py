@@ -226,7 +226,7 @@ class Import(Copying):
 
     def command(self):
         source = self.source.primary() or self.source.servers[0]
-        return f"cluster import {self.target} --from {source} --yes {self.options}"
+        return f"cluster import {self.target} --from {source} --from-pass {self.world.password} --yes {self.options}"
 
     def unmet_goal(self):
         return f"the source has {count} keys" if (count := self.source.call("DBSIZE")) else ""

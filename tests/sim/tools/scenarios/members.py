@@ -1,6 +1,7 @@
 """The subcommands of `gossamer cluster` that add, remove, restart and configure nodes."""
 
 import re
+import shlex
 from contextlib import closing
 from unittest import mock
 
@@ -410,7 +411,10 @@ class Call(Job):
     members = shard = "a0 a1"
 
     def command(self):
-        return f"cluster call {self.a0} CONFIG REWRITE"
+        return f"cluster call {shlex.join(self.login())} {self.a0} CONFIG REWRITE"
+
+    def task_words(self):
+        return shlex.split(self.command())
 
     def difference(self):
         texts = [(server.directory / CONFIG_FILE).read_text() for server in self.cluster.servers]
