@@ -39,6 +39,8 @@ class Site:
         self.store = self.variables["STORE"]
         settings = {name: value for name, value in self.variables.items() if name.startswith("AWS_")}
         settings |= {"AWS_ENDPOINT_URL": f"http://{HOST}:9", "GOSSAMER_TARGETS": "targets.toml"}
+        world.require_password()
+        settings["REDISCLI_AUTH"] = world.password  # as in the guide's backup.env
         world.enter_context(mock.patch.dict(os.environ, settings))
         self.kept_keys = []  # the operator's copies, the current one last
         self.machine, self.monitor = self.new_machine(), self.new_machine()

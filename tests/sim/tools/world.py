@@ -27,7 +27,7 @@ from sim.tools.scheduler import Scheduler
 
 HOST = "127.0.0.1"
 CONFIG_FILE = "server.conf"
-PASSWORD_FILE = "password"
+PASSWORD, PASSWORD_FILE = "sweep-secret", "password"
 NOT_SENT = ErrorReply(b"NOTSENT the connection was refused")
 NO_REPLY = ErrorReply(b"NOREPLY the request may have been executed")
 IN_MEMORY = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
@@ -172,7 +172,7 @@ class World(ExitStack):
 
     def require_password(self):
         """Call it before the first server is configured. The tools find the password in PASSWORD_FILE."""
-        self.password = "sweep-secret"
+        self.password = PASSWORD
         (self.directory / PASSWORD_FILE).write_text(self.password)
 
     def auth_words(self):

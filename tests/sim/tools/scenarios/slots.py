@@ -24,7 +24,7 @@ from sim.tools.histories import Case
 from sim.tools.model import ACKNOWLEDGED, Model, Write
 from sim.tools.mutants import Mutant
 from sim.tools.systems import QUORUM, Cluster, keys_in, own_row
-from sim.tools.world import HOST
+from sim.tools.world import HOST, PASSWORD
 
 # Until the move resumes, the successor of a Redis source does not know of it, and answers for the moved keys itself.
 HIDDEN = [reports.HIDDEN_KEYS]
@@ -160,7 +160,7 @@ class ReshardAsValkey(ReshardByKey):
     compat = "valkey:9.1"
     repeats, databases = 1, 2
     hides_keys = False
-    settings = {"user": "default on nopass ~* &* +@all -cluster|shards"}
+    settings = {"user": f"default on >{PASSWORD} ~* &* +@all -cluster|shards"}
 
 
 class ReshardWithQuorum(ReshardByKey):

@@ -18,7 +18,7 @@ from sim.tools.mutants import Mutant
 from sim.tools.scenario import Scenario
 from sim.tools.sites import Applications, accepts_writes, name_of
 from sim.tools.systems import Cluster, Group, Replicated, Sentinels
-from sim.tools.world import HOST
+from sim.tools.world import HOST, PASSWORD_FILE
 from support.tools.operator import shell_words
 
 KEY_FAULTS = ("flush", "evict", "fill", "go-back", "forget", "away")
@@ -286,6 +286,8 @@ class Sites(Scenario):
                     return []
             chosen = self.applications.chosen
             advice = [re.findall(r"`(gossamer standby (?:promote|rejoin) [^`]+)`", line) for line in problems]
+            # Both sites report a problem. One that has no role mark gives no login for the other's address.
+            advice.sort(key=lambda lines: not all(PASSWORD_FILE in line for line in lines))
             lines = next((each for each in advice if each and each in earlier), [])
             earlier = [] if lines else advice
             known = {"SITE": name_of(chosen), "OTHER": name_of(self.applications.other(chosen))}
