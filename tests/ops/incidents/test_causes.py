@@ -7,7 +7,6 @@ import time
 
 import pytest
 
-from gossamer.ops.diagnosis.rules.limit_risks import with_user_state
 from gossamer.ops.doctor.collection import Collection
 from gossamer.ops.doctor.examination import examine
 from gossamer.ops.sampling import local_host
@@ -15,7 +14,7 @@ from gossamer.ops.sampling.key_survey import Prefix
 from gossamer.ops.sampling.local_host import HostFacts, LogLine
 from gossamer.ops.sampling.samples import REPLICA
 from gossamer.ops.screens.readings import Readings
-from support.tools.made_fields import FULL, alerts, calls, denied, examined, reading_of, settings, surveyed
+from support.tools.made_fields import FULL, alerts, calls, denied, examined, settings, surveyed
 from support.tools.made_samples import START, down, node, sample
 
 OVERFLOWS = "client_output_buffer_limit_disconnections"
@@ -25,7 +24,7 @@ CLOSED = "Client id=5 addr=10.0.0.7:9 flags=P omem=200 cmd=subscribe closed for 
 
 def logged(fields, *lines, age_s=1, fault=""):
     facts = HostFacts([LogLine(START - age_s, each) for each in lines], fault)
-    (alert,) = examined(fields, hosts={"a:1": facts}).incidents or [None]
+    (alert,) = examined(fields, hosts={"a:1": facts}, is_collected=True).incidents or [None]
     return alert
 
 
@@ -152,8 +151,8 @@ def test_a_snapshot_in_a_file_of_attackers():
 
 @pytest.mark.parametrize(("rules", "severity"), [("&x", "notice"), ("&y", "warning")])
 def test_a_granted_right_is_not_asked_for_again(rules, severity):
-    reading = reading_of({name: text.replace("auth", "publish") for name, text in denied("channel").items()})
-    alert = with_user_state(reading.alerts[0], reading.sample, {"a:1": [f"user web on {rules} +@all"]})
+    fields = {name: text.replace("auth", "publish") for name, text in denied("channel").items()}
+    [alert] = examined(fields, users={"a:1": [f"user web on {rules} +@all"]}).incidents
     assert alert.severity == severity and bool(alert.steps) == (severity == "warning")
 
 

@@ -123,7 +123,7 @@ def consumers_never_acknowledge(scene):
     read_events(scene, 200)
     return scene.incident(
         lambda: read_events(scene, 1) and scene.do("XPENDING", "events", "billing")[0] > 100,
-        "consumer-group", "billing", "events", "no XACK", by_hand=("send-xack", lambda: acknowledge(scene)),
+        "consumer-group", "billing", "events", "no XACK", by_hand=("acknowledge-entries", lambda: acknowledge(scene)),
     )  # fmt: skip
 
 
@@ -155,7 +155,7 @@ def one_entry_always_fails(scene):
         lambda: claim(scene),
         "consumer-group",
         "again and again",
-        by_hand=("send-xack", lambda: acknowledge(scene)),
+        by_hand=("acknowledge-entries", lambda: acknowledge(scene)),
     )
 
 
@@ -179,7 +179,7 @@ def a_job_kills_the_connections(scene):
         with scene.server.client() as client:
             return is_on and job.call("CLIENT", "KILL", "ID", client.call("CLIENT", "ID").plain()).plain()
 
-    return scene.incident(is_hurt, "killed-clients", "CLIENT KILL", by_hand=("Stop the client", is_on.clear))
+    return scene.incident(is_hurt, "killed-clients", "CLIENT KILL", by_hand=("stop-client", is_on.clear))
 
 
 @INCIDENTS.on(REDIS, VALKEY)
@@ -249,7 +249,7 @@ def patterns_are_never_unsubscribed(scene):
 # -- requests that a client has to change -------------------------------------------------------------------
 
 
-def add_mistake(name, wrong, cause, advice, right, *products, before=()):
+def add_mistake(name, wrong, cause, right, *products, before=()):
     def case(scene):
         requests = [right, wrong]
         for request in before:
@@ -258,31 +258,23 @@ def add_mistake(name, wrong, cause, advice, right, *products, before=()):
             lambda: scene.app.call(*requests[-1].split()).is_error,
             "errors",
             cause,
-            by_hand=(advice, requests.pop),
+            by_hand=("fix-client", requests.pop),
         )
 
     case.__name__ = name
     INCIDENTS.on(*products)(case)
 
 
-add_mistake("a_database_is_out_of_range", "SELECT 16", "databases is 16", "below 16", "SELECT 15")
-add_mistake("a_ttl_is_zero", "SETEX k 0 v", "not a positive", "round its TTLs", "SETEX k 600 v")
-add_mistake("a_list_of_keys_is_empty", "MGET", "number of arguments", "Correct the client", "MGET k")
-add_mistake(
-    "a_setting_is_protected", "CONFIG SET dbfilename a", "enable-protected", "stop the client", "PING"
-)
-add_mistake("modules_are_disabled", "MODULE LOAD a", "enable-module-command is no", "Stop the client", "PING")
-add_mistake("a_client_expects_a_cluster", "CLUSTER SLOTS", "cluster-enabled no", "cluster mode off", "GET k")
-add_mistake("a_group_lacks_its_stream", "XGROUP CREATE s g $", "stream does not exist", "MKSTREAM", "PING")
-add_mistake(
-    "a_module_is_absent", "JSON.GET k", "without the modules for JSON", "change the client", "GET k", REDIS
-)
-add_mistake(
-    "a_string_is_no_hyperloglog", "PFCOUNT k", "PFCOUNT", "its own name", "PFCOUNT h", before=["SET k v"]
-)
-add_mistake(
-    "a_subscriber_sends_commands", "GET k", "has subscribed", "of its own", "PING", before=["SUBSCRIBE a"]
-)
+add_mistake("a_database_is_out_of_range", "SELECT 16", "databases is 16", "SELECT 15")
+add_mistake("a_ttl_is_zero", "SETEX k 0 v", "not a positive", "SETEX k 600 v")
+add_mistake("a_list_of_keys_is_empty", "MGET", "number of arguments", "MGET k")
+add_mistake("a_setting_is_protected", "CONFIG SET dbfilename a", "enable-protected", "PING")
+add_mistake("modules_are_disabled", "MODULE LOAD a", "enable-module-command is no", "PING")
+add_mistake("a_client_expects_a_cluster", "CLUSTER SLOTS", "cluster-enabled no", "GET k")
+add_mistake("a_group_lacks_its_stream", "XGROUP CREATE s g $", "stream does not exist", "PING")
+add_mistake("a_module_is_absent", "JSON.GET k", "without the modules for JSON", "GET k", REDIS)
+add_mistake("a_string_is_no_hyperloglog", "PFCOUNT k", "PFCOUNT", "PFCOUNT h", before=["SET k v"])
+add_mistake("a_subscriber_sends_commands", "GET k", "has subscribed", "PING", before=["SUBSCRIBE a"])
 
 
 @pytest.mark.sample(12)

@@ -1,13 +1,25 @@
 """The rules for limits, counts and changed settings, on made-up samples."""
 
+import json
+
 import pytest
 
 from gossamer.ops.diagnosis.rules.costly_counts import COSTS
-from gossamer.ops.diagnosis.rules.limit_risks import with_user_state
 from gossamer.ops.doctor.collection import Collection
 from gossamer.ops.doctor.examination import examine
 from gossamer.ops.sampling.key_survey import Group, Key, prefixes_in
-from support.tools.made_fields import FULL, MB, alerts, calls, denied, failing, reading_of, settings, surveyed
+from support.tools.made_fields import (
+    FULL,
+    MB,
+    alerts,
+    calls,
+    denied,
+    examined,
+    failing,
+    reading_of,
+    settings,
+    surveyed,
+)
 from support.tools.made_samples import START
 
 
@@ -79,6 +91,24 @@ def test_the_cause_is_named(fields, peer, named):
     )
 
 
+@pytest.mark.parametrize(
+    ("fields", "advice"),
+    [
+        (failing("select") | settings({"databases": 16}), "below 16"),
+        (failing("setex"), "round its TTLs"),
+        (failing("config|set"), "server's file"),
+        (failing("module|load") | settings({"enable-module-command": "no"}), "Stop the client"),
+        (failing("cluster|slots"), "cluster mode off"),
+        (failing("xgroup|create"), "MKSTREAM"),
+        (failing("lpush", "WRONGTYPE"), "its own name"),
+        (failing("evalsha", "NOSCRIPT"), "loads its scripts"),
+        (failing("eval", "QUOTA"), "Correct the client"),
+    ],
+)
+def test_an_error_gets_its_own_advice(fields, advice):
+    assert advice in alerts({}, fields)["errors"].remedy()
+
+
 QUEUE = surveyed(keys=[Key(0, "celery", "list", MB, False, 5000)])
 CACHE = {"used_memory": MB, "maxmemory": MB, "maxmemory_policy": "allkeys-lru", "db0": "keys=9"}
 COUNTERS = ("keyspace_hits", "keyspace_misses", "evicted_keys", "expired_keys", "rdb_changes_since_last_save")
@@ -133,10 +163,37 @@ def test_a_limit_is_a_risk(fields, kind):
 
 
 def test_a_denied_user_is_compared_with_that_of_another_server():
-    reading = reading_of(denied("auth"), peer={"hz": 10})
     users = {"a:1": ["user web off #1"], "b:1": ["user web on #1"]}
-    why = with_user_state(reading.alerts[0], reading.sample, users).why
+    why = examined(denied("auth"), peer={"hz": 10}, users=users).incidents[0].why
     assert why.startswith("The user is off") and "b:1 defines this user differently" in why
+
+
+def test_the_clients_password_is_a_variable_in_the_command():
+    assert 'web on ">${CLIENT_PASSWORD:?}"' in alerts(denied("auth"))["denied-logins"].remedy()
+
+
+def denied_command(command):
+    return {
+        "probe_acl_log": json.dumps([["command", command, "web", True, command, "c:9", 4, START - 5, START]])
+    }
+
+
+@pytest.mark.parametrize(
+    ("role", "fields", "kinds"),
+    [
+        ("standby", denied_command("set") | failing("set", "NOPERM"), ["standby-writes"]),
+        ("former", failing("set", "STANDBY"), ["standby-writes"]),
+        ("standby", denied_command("set") | failing("incr", "STANDBY"), ["standby-writes"]),
+        ("standby", denied_command("get"), ["denied-commands"]),
+        ("standby", failing("get", "WRONGTYPE"), ["errors"]),
+        ("active", denied_command("set"), ["denied-commands"]),
+    ],
+)
+def test_only_a_refused_write_is_intended_on_a_standby_site(role, fields, kinds):
+    site = {"probe_standby": json.dumps({"role": role, "active": "paris:1", "problems": []})}
+    found = examined(site, site | fields).incidents
+    assert [each.kind for each in found] == kinds
+    assert ("paris:1" in found[0].remedy()) == (kinds == ["standby-writes"])
 
 
 def test_one_large_key_is_not_extrapolated():

@@ -206,7 +206,7 @@ def bursts_of_connections_exceed_maxclients(scene):
         "rejected",
         "maxclients is 30",
         "leaky",
-        by_hand=("restart the client", lambda: [each.close() for each in leaked]),
+        by_hand=("restart-client", lambda: [each.close() for each in leaked]),
     )
 
 
@@ -235,7 +235,7 @@ def a_client_does_not_read_its_replies(scene):
     is_hurt = stop_reading(scene, lambda: stuck.send("LRANGE", "rows", 0, -1))
     wait_for_idle(scene, b"exporter")
     return scene.incident(
-        is_hurt, "client-buffers", "LRANGE from", "exporter", by_hand=("Make it read", stuck.close)
+        is_hurt, "client-buffers", "LRANGE from", "exporter", by_hand=("fix-client", stuck.close)
     )
 
 
@@ -248,7 +248,7 @@ def a_subscriber_does_not_keep_up(scene):
     is_hurt = stop_reading(scene, lambda: scene.admin.pipeline([["PUBLISH", "news", b"x" * 10_000]] * 100))
     wait_for_idle(scene, b"feed")
     return scene.incident(
-        is_hurt, "client-buffers", "subscriber", "feed", by_hand=("Make it read", stuck.close)
+        is_hurt, "client-buffers", "subscriber", "feed", by_hand=("fix-client", stuck.close)
     )
 
 
@@ -258,9 +258,7 @@ def a_transaction_is_never_executed(scene):
     stuck.call("MULTI")
     is_hurt = stop_reading(scene, lambda: stuck.call("SET", "row", LARGE))
     wait_for_idle(scene, b"importer")
-    return scene.incident(
-        is_hurt, "client-buffers", "MULTI", "importer", by_hand=("smaller batches", stuck.close)
-    )
+    return scene.incident(is_hurt, "client-buffers", "MULTI", "importer", by_hand=("fix-client", stuck.close))
 
 
 @INCIDENTS.on()
@@ -323,7 +321,7 @@ def clients_have_the_old_password(scene):
     passwords = ["new", "old"]
     return scene.incident(
         lambda: scene.gets("WRONGPASS", "AUTH", "orders", passwords[-1]), "denied-logins", "The password is wrong:",
-        "user orders from 127.0.0.1", values={">PASSWORD": ">old"}, by_hand=("the current user", passwords.pop),
+        "user orders from 127.0.0.1", values={"CLIENT_PASSWORD": "old"}, by_hand=("fix-client-login", passwords.pop),
     )  # fmt: skip
 
 
@@ -332,19 +330,21 @@ def a_restart_has_lost_a_user(scene):
     users = ["default", "orders"]
     return scene.incident(
         lambda: scene.gets("WRONGPASS", "AUTH", users[-1], "secret"), "denied-logins", "does not exist", "orders",
-        by_hand={"create it, and add it": lambda: add_user(scene, "~*", "+@all"), "the current user": users.pop},
+        by_hand={"create-user": lambda: add_user(scene, "~*", "+@all"), "fix-client-login": users.pop},
     )  # fmt: skip
 
 
 @INCIDENTS.on()
 def the_server_has_lost_its_password(scene):
+    passwords = ["secret"]
+
     def restore():
         scene.set(requirepass="secret")
         scene.arguments += ["--pass", "secret"]
 
     return scene.incident(
-        lambda: scene.gets("ERR", "AUTH", "secret"), "denied-logins", "the server has none", "shop",
-        by_hand=("Set requirepass", restore),
+        lambda: bool(passwords) and scene.gets("ERR", "AUTH", *passwords), "denied-logins", "the server has none",
+        "shop", by_hand={"set-password": restore, "remove-client-password": passwords.clear},
     )  # fmt: skip
 
 
@@ -356,7 +356,7 @@ def a_client_has_no_password(scene):
     scene.app = scene.client()
     return scene.incident(
         lambda: scene.gets("NOAUTH", "GET", "k"), "errors", "NOAUTH", "GET from 127.0.0.1",
-        by_hand=("the password", lambda: scene.app.call("AUTH", "secret")),
+        by_hand=("fix-client-login", lambda: scene.app.call("AUTH", "secret")),
     )  # fmt: skip
 
 
@@ -392,7 +392,7 @@ def two_programs_use_one_key(scene):
     scene.do("SET", "jobs", 1)
     return scene.incident(
         lambda: scene.gets("WRONGTYPE", "LPUSH", "jobs", 1), "errors", "WRONGTYPE", "LPUSH from", "shop",
-        by_hand=("its own name", lambda: scene.do("RENAME", "jobs", "job-count")),
+        by_hand=("fix-client", lambda: scene.do("RENAME", "jobs", "job-count")),
     )  # fmt: skip
 
 
@@ -404,7 +404,7 @@ def a_client_does_not_load_its_script_again(scene):
     return scene.incident(
         lambda: scene.gets("NOSCRIPT", "EVALSHA", digest, 0), "errors", "NOSCRIPT", "EVALSHA from", "shop",
         "has sent SCRIPT FLUSH",
-        by_hand=("loads its scripts", lambda: scene.do("SCRIPT", "LOAD", "return 1")),
+        by_hand=dict.fromkeys(("restart-client", "fix-client"), lambda: scene.do("SCRIPT", "LOAD", "return 1")),
     )  # fmt: skip
 
 
@@ -414,7 +414,7 @@ def a_consumer_group_is_gone(scene):
     return scene.incident(
         lambda: scene.gets("NOGROUP", "XREADGROUP", "GROUP", "g", "c", "STREAMS", "events", ">"),
         "errors", "NOGROUP", "XREADGROUP from", "shop",
-        by_hand=("XGROUP CREATE", lambda: scene.do("XGROUP", "CREATE", "events", "g", "$", "MKSTREAM")),
+        by_hand=("create-consumer-group", lambda: scene.do("XGROUP", "CREATE", "events", "g", "$", "MKSTREAM")),
     )  # fmt: skip
 
 
@@ -423,7 +423,7 @@ def a_counter_holds_text(scene):
     scene.do("SET", "visits", "null")
     return scene.incident(
         lambda: scene.gets("ERR", "INCR", "visits"), "errors", "ERR", "INCR from", "shop",
-        by_hand=("the key's value", lambda: scene.do("SET", "visits", 0)),
+        by_hand=("fix-client", lambda: scene.do("SET", "visits", 0)),
     )  # fmt: skip
 
 
@@ -432,7 +432,7 @@ def a_script_returns_an_error_of_its_own(scene):
     is_on, correct = switch()
     return scene.incident(
         lambda: scene.gets("QUOTA", "EVAL", "return redis.error_reply('QUOTA used up')" if is_on else "return 1", 0),
-        "errors", "QUOTA", "EVAL from", "shop", by_hand=("client's log", correct),
+        "errors", "QUOTA", "EVAL from", "shop", by_hand=("fix-client", correct),
     )  # fmt: skip
 
 
@@ -441,7 +441,7 @@ def a_module_is_missing(scene):
     is_on, correct = switch()
     return scene.incident(
         lambda: scene.gets("ERR", "GRAPH.QUERY" if is_on else "GET", "g"), "errors", "unknown command",
-        by_hand=("change the client", correct),
+        by_hand=("fix-client", correct),
     )  # fmt: skip
 
 
@@ -510,7 +510,7 @@ def each_request_opens_a_connection(scene):
             scene.number("total_connections_received") - before >= 25
         )  # each request has waited for a handshake
 
-    return scene.incident(is_hurt, "connection-churn", "HGET", by_hand=("connection pool", use_pool))
+    return scene.incident(is_hurt, "connection-churn", "HGET", by_hand=("use-pool", use_pool))
 
 
 @INCIDENTS.each

@@ -38,14 +38,7 @@ def became(*values: str) -> IsWorse:
 
 # By kind. Only a change for the worse counts, so that no repair is ever undone.
 CAUSES: Final[Mapping[str, Mapping[str, IsWorse]]] = {
-    "rejected": {"maxclients": is_lowered},
-    "connections": {"maxclients": is_lowered},
-    "idle-timeout": {"timeout": is_lowered},
-    "output-limit": {"client-output-buffer-limit": is_lowered},
-    "query-limit": {"client-query-buffer-limit": is_lowered},
-    "evicted-clients": {"maxmemory-clients": is_lowered},
     "min-replicas": {"min-replicas-to-write": is_raised, "min-replicas-max-lag": is_lowered},
-    "notifications-off": {"notify-keyspace-events": is_shortened},
 }
 LOSSES: Final = {
     "appendfsync": "the latest writes if the host crashes",

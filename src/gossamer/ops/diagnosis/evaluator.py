@@ -17,7 +17,6 @@ from gossamer.ops.diagnosis.finding import NOTICE, SEVERITIES, Finding, Place
 from gossamer.ops.diagnosis.recovery.planner import with_recovery
 from gossamer.ops.diagnosis.registry import RULES
 from gossamer.ops.diagnosis.rule import Rule, SampleRule, ServerRule, SystemRule
-from gossamer.ops.diagnosis.rules.sites import with_sites
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import SAVE, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow
@@ -36,7 +35,6 @@ class Evaluator:
         """What is wrong now, the most severe first, but causes before their consequences."""
         self.window.add(sample)
         findings = without_disproved(self.run(rule for rule in RULES if not rule.is_risk))
-        findings = with_sites(findings, sample)  # TRANSITIONAL
         findings = [self.dated(finding) for finding in findings]
         findings = [with_changed_settings(finding, self.window) for finding in findings]
         findings = with_recovery(findings, sample)

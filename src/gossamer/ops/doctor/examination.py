@@ -16,10 +16,10 @@ from gossamer.ops.common.session import Session, stop_on
 from gossamer.ops.common.targets import Target
 from gossamer.ops.diagnosis.acl_users import ListedRights
 from gossamer.ops.diagnosis.evaluator import Evaluator
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, SEVERITIES, Finding
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, Finding
 from gossamer.ops.diagnosis.plan import Plan, plans_of
 from gossamer.ops.diagnosis.rules.availability import refuses_everyone
-from gossamer.ops.doctor.amendments import amended, legacy_risks
+from gossamer.ops.doctor.amendments import amended
 from gossamer.ops.doctor.collection import Collection, collect_evidence
 from gossamer.ops.doctor.gaps import Gap, gaps
 from gossamer.ops.doctor.output import (
@@ -167,8 +167,7 @@ def examine(collection: Collection, ignored: Container[str] = ()) -> Examination
     evaluator.window.findings = amended(incidents, evaluator.window)  # TRANSITIONAL
     incidents = list(evaluator.window.findings)  # TRANSITIONAL
     unchecked = gaps(evaluator.window)
-    risks = legacy_risks(evaluator.window)  # TRANSITIONAL
-    risks = sorted([*risks, *evaluator.risks()], key=lambda each: SEVERITIES.index(each.severity))
+    risks = evaluator.risks()
     return Examination(
         collection.samples[-1],
         [finding for finding in incidents if finding.kind not in ignored],

@@ -18,7 +18,7 @@ from gossamer.ops.diagnosis.past_losses import FLUSHED
 from gossamer.ops.diagnosis.rules.clients import POOL_TIMEOUT_S
 from gossamer.ops.diagnosis.rules.errors import EXPECTED, NORMAL_ERRORS, SHARED
 from gossamer.ops.diagnosis.rules.key_use import has_group_symptom, has_queue_symptom
-from gossamer.ops.diagnosis.rules.limit_risks import tls_demands
+from gossamer.ops.diagnosis.rules.logged_causes import tls_demands
 from gossamer.ops.diagnosis.rules.server_risks import CHECKED_FIELDS
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.waits import STALL_US
@@ -109,7 +109,10 @@ def uncounted_limits(node: NodeSample) -> Iterator[Unchecked]:
     if limits := [f"{name} {settings[name]}" for name in applies if applies[name] and name in settings]:
         yield f"connections that fail at {printable(', '.join(limits))}", "the server does not count them"
     if settings.number("tls-port"):
-        yield "which clients fail the TLS handshake", f"only the server's log tells; {tls_demands(node)}"
+        yield (
+            "which clients fail the TLS handshake",
+            f"only the server's log tells; {printable(tls_demands(node))}",
+        )
 
 
 def undated_counters(node: NodeSample, window: Window) -> Iterator[Unchecked]:

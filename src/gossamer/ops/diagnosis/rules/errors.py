@@ -1,4 +1,4 @@
-"""The general rule: every kind of error that clients get, unless another alert explains it or it is normal.
+"""The general rule: every kind of error that clients get, unless another finding explains it or it is normal.
 
 A server counts errors by code and failures by command, but not the pairs. So the rule takes the failures of the
 application's commands, subtracts those of the explained codes, and reports the other codes as far as failures remain.
@@ -7,15 +7,20 @@ application's commands, subtracts those of the explained codes, and reports the 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.diagnosis.error_causes import cause_of, nameless_cause
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
+from gossamer.ops.diagnosis.error_causes import Cause, cause_of, nameless_cause
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import sample_rule
+from gossamer.ops.diagnosis.rules.sites import (
+    STANDBY_WRITES,
+    WRITE_REFUSALS,
+    refuses_writes_as_standby,
+    standby_writes_finding,
+)
 from gossamer.ops.diagnosis.server_view import NAMED, Server, of_application
-from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.client_list import UNKNOWN_COMMAND
 from gossamer.ops.sampling.samples import SENTINEL
@@ -47,6 +52,7 @@ NEEDED: Final = frozenset(
 EXPECTED: Final = frozenset(
     ("BUSYGROUP", "NOPROTO", "NOTBUSY", "UNBLOCKED", "WRONGPASS", "WRONGGROUP", "ERRORSTATS_DISABLED")
 )
+NORMAL_ERRORS: Final = ("MOVED", "ASK", "REDIRECT")  # only the rules for clusters and replicas judge these
 SHARED: Final = ("NOAUTH", "NOPERM", "ERR")  # monitors and handshakes get these too
 # With these codes a command is refused before it runs.
 REFUSALS: Final = frozenset(
@@ -61,35 +67,49 @@ def unexplained_errors(server: Server, explained: Collection[str]) -> Iterator[F
     codes, unknown = application_errors(server, explained), unknown_commands(server)
     if not codes and not unknown:
         return
-    whys, commands = [], Counter[str]()
-    steps: list[Step] = []
+    causes, culprits = error_causes(server, codes, unknown)
+    named = list(dict.fromkeys([*codes, "ERR"] if unknown else codes))[:NAMED]
+    if len(named) == 1 and named[0] in WRITE_REFUSALS and refuses_writes_as_standby(server):
+        if not server.window.has_finding(STANDBY_WRITES, Place.of(server.node)):
+            yield standby_writes_finding(server, culprits)
+        return
+    yield server.finding(
+        WARNING if sum(codes.values()) + unknown >= REPEATED else NOTICE,
+        ERRORS,
+        f"Commands fail with {', '.join(named)}",
+        " ".join(cause.text for cause in causes),
+        [step for cause in causes for step in cause.steps],
+        who=culprits,
+        variant=" ".join(named),
+    )
+
+
+def error_causes(server: Server, codes: Mapping[str, int], unknown: int) -> tuple[list[Cause], str]:
+    """Explain the most frequent codes and the unknown commands, and say who gets these errors."""
+    causes, commands = [], Counter[str]()
     for code, count in list(codes.items())[:NAMED]:
         failing = commands_with(server, code)
-        # A script fails with the command that it has called.
-        command = min(
-            failing, key=lambda name: (-failing[name], name.startswith(("eval", "fcall"))), default=""
+        text, steps = cause_of(server, code, most_failing(failing))
+        causes.append(
+            Cause(f"{number_of(count, 'command')} got {code} {server.span}. {text}".rstrip(), steps)
         )
-        cause = cause_of(server, code, command)
-        whys.append(f"{number_of(count, 'command')} got {code} {server.span}. {cause.text}".rstrip())
-        steps += cause.steps
         commands |= failing
-    who = [server.senders(name for name, _ in commands.most_common())]
+    culprits = [server.senders(name for name, _ in commands.most_common())]
     if unknown:
-        cause = nameless_cause(server, unknown)
-        whys.append(
-            f"{number_of(unknown, 'request was', 'requests were')} refused {server.span}. {cause.text}"
-        )
-        steps += cause.steps
-        labels = " and ".join(server.clients.senders.get(UNKNOWN_COMMAND, ()))
-        who.append(labels and f"an unknown command from {labels}")
-    named = ", ".join(list(dict.fromkeys([*codes, "ERR"] if unknown else codes))[:NAMED])
-    yield server.finding(
-        WARNING if sum(codes.values()) + unknown >= REPEATED else NOTICE, ERRORS, f"Commands fail with {named}",
-        " ".join(whys), steps, who="; ".join(filter(None, who)),
-    )  # fmt: skip
+        text, steps = nameless_cause(server, unknown)
+        requests = number_of(unknown, "request was", "requests were")
+        causes.append(Cause(f"{requests} refused {server.span}. {text}", steps))
+        if labels := server.clients.senders.get(UNKNOWN_COMMAND):
+            culprits.append(f"an unknown command from {' and '.join(labels)}")
+    return causes, "; ".join(filter(None, culprits))
 
 
-def tried(server: Server, code: str) -> Counter[str]:
+def most_failing(failures: Counter[str]) -> str:
+    """The command with most failures. A script fails with the command that it has called, so it loses a tie."""
+    return min(failures, key=lambda name: (-failures[name], name.startswith(("eval", "fcall"))), default="")
+
+
+def probe_failures(server: Server, code: str) -> Counter[str]:
     """The failures with this code that are the expected answers to known probes, by command."""
     found, left = Counter[str](), server.errors.get(code, 0) if code else sum(server.errors.values())
     probes = TRIED.get(code, "").split()
@@ -104,7 +124,7 @@ def tried(server: Server, code: str) -> Counter[str]:
 
 
 def real_rejections(server: Server) -> Counter[str]:
-    """The rules for ACL LOG and for handshakes judge the other commands."""
+    """The application's commands that were refused before they ran. Other rules judge handshakes and monitors."""
     found = Counter(of_application(server.rejected))
     found.update(
         {name: count for name, count in server.rejected.items() if name in NEEDED and name not in HANDSHAKE}
@@ -114,6 +134,7 @@ def real_rejections(server: Server) -> Counter[str]:
 
 
 def real_failures(server: Server) -> Counter[str]:
+    """The application's commands that failed while they ran, without the probes of libraries."""
     found = Counter(of_application(server.failed))
     found |= Counter({name: count for name, count in server.failed.items() if name in NEEDED})
     asked = Counter({name: count for name, count in server.failed.items() if name in CLUSTER_PROBES})
@@ -124,21 +145,13 @@ def real_failures(server: Server) -> Counter[str]:
     if not server.node.info.get("config_file"):
         found -= Counter({"config|rewrite": server.successes("slaveof") + server.successes("replicaof")})
     for code in TRIED:
-        found -= tried(server, code)
+        found -= probe_failures(server, code)
     return found
 
 
 def application_errors(server: Server, explained: Collection[str]) -> dict[str, int]:
-    errors = {
-        code: count - tried(server, code).total()
-        for code, count in server.errors.items()
-        if code not in EXPECTED
-    }
-    failures = real_rejections(server).total() + real_failures(server).total()
-    if not counts_failures(server):
-        failures = sum(count for code, count in errors.items() if code not in SHARED)
-    if "errorstat_ERRORSTATS_DISABLED" in server.node.info:
-        errors = {"uncounted codes": failures}  # scripts have made up too many
+    """Count the errors that hurt the application and have no explanation, by code, the most frequent first."""
+    errors, failures = suspect_errors(server)
     found = {}
     for code in sorted(errors, key=lambda code: (code not in explained, code in SHARED, code == "ERR")):
         count = min(errors[code], failures)
@@ -150,6 +163,21 @@ def application_errors(server: Server, explained: Collection[str]) -> dict[str, 
     if len(errors) > 1:
         found.pop("EXECABORT", None)  # it follows from another error
     return dict(sorted(found.items(), key=lambda item: -item[1]))
+
+
+def suspect_errors(server: Server) -> tuple[dict[str, int], int]:
+    """The errors that are not expected, by code, and how many of them the application's commands can have got."""
+    errors = {
+        code: count - probe_failures(server, code).total()
+        for code, count in server.errors.items()
+        if code not in EXPECTED
+    }
+    failures = real_rejections(server).total() + real_failures(server).total()
+    if not counts_failures(server):
+        failures = sum(count for code, count in errors.items() if code not in SHARED)
+    if "errorstat_ERRORSTATS_DISABLED" in server.node.info:
+        errors = {"uncounted codes": failures}  # scripts have made up too many
+    return errors, failures
 
 
 def refused_handshakes(server: Server) -> int:
@@ -199,12 +227,10 @@ def unknown_commands(server: Server) -> int:
     elif not is_named:
         nameless -= HANDSHAKE_ERRORS * int(server.growth("total_connections_received"))
     is_lasting = len({each.fields.get("errorstat_ERR") for each in server.answers}) > REPEATED
-    least = REPEATED if is_named else UNKNOWN_COMMANDS // 2 if is_lasting else UNKNOWN_COMMANDS
+    least = UNKNOWN_COMMANDS // 2 if is_lasting else UNKNOWN_COMMANDS
+    if is_named:
+        least = REPEATED
     return nameless if nameless >= least else 0
-
-
-# Only the rules for clusters and replicas judge these codes.
-NORMAL_ERRORS: Final = ("MOVED", "ASK", "REDIRECT")
 
 
 class ExplainedErrors:
@@ -225,7 +251,7 @@ class ExplainedErrors:
 
 @sample_rule(rank=1000)
 def other_errors(window: Window) -> Iterator[Finding]:
-    """Reports the errors that are neither normal nor explained by another finding in their system."""
+    """Report the errors that are neither normal nor explained by another finding in their system."""
     explained = window.memory(ExplainedErrors)
     explained.update(window)
     for node in window.latest.nodes:

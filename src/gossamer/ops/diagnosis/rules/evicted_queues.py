@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.key_counts import FEW_KEYS, WAITS_FOR_JOBS, evicts_any_key, successes
 from gossamer.ops.diagnosis.past_losses import FALLEN, REPORTED_S
@@ -25,44 +26,62 @@ FULL_SHARE: Final = 0.8
 
 
 def queue_commands(node: NodeSample) -> list[str]:
-    """Without a worker, a queue is a list or stream that is hardly ever read or trimmed, unlike a cached one."""
+    """The commands that show that a server holds queues.
+
+    Without a worker, a queue is a list or stream that is hardly ever read or trimmed, unlike a cached one.
+    """
     takes = [name for name in TAKES if successes(node, [name])]
     if takes or successes(node, ADDS) >= max(FEW_KEYS, 10 * successes(node, READS_AND_TRIMS)):
         return [*takes, *(name for name in ADDS if successes(node, [name]))][:NAMED]
     return []
 
 
-@server_rule(rank=290)
+@server_rule(rank=290, roles=(PRIMARY,))
 def evicted_queues(server: Server) -> Iterator[Finding]:
-    node = server.node
-    if node.role != PRIMARY or not evicts_any_key(node) or not (commands := queue_commands(node)):
+    if not evicts_any_key(server.node) or not (commands := queue_commands(server.node)):
         return
-    policy, evicted = node.fields["maxmemory_policy"], server.number("evicted_keys")
+    policy, evicted = server.node.fields["maxmemory_policy"], server.number("evicted_keys")
     why = f"Clients use {', '.join(map(command_text, commands))}, as job queues do, and {policy} evicts any key."
-    steps = [
-        *server.config_set(
-            "maxmemory-policy", policy.replace("allkeys", "volatile"),
-            "Evict only keys with a TTL; without such keys, a full server then refuses writes", phase=SAVE,
-        ),
-        Step("If it is also a cache, give the cached keys a TTL, or move them to another server", phase=PREVENT),
-    ]  # fmt: skip
-    lately = server.growth("evicted_keys")
-    is_full = server.number("used_memory") >= server.number("maxmemory") * FULL_SHARE
     if evicted:
         why += (
             f" {number_of(evicted, 'key was', 'keys were')} evicted since its start, "
-            f"{lately:.0f} of them {server.span}."
+            f"{server.growth('evicted_keys'):.0f} of them {server.span}. The server does not record which."
         )
-        why += " The server does not record which."
-    if evicted and (lately or is_full or server.number("uptime_in_seconds") <= REPORTED_S):
-        steps.append(
-            Step("If jobs are missing, enqueue them again from the application's records", phase=REJOIN)
-        )
-        yield server.finding(
-            WARNING, EVICTED_QUEUES, "Eviction has probably deleted queued jobs", why, steps,
-            who=server.senders(commands), leads_to=[FALLEN],
-        )  # fmt: skip
-    else:
-        yield server.finding(
-            NOTICE, EVICTED_QUEUES, "Queued jobs will be evicted when the memory is full", why, steps
-        )
+    steps = policy_steps(server, policy)
+    if not evicted or not may_have_evicted_lately(server):
+        title = "Queued jobs will be evicted when the memory is full"
+        yield server.finding(NOTICE, EVICTED_QUEUES, title, why, steps)
+        return
+    enqueue = Step(
+        "Enqueue them again from the application's records",
+        Task("enqueue-jobs"),
+        phase=REJOIN,
+        condition=Condition("missing-jobs", "If jobs are missing"),
+    )
+    yield server.finding(
+        WARNING,
+        EVICTED_QUEUES,
+        "Eviction has probably deleted queued jobs",
+        why,
+        [*steps, enqueue],
+        who=server.senders(commands),
+        leads_to=[FALLEN],
+    )
+
+
+def may_have_evicted_lately(server: Server) -> bool:
+    is_full = server.number("used_memory") >= server.number("maxmemory") * FULL_SHARE
+    return server.growth("evicted_keys") > 0 or is_full or server.number("uptime_in_seconds") <= REPORTED_S
+
+
+def policy_steps(server: Server, policy: str) -> list[Step]:
+    text = "Evict only keys with a TTL, so that a full server without such keys refuses writes"
+    return [
+        *server.config_set("maxmemory-policy", policy.replace("allkeys", "volatile"), text, phase=SAVE),
+        Step(
+            "Give the cached keys a TTL, or another server",
+            Task("separate-cache"),
+            phase=PREVENT,
+            condition=Condition("is-cache", "If it is also a cache"),
+        ),
+    ]

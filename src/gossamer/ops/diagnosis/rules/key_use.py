@@ -229,7 +229,10 @@ def fault_of(server: Server, group: Group) -> GroupFault | None:
             bool(reads or server.successes(*CLAIMS)),
             "An entry is delivered again and again",
             f"The oldest was delivered {number_of(group.deliveries, 'time')}, last to {consumer}.",
-            Step(f"Make the consumers in {name} set failing entries aside with XACK", Task("send-xack")),
+            Step(
+                f"Make the consumers in {name} set failing entries aside with XACK",
+                Task("acknowledge-entries"),
+            ),
         )
     if has_many_pending and reads > 1 and not server.total(*ACKS):
         return GroupFault(
@@ -237,7 +240,10 @@ def fault_of(server: Server, group: Group) -> GroupFault | None:
             True,
             "Consumers do not acknowledge their entries",
             "The server has counted no XACK.",
-            Step(f"Make the consumers in {name} send XACK for each processed entry", Task("send-xack")),
+            Step(
+                f"Make the consumers in {name} send XACK for each processed entry",
+                Task("acknowledge-entries"),
+            ),
         )
     if group.idle_s >= (LATE_S if has_many_pending else STUCK_S):
         return GroupFault(

@@ -25,7 +25,7 @@ LOGGED_FAILURES: Final = (
 )
 
 
-@server_rule(rank=995, roles=(PRIMARY, REPLICA, SENTINEL))
+@server_rule(rank=1010, roles=(PRIMARY, REPLICA, SENTINEL))
 def logged_failures(server: Server) -> Iterator[Finding]:
     for kind, topic, title in LOGGED_FAILURES:
         error = logged_error(server, topic)

@@ -5,16 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from gossamer.ops.diagnosis.actions import Condition
+from gossamer.ops.diagnosis.changed_settings import is_shortened
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.sampling.event_channels import EVENT_CHANNELS
 
+SETTING: Final = "notify-keyspace-events"
 NOTIFICATIONS_OFF: Final = Kind(
-    "notifications-off", "Clients have subscribed to events that `notify-keyspace-events` does not enable."
+    "notifications-off",
+    "Clients have subscribed to events that `notify-keyspace-events` does not enable.",
+    caused_by={SETTING: is_shortened},
 )
 
-SETTING: Final = "notify-keyspace-events"
 CLASSES: Final = {"expired": "x", "evicted": "e", "del": "g", "expire": "g", "set": "$", "hset": "h"}
 
 
@@ -25,28 +29,33 @@ def missing_flags(channel: str, flags: str) -> set[str]:
     return needed - set(flags)
 
 
+def has_silent_patterns(server: Server, flags: str) -> bool:
+    """Whether clients have subscribed to patterns that can get neither a notification nor a message."""
+    is_on = bool(set(flags) & set("KE") and set(flags) - set("KE"))
+    may_need_events = bool(flags or server.number("expired_keys"))
+    return (
+        not is_on and may_need_events and server.number("pubsub_patterns") > 0 and not server.total("publish")
+    )
+
+
 @server_rule(rank=220)
 def notifications(server: Server) -> Iterator[Finding]:
     if (flags := server.settings.get(SETTING)) is None:
         return
-    silent = [each for each in EVENT_CHANNELS.result(server.node) or [] if missing_flags(each, flags)]
-    is_off = not (set(flags) & set("KE") and set(flags) - set("KE"))
-    if silent:
+    if silent := [each for each in EVENT_CHANNELS.result(server.node) or [] if missing_flags(each, flags)]:
         severity, why = WARNING, f"Clients have subscribed to {silent[0]}"
         added = "".join(sorted({flag for each in silent for flag in missing_flags(each, flags)}))
-    elif (
-        is_off
-        and (flags or server.number("expired_keys"))
-        and server.number("pubsub_patterns")
-        and not server.total("publish")
-    ):
+    elif has_silent_patterns(server, flags):
         severity, why = NOTICE, "Clients have subscribed to patterns, and no client has ever published here"
         added = "KEA"
     else:
         return
+    needed = Condition("events-needed", "If they need these events")
     yield server.finding(
-        severity, NOTIFICATIONS_OFF, "Keyspace notifications are off",
+        severity,
+        NOTIFICATIONS_OFF,
+        "Keyspace notifications are off",
         f"{why}, but {SETTING} is {flags or 'empty'}.{server.difference(SETTING)}",
-        server.config_set(SETTING, flags + added, "If they need these events, enable them"),
+        server.config_set(SETTING, flags + added, "Enable them", condition=needed),
         who="; ".join(each.label for each in server.clients.subscribers),
-    )  # fmt: skip
+    )
