@@ -284,7 +284,7 @@ def test_a_group_loses_its_majority(stack, product):
     for member in group.members:  # or a pause of the machine would be another incident
         wait_until(lambda member=member: member.value("CONFIG", "SET", "quorum-timeout", 60) == b"OK")
     wait_until(lambda: not is_hurt())
-    check_healthy([at(primary)], is_hurt)
+    check_healthy([at(primary), "--ignore", "restarted"], is_hurt)  # the followers have crashed
 
 
 # -- healthy look-alikes ------------------------------------------------------------------------------------
@@ -324,7 +324,7 @@ def test_planned_failovers_are_healthy_while_they_run(stack, product):
 def test_a_restarted_replica_and_past_errors_are_healthy(stack, product):
     primary, replica = replicated(stack, product, options=["--replica-read-only", "no"])
     do(primary, "CONFIG SET min-replicas-to-write 1")
-    replica.crash()
+    replica.terminate()
     wait_until(writing(stack, primary, "NOREPLICAS", "good replicas"))
     replica.start()
     client = client_of(stack, primary)

@@ -45,8 +45,8 @@ from gossamer.ops.sampling.local_host import (
     other_listeners,
     process_of,
     reached_file_limit,
-    read_log,
     sockets_at,
+    stopped_log,
 )
 from gossamer.ops.sampling.monitor import Monitor
 from gossamer.ops.sampling.monitor_link import MonitorLink, connect_leniently
@@ -411,7 +411,7 @@ def read_closed_ports(
         if node.system not in answering and (listeners := other_listeners(node, sockets, known)):
             evidence.other_listeners[node.address], node.sign_of_life = listeners, UNKNOWN
         elif path := configured_log(node):
-            steps[node.address] = partial(read_log, path)
+            steps[node.address] = partial(stopped_log, path)
     evidence.stopped_logs = in_time(monitor, evidence, "the log", steps) if steps else {}
 
 

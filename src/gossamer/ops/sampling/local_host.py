@@ -247,6 +247,12 @@ def read_log(path: Path) -> list[LogLine]:
     return []
 
 
+def stopped_log(path: Path) -> list[LogLine]:
+    """The last lines of a server that has ended; none if the process that has written last still runs."""
+    lines = read_log(path)
+    return [] if lines and is_running(lines[0].process_id) else lines
+
+
 def lines_in(tail: str, changed_at: float) -> list[LogLine]:
     """Parse the end of a log, the newest line first. The lines have no time zone, so its last change dates them."""
     lines, zone_s = [], None

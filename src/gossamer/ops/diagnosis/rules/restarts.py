@@ -76,7 +76,8 @@ def crashed(server: Server, crashes: Sequence[Run]) -> Finding:
     """The log shows that these runs have ended without a shutdown."""
     # A crash report tells more than a silent end, even if it is not the last.
     telling = next((run for run in reversed(crashes) if run.crash_quotation()), crashes[-1])
-    count = f"In the last hour, it has ended {number_of(len(crashes), 'time')} without a shutdown."
+    times = f"{len(crashes)} times" if len(crashes) > 1 else "once"
+    count = f"In the last hour, it has ended {times} without a shutdown."
     why = " ".join([start_sentence(server), count, telling.ending(), loss_sentence(server)])
     if telling.crash_quotation():
         text = f"Find the cause in the crash report in {log_name(server)}"
