@@ -4,6 +4,7 @@ A docstring names the public report or guide that a case follows. The others are
 """
 
 import shutil
+import tempfile
 
 import pytest
 
@@ -98,6 +99,23 @@ def snapshots_fail(scene):
         lambda: scene.gets("MISCONF", "LPUSH", "jobs", 1), "persistence", "snapshot", "LPUSH from", "shop",
         by_hand=("fix-directory", lambda: shutil.rmtree(obstacle)),
     )  # fmt: skip
+
+
+@INCIDENTS.on(REDIS, VALKEY)
+def the_directory_is_deleted(scene):
+    """Gossamer keeps the path of its directory, so it needs no restart."""
+    directory = scene.server.directory
+    scene.do("DEBUG", "POPULATE", 100)
+    scene.set(save="3600 1")
+    shutil.rmtree(directory)
+    scene.do("BGSAVE")
+    return scene.incident(
+        lambda: scene.once(["SET", "key:1", 1]).is_error,
+        "persistence",
+        "has been deleted",
+        values={"rescued-data": scene.enter_context(tempfile.TemporaryDirectory())},
+        by_hand=("create-directory", directory.mkdir),
+    )
 
 
 @INCIDENTS.on()
